@@ -28,7 +28,9 @@ fn client_batch(bytes: usize) -> Bytes {
             state ^= state << 17;
             state.to_le_bytes()[0]
         });
-        builder.push(Timestamp(1_700_000_000_000), None, Some(&value), &[]).expect("the bound is far away");
+        builder
+            .push(Timestamp(1_700_000_000_000), None, Some(&value), &[])
+            .expect("the bound is far away");
     }
     builder.build()
 }
@@ -41,7 +43,9 @@ fn entry_codec(criterion: &mut Criterion) {
         let id = EntryId::new(Term(3), Index(4));
         let parts = batch::stamped(&client, Offset(5), id.term);
         let header = EntryInfo::new(GroupId(6), id, Offset(5), EntryBody::Data(info)).header;
-        let encoded: Bytes = [&header.encode(&[&parts[0], &parts[1]])[..], &parts.concat()].concat().into();
+        let encoded: Bytes = [&header.encode(&[&parts[0], &parts[1]])[..], &parts.concat()]
+            .concat()
+            .into();
         let mut target = vec![0; encoded.len()];
 
         group.throughput(Throughput::Bytes(encoded.len() as u64));
@@ -58,7 +62,9 @@ fn entry_codec(criterion: &mut Criterion) {
             });
         });
         group.bench_function(BenchmarkId::new("decode_run", name), |bencher| {
-            bencher.iter(|| entry::decode_run(black_box(&encoded)).expect("an encoded entry is valid"));
+            bencher.iter(|| {
+                entry::decode_run(black_box(&encoded)).expect("an encoded entry is valid")
+            });
         });
     }
     group.finish();
@@ -84,7 +90,9 @@ fn log_batch(codec: Codec, bytes: usize) -> Bytes {
     let mut builder = Builder::new(codec);
     let mut state = 1_u64;
     while builder.batch_bytes() + VALUE_BYTES <= bytes {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        state = state
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
         let [_, _, status, size, a, b, item, user] = state.to_le_bytes();
         let line = format!(
             "10.0.{a}.{b} - user{user} [14/Nov/2023:22:13:20 +0000] \"GET /shop/items/{item}?session={:08x} HTTP/1.1\" {} {size} \
@@ -93,7 +101,12 @@ fn log_batch(codec: Codec, bytes: usize) -> Bytes {
             if status < 16 { 404 } else { 200 },
         );
         builder
-            .push(Timestamp(1_700_000_000_000), None, Some(line.as_bytes()), &[])
+            .push(
+                Timestamp(1_700_000_000_000),
+                None,
+                Some(line.as_bytes()),
+                &[],
+            )
             .expect("the batch has room");
     }
     builder.build()
@@ -104,14 +117,21 @@ fn validation(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("validation");
     for (name, bytes) in [("1KiB", 1 << 10), ("16KiB", 16 << 10), ("1MiB", 1 << 20)] {
         group.throughput(Throughput::Bytes(log_batch(Codec::None, bytes).len() as u64));
-        for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+        for codec in [
+            Codec::None,
+            Codec::Gzip,
+            Codec::Snappy,
+            Codec::Lz4,
+            Codec::Zstd,
+        ] {
             let client = log_batch(codec, bytes);
             group.bench_function(BenchmarkId::new(codec.name(), name), |bencher| {
                 bencher.iter(|| {
                     let client = black_box(&client);
                     batch::validate(client).expect("a built batch is valid");
                     if batch::is_compressed(client) {
-                        let scanned = batch::scan(client, BATCH_DECOMPRESSED_BYTES_MAX, &mut |_, _| Ok(()));
+                        let scanned =
+                            batch::scan(client, BATCH_DECOMPRESSED_BYTES_MAX, &mut |_, _| Ok(()));
                         scanned.result.expect("its records are valid");
                     }
                 });

@@ -19,7 +19,10 @@ const RECORDS: u64 = 120_000;
 const RECORDS_PER_BATCH: u64 = 60;
 const VALUE_BYTES: usize = 200;
 const KEYS: u64 = 50_000;
-const OPTIONS: LogOptions = LogOptions { segment_bytes: 8 << 20, segment_ms: i64::MAX };
+const OPTIONS: LogOptions = LogOptions {
+    segment_bytes: 8 << 20,
+    segment_ms: i64::MAX,
+};
 const CODECS: [(&str, Codec); 2] = [("none", Codec::None), ("lz4", Codec::Lz4)];
 
 /// A fully fsynced log of keyed records. It lives in the build directory, which is on a real disk.
@@ -30,8 +33,8 @@ struct KeyedLog {
 
 impl KeyedLog {
     fn new(batches: &[Bytes]) -> Self {
-        let root =
-            tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("the build directory is writable");
+        let root = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))
+            .expect("the build directory is writable");
         let disk = RealDisk::new(root.path()).expect("the directory was just made");
         let dir = root.path().join("log");
         let log = Log::open(disk, &dir, GroupId(1), OPTIONS, Position::ZERO);
@@ -56,7 +59,10 @@ impl KeyedLog {
 
     fn files(&self) -> Vec<PathBuf> {
         let files = std::fs::read_dir(self.root.path().join("log")).expect("it is there");
-        files.filter_map(|file| Some(file.ok()?.path())).filter(|path| path.is_file()).collect()
+        files
+            .filter_map(|file| Some(file.ok()?.path()))
+            .filter(|path| path.is_file())
+            .collect()
     }
 }
 
@@ -68,13 +74,18 @@ fn batches(codec: Codec) -> Vec<Bytes> {
         for number in first..first + RECORDS_PER_BATCH {
             let key = format!("key {}", record(number));
             // Half of the bytes repeat, so the value compresses like text.
-            let value: Vec<u8> =
-                (0..VALUE_BYTES).map(|at| record(number + at as u64 / 2).to_le_bytes()[0]).collect();
-            builder.push(Timestamp(0), Some(key.as_bytes()), Some(&value), &[]).expect("it fits");
+            let value: Vec<u8> = (0..VALUE_BYTES)
+                .map(|at| record(number + at as u64 / 2).to_le_bytes()[0])
+                .collect();
+            builder
+                .push(Timestamp(0), Some(key.as_bytes()), Some(&value), &[])
+                .expect("it fits");
         }
         builder.build()
     };
-    (0..RECORDS / RECORDS_PER_BATCH).map(|nth| batch(nth * RECORDS_PER_BATCH)).collect()
+    (0..RECORDS / RECORDS_PER_BATCH)
+        .map(|nth| batch(nth * RECORDS_PER_BATCH))
+        .collect()
 }
 
 /// Runs the baseline for a compaction: reads all of `files`, then writes and fsyncs `kept` bytes to a new file.
@@ -113,12 +124,23 @@ struct Timings {
 /// Compacts a log. Returns the durations and the number of bytes kept.
 fn run_compaction(keyed: &mut KeyedLog) -> (Timings, u64) {
     let through = keyed.log.last().index;
-    let rule = CompactionRule { through, tombstones_before: Offset::ZERO, memory_bytes_max: 64 << 20 };
-    let job = keyed.log.compaction(rule).expect("it is durable").expect("there is work");
+    let rule = CompactionRule {
+        through,
+        tombstones_before: Offset::ZERO,
+        memory_bytes_max: 64 << 20,
+    };
+    let job = keyed
+        .log
+        .compaction(rule)
+        .expect("it is durable")
+        .expect("there is work");
     let (mut done, mut kept) = (None, 0);
     let job = time(|| done = Some(job.run().expect("the disk works")));
     let adoption = time(|| {
-        let facts = keyed.log.install_all(done.take().expect("it ran")).expect("nothing else changed it");
+        let facts = keyed
+            .log
+            .install_all(done.take().expect("it ran"))
+            .expect("nothing else changed it");
         kept = facts.clean_bytes;
     });
     (Timings { job, adoption }, kept)
@@ -129,21 +151,31 @@ fn compact(criterion: &mut Criterion) {
     group.sample_size(10);
     for (name, codec) in CODECS {
         let batches = batches(codec);
-        group.throughput(Throughput::Bytes(batches.iter().map(|batch| batch.len() as u64).sum()));
+        group.throughput(Throughput::Bytes(
+            batches.iter().map(|batch| batch.len() as u64).sum(),
+        ));
         let kept = run_compaction(&mut KeyedLog::new(&batches)).1;
         group.bench_function(BenchmarkId::new("job", name), |bencher| {
             bencher.iter_custom(|rounds| {
-                (0..rounds).map(|_| run_compaction(&mut KeyedLog::new(&batches)).0.job).sum()
+                (0..rounds)
+                    .map(|_| run_compaction(&mut KeyedLog::new(&batches)).0.job)
+                    .sum()
             });
         });
         group.bench_function(BenchmarkId::new("raw", name), |bencher| {
             let keyed = KeyedLog::new(&batches);
             let (files, beside) = (keyed.files(), keyed.root.path().join("raw"));
-            bencher.iter_custom(|rounds| (0..rounds).map(|_| time(|| copy_raw(&files, kept, &beside))).sum());
+            bencher.iter_custom(|rounds| {
+                (0..rounds)
+                    .map(|_| time(|| copy_raw(&files, kept, &beside)))
+                    .sum()
+            });
         });
         group.bench_function(BenchmarkId::new("adopt", name), |bencher| {
             bencher.iter_custom(|rounds| {
-                (0..rounds).map(|_| run_compaction(&mut KeyedLog::new(&batches)).0.adoption).sum()
+                (0..rounds)
+                    .map(|_| run_compaction(&mut KeyedLog::new(&batches)).0.adoption)
+                    .sum()
             });
         });
     }

@@ -19,7 +19,10 @@ use raftline_shard::types::RequestId;
 use std::collections::BTreeMap;
 use std::hint::black_box;
 
-const NOW: Now = Now { monotonic: Monotonic(1), wall: Timestamp(1_800_000_000_000) };
+const NOW: Now = Now {
+    monotonic: Monotonic(1),
+    wall: Timestamp(1_800_000_000_000),
+};
 
 /// The number of partitions that each consumer group consumes. Each topic has 100 of them.
 const PARTITIONS: u32 = 1_000;
@@ -44,7 +47,9 @@ fn log(commits: u32) -> Vec<Bytes> {
                 value: Some(value),
             };
             let (key, value) = record.encode(&|_| None);
-            builder.push(NOW.wall, Some(&key), value.as_deref(), &[]).expect("a record");
+            builder
+                .push(NOW.wall, Some(&key), value.as_deref(), &[])
+                .expect("a record");
         }
         builder.build()
     };
@@ -58,12 +63,17 @@ fn load_coordinator(log: &[Bytes]) -> (i64, Groups) {
     machine.topics_changed(NOW, BTreeMap::new(), &mut outputs);
     for batch in log {
         for record in BatchView::open(batch).expect("a batch").records() {
-            machine.load(&record.expect("a record")).expect("it is understood");
+            machine
+                .load(&record.expect("a record"))
+                .expect("it is understood");
         }
     }
     machine.lead(NOW, Term(2), &mut outputs);
     outputs.clear();
-    let partition = TopicPartition { topic: "topic-3".to_owned(), partition: 7 };
+    let partition = TopicPartition {
+        topic: "topic-3".to_owned(),
+        partition: 7,
+    };
     let group = "application-0".to_owned();
     let fetch = OffsetFetch {
         group,
@@ -72,20 +82,30 @@ fn load_coordinator(log: &[Bytes]) -> (i64, Groups) {
         partitions: Some(vec![partition]),
         require_stable: false,
     };
-    machine.handle(NOW, RequestId(1), GroupRequest::OffsetFetch(fetch), &mut outputs);
+    machine.handle(
+        NOW,
+        RequestId(1),
+        GroupRequest::OffsetFetch(fetch),
+        &mut outputs,
+    );
     match outputs.first() {
-        Some(Output::Respond { answer: Ok(GroupResponse::Offsets(offsets)), .. }) => {
-            (offsets[0].offset, machine)
-        }
+        Some(Output::Respond {
+            answer: Ok(GroupResponse::Offsets(offsets)),
+            ..
+        }) => (offsets[0].offset, machine),
         other => panic!("{other:?}"),
     }
 }
 
 fn walk(log: &[Bytes]) -> usize {
-    let views = log.iter().map(|batch| BatchView::open(batch).expect("a batch"));
+    let views = log
+        .iter()
+        .map(|batch| BatchView::open(batch).expect("a batch"));
     views
         .map(|view| {
-            view.records().map(|record| record.expect("a record").key.map_or(0, <[u8]>::len)).sum::<usize>()
+            view.records()
+                .map(|record| record.expect("a record").key.map_or(0, <[u8]>::len))
+                .sum::<usize>()
         })
         .sum()
 }
@@ -95,9 +115,12 @@ fn groups(criterion: &mut Criterion) {
     group.sample_size(10);
     for commits in [10_000, 1_000_000] {
         let log = log(commits);
-        group.bench_function(BenchmarkId::new("walk through the log", commits), |bencher| {
-            bencher.iter(|| walk(black_box(&log)));
-        });
+        group.bench_function(
+            BenchmarkId::new("walk through the log", commits),
+            |bencher| {
+                bencher.iter(|| walk(black_box(&log)));
+            },
+        );
         group.bench_function(BenchmarkId::new("take over", commits), |bencher| {
             bencher.iter_with_large_drop(|| load_coordinator(black_box(&log)));
         });

@@ -17,7 +17,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const SIZES: [(&str, usize); 3] = [("4KiB", 4 << 10), ("64KiB", 64 << 10), ("1MiB", 1 << 20)];
-const OPTIONS: LogOptions = LogOptions { segment_bytes: 64 << 20, segment_ms: i64::MAX };
+const OPTIONS: LogOptions = LogOptions {
+    segment_bytes: 64 << 20,
+    segment_ms: i64::MAX,
+};
 /// The retention limit of a log under measurement.
 const KEPT_BYTES: u64 = 256 << 20;
 
@@ -97,13 +100,19 @@ struct Raw {
 
 impl Raw {
     fn new(root: &Path) -> Self {
-        let file = disk(root).create(&root.join("raw")).expect("the directory is empty");
-        file.allocate(0, OPTIONS.segment_bytes).and_then(|()| file.sync_data()).expect("there is room");
+        let file = disk(root)
+            .create(&root.join("raw"))
+            .expect("the directory is empty");
+        file.allocate(0, OPTIONS.segment_bytes)
+            .and_then(|()| file.sync_data())
+            .expect("there is room");
         Self { file, at: 0 }
     }
 
     fn append_and_sync(&mut self, payload: &Bytes) {
-        self.file.write_at(&[IoSlice::new(payload)], self.at).expect("there is room");
+        self.file
+            .write_at(&[IoSlice::new(payload)], self.at)
+            .expect("there is room");
         self.file.sync_data().expect("the disk works");
         self.at = (self.at + payload.len() as u64) % OPTIONS.segment_bytes;
     }
@@ -232,5 +241,11 @@ fn open_idle_logs(criterion: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, append_and_sync, append_alone, read_tail, open_idle_logs);
+criterion_group!(
+    benches,
+    append_and_sync,
+    append_alone,
+    read_tail,
+    open_idle_logs
+);
 criterion_main!(benches);

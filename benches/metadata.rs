@@ -7,7 +7,8 @@
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
 use raftline_proto::entry::{EntryBody, EntryHeader, EntryInfo, EntryKind};
 use raftline_proto::ids::{
-    BootId, ClusterId, EntryId, GroupId, HardState, Incarnation, Index, NodeId, Offset, Term, TopicId,
+    BootId, ClusterId, EntryId, GroupId, HardState, Incarnation, Index, NodeId, Offset, Term,
+    TopicId,
 };
 use raftline_proto::metadata::{BrokerRecord, MetadataRecord, PartitionRecord};
 use raftline_proto::time::{Monotonic, Now, Timestamp};
@@ -31,7 +32,10 @@ struct Broker {
 impl Broker {
     fn with_topics(count: u64) -> Self {
         let shards = [0, 1].map(|shard| Shard::new(config(shard)));
-        let now = Now { monotonic: Monotonic::ZERO, wall: Timestamp(1_800_000_000_000) };
+        let now = Now {
+            monotonic: Monotonic::ZERO,
+            wall: Timestamp(1_800_000_000_000),
+        };
         let mut broker = Self { shards, now };
         let mut effects = Vec::new();
         broker.shards[0].start(&mut effects);
@@ -39,8 +43,10 @@ impl Broker {
         while broker.shards[0].image().cluster.is_none()
             || broker.shards[1].image().topics.len() as u64 != count
         {
-            broker.now.monotonic =
-                broker.shards[0].deadline().expect("it campaigns").max(broker.now.monotonic);
+            broker.now.monotonic = broker.shards[0]
+                .deadline()
+                .expect("it campaigns")
+                .max(broker.now.monotonic);
             broker.turn([]);
         }
         broker
@@ -64,7 +70,10 @@ impl Broker {
                         events.push(Event::HardStateDurable { group, hard_state });
                     }
                     Effect::Append { entry, .. } => {
-                        events.push(Event::LogDurable { group: entry.header.group, last: entry.header.id });
+                        events.push(Event::LogDurable {
+                            group: entry.header.group,
+                            last: entry.header.id,
+                        });
                     }
                     Effect::PublishImage(image) => {
                         let mut followed = Vec::<Effect<()>>::new();
@@ -83,7 +92,11 @@ impl Broker {
 
     fn command(&mut self, command: ControllerCommand) {
         let deadline = Monotonic(u64::MAX);
-        self.turn([Event::ControllerCommand { request: RequestId(1), command, deadline }]);
+        self.turn([Event::ControllerCommand {
+            request: RequestId(1),
+            command,
+            deadline,
+        }]);
     }
 }
 
@@ -117,8 +130,11 @@ fn history(topics: u64) -> Vec<EntryInfo> {
             kafka: BTreeMap::new(),
         })
     };
-    let cluster =
-        MetadataRecord::Cluster { id: ClusterId(1), name: "bench".into(), feature_level: FEATURE_LEVEL_MAX };
+    let cluster = MetadataRecord::Cluster {
+        id: ClusterId(1),
+        name: "bench".into(),
+        feature_level: FEATURE_LEVEL_MAX,
+    };
     let created = (0..topics).map(|nth| MetadataRecord::TopicCreated {
         id: TopicId(u128::from(nth).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835)),
         name: format!("topic-{nth}"),
@@ -150,14 +166,26 @@ fn opened(group: GroupId, found: &[EntryInfo]) -> Vec<Event<()>> {
     let last = found.last().map_or(EntryId::ZERO, |last| last.header.id);
     let recovered = OpenedGroup {
         start_membership: None,
-        hard_state: HardState { term: last.term, voted_for: None, ..HardState::default() },
+        hard_state: HardState {
+            term: last.term,
+            voted_for: None,
+            ..HardState::default()
+        },
         commit_hint: last.index,
         start: LogStart::default(),
         last,
         torn: false,
-        term_starts: found.first().map(|first| first.header.id).into_iter().collect(),
+        term_starts: found
+            .first()
+            .map(|first| first.header.id)
+            .into_iter()
+            .collect(),
     };
-    let replay = Event::Replay { group, commit_hint: last.index, entries: found.to_vec() };
+    let replay = Event::Replay {
+        group,
+        commit_hint: last.index,
+        entries: found.to_vec(),
+    };
     vec![replay, Event::Opened { group, recovered }]
 }
 
@@ -169,20 +197,26 @@ fn changes(criterion: &mut Criterion) {
             bencher.iter(|| broker.command(ControllerCommand::AllocateProducerIds));
         });
         let id = TopicId(7);
-        group.bench_function(BenchmarkId::new("a topic created and deleted", topics), |bencher| {
-            bencher.iter(|| {
-                broker.command(ControllerCommand::CreateTopic {
-                    id,
-                    name: "made".into(),
-                    partitions: None,
-                    replication: None,
-                    configs: BTreeMap::new(),
-                    assignment: vec![vec![NodeId(2)]; 6],
+        group.bench_function(
+            BenchmarkId::new("a topic created and deleted", topics),
+            |bencher| {
+                bencher.iter(|| {
+                    broker.command(ControllerCommand::CreateTopic {
+                        id,
+                        name: "made".into(),
+                        partitions: None,
+                        replication: None,
+                        configs: BTreeMap::new(),
+                        assignment: vec![vec![NodeId(2)]; 6],
+                    });
+                    assert_eq!(broker.shards[1].image().topics.len() as u64, topics + 1);
+                    broker.command(ControllerCommand::DeleteTopic {
+                        name: "made".into(),
+                        id: Some(id),
+                    });
                 });
-                assert_eq!(broker.shards[1].image().topics.len() as u64, topics + 1);
-                broker.command(ControllerCommand::DeleteTopic { name: "made".into(), id: Some(id) });
-            });
-        });
+            },
+        );
         broker.command(ControllerCommand::CreateTopic {
             id,
             name: "altered".into(),
@@ -196,12 +230,19 @@ fn changes(criterion: &mut Criterion) {
             bencher.iter(|| {
                 ms += 1;
                 let configs = [("retention.ms".into(), Some(ms.to_string()))].into();
-                broker.command(ControllerCommand::AlterTopic { name: "altered".into(), configs });
+                broker.command(ControllerCommand::AlterTopic {
+                    name: "altered".into(),
+                    configs,
+                });
             });
         });
-        let altered =
-            broker.shards[1].image().topics.named("altered").expect("it was made").configs["retention.ms"]
-                .clone();
+        let altered = broker.shards[1]
+            .image()
+            .topics
+            .named("altered")
+            .expect("it was made")
+            .configs["retention.ms"]
+            .clone();
         assert_eq!(altered, ms.to_string(), "each change was carried out");
     }
     group.finish();

@@ -7,8 +7,8 @@ use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_m
 use raftline_proto::ids::{Index, Membership, NodeId};
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::{
-    AckWanted, AppendResult, Entry, Input, Message, Output, Recovered, ReplicateOutcome, Replicated, Role,
-    Round,
+    AckWanted, AppendResult, Entry, Input, Message, Output, Recovered, ReplicateOutcome,
+    Replicated, Role, Round,
 };
 use raftline_raft::{Config, Raft};
 use std::collections::VecDeque;
@@ -48,19 +48,30 @@ impl Group {
             Raft::new(config, Recovered::default(), Monotonic::ZERO)
         };
         let replicas = (1..=3).map(replica).collect();
-        let mut group = Self { replicas, log: Vec::new(), in_flight: VecDeque::new(), outputs: Vec::new() };
+        let mut group = Self {
+            replicas,
+            log: Vec::new(),
+            in_flight: VecDeque::new(),
+            outputs: Vec::new(),
+        };
         for at in 0..3 {
             for node in (1..=3).map(NodeId).filter(|node| node_at(at) != *node) {
                 group.step(at, Input::PeerUp { node });
             }
         }
-        let now = group.replicas[LEADER].deadline().expect("it waits for a leader");
+        let now = group.replicas[LEADER]
+            .deadline()
+            .expect("it waits for a leader");
         let mut outputs = Vec::new();
         group.replicas[LEADER].step(now, Input::Tick, &mut outputs);
         group.outputs = outputs;
         group.process_outputs(LEADER);
         group.deliver_all();
-        assert_eq!(group.replicas[LEADER].role(), Role::Leader, "the bench measures a leader");
+        assert_eq!(
+            group.replicas[LEADER].role(),
+            Role::Leader,
+            "the bench measures a leader"
+        );
         group
     }
 
@@ -68,7 +79,8 @@ impl Group {
     fn commit(&mut self, count: u64) {
         for _ in 0..count {
             let mut outputs = std::mem::take(&mut self.outputs);
-            let result = self.replicas[LEADER].propose(Monotonic::ZERO, ENTRY_BYTES, None, &mut outputs);
+            let result =
+                self.replicas[LEADER].propose(Monotonic::ZERO, ENTRY_BYTES, None, &mut outputs);
             result.expect("the leader has room");
             self.outputs = outputs;
             self.process_outputs(LEADER);
@@ -76,13 +88,26 @@ impl Group {
         self.end_turn(LEADER);
         self.deliver_all();
         let last = self.replicas[LEADER].last().index;
-        assert!(self.replicas.iter().all(|replica| replica.commit() == last), "not committed everywhere");
+        assert!(
+            self.replicas.iter().all(|replica| replica.commit() == last),
+            "not committed everywhere"
+        );
     }
 
     fn deliver_all(&mut self) {
-        while let Some(InFlightMessage { from, to, message, entries }) = self.in_flight.pop_front() {
+        while let Some(InFlightMessage {
+            from,
+            to,
+            message,
+            entries,
+        }) = self.in_flight.pop_front()
+        {
             let mut outputs = std::mem::take(&mut self.outputs);
-            let input = Input::Message { from, message, entries: &entries };
+            let input = Input::Message {
+                from,
+                message,
+                entries: &entries,
+            };
             self.replicas[to].step(Monotonic::ZERO, input, &mut outputs);
             self.outputs = outputs;
             self.process_outputs(to);
@@ -114,7 +139,9 @@ impl Group {
         let mut outputs = std::mem::take(&mut self.outputs);
         for output in outputs.drain(..) {
             match output {
-                Output::SaveHardState(hard_state) => self.step(at, Input::HardStateDurable { hard_state }),
+                Output::SaveHardState(hard_state) => {
+                    self.step(at, Input::HardStateDurable { hard_state })
+                }
                 Output::Append(entry) => self.log.push(entry),
                 Output::Send { to, message } | Output::SendUnhurried { to, message } => {
                     self.in_flight.push_back(InFlightMessage {
@@ -124,10 +151,26 @@ impl Group {
                         entries: Vec::new(),
                     });
                 }
-                Output::Replicate { to, term, previous, from, up_to, commit, ack, round, .. } => {
+                Output::Replicate {
+                    to,
+                    term,
+                    previous,
+                    from,
+                    up_to,
+                    commit,
+                    ack,
+                    round,
+                    ..
+                } => {
                     let entries = self.log[offset(from)..offset(up_to)].to_vec();
                     let bytes = entries.iter().map(|entry| entry.entry_bytes).sum();
-                    let message = Message::Append { term, previous, commit, ack, round };
+                    let message = Message::Append {
+                        term,
+                        previous,
+                        commit,
+                        ack,
+                        round,
+                    };
                     self.in_flight.push_back(InFlightMessage {
                         from: node_at(at),
                         to: slot_of(to),
@@ -135,7 +178,17 @@ impl Group {
                         entries,
                     });
                     let outcome = ReplicateOutcome::Sent;
-                    self.step(at, Input::Replicated(Replicated { to, term, from, up_to, bytes, outcome }));
+                    self.step(
+                        at,
+                        Input::Replicated(Replicated {
+                            to,
+                            term,
+                            from,
+                            up_to,
+                            bytes,
+                            outcome,
+                        }),
+                    );
                 }
                 Output::Accept { .. }
                 | Output::Truncate { .. }
@@ -189,7 +242,11 @@ fn queues(wires: &mut VecDeque<InFlightMessage>, count: u64) {
             commit: Index(count),
             joining: false,
         };
-        let reply = || Message::AppendReply { term, result, round: Round(0) };
+        let reply = || Message::AppendReply {
+            term,
+            result,
+            round: Round(0),
+        };
         wires.push_back(InFlightMessage {
             from: node_at(LEADER),
             to,

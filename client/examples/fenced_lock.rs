@@ -9,13 +9,18 @@ pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Failure> {
-    let address = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:9192".to_owned());
+    let address = std::env::args()
+        .nth(1)
+        .unwrap_or_else(|| "127.0.0.1:9192".to_owned());
     run(&Client::connect([address], ClientConfig::default()).await?).await
 }
 
 /// Runs the example on a table that it creates and then deletes.
 pub async fn run(client: &Client) -> Result<(), Failure> {
-    client.admin().create_table(&NewTable::new("accounts")).await?;
+    client
+        .admin()
+        .create_table(&NewTable::new("accounts"))
+        .await?;
     let table = client.table("accounts");
 
     // ANCHOR: pattern
@@ -26,7 +31,9 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
         () = lock.lost() => return Err("the lock was lost during the work".into()),
     };
     // The process could be paused right here. The table therefore checks the lock in the same transaction as the write.
-    let update = Txn::new().when(lock.fence()).then(Operation::put("balances/ann", balance.to_string()));
+    let update = Txn::new()
+        .when(lock.fence())
+        .then(Operation::put("balances/ann", balance.to_string()));
     if !table.commit(update.clone()).await?.succeeded {
         return Err("the lock was lost before the write".into());
     }

@@ -8,12 +8,16 @@
 use std::error::Error;
 
 use raftline_client::PartitionIndex;
-use raftline_client::{Client, ClientConfig, ConsumerConfig, NewTopic, ProducerConfig, Record, StartAt};
+use raftline_client::{
+    Client, ClientConfig, ConsumerConfig, NewTopic, ProducerConfig, Record, StartAt,
+};
 
 #[allow(dead_code, reason = "the end-to-end tests call `hello` by itself")]
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let address = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:9192".to_owned());
+    let address = std::env::args()
+        .nth(1)
+        .unwrap_or_else(|| "127.0.0.1:9192".to_owned());
     hello(&address, "greetings").await
 }
 
@@ -29,11 +33,19 @@ pub async fn hello(address: &str, topic: &str) -> Result<(), Box<dyn Error>> {
     let producer = client.producer(ProducerConfig::default());
     let mut tickets = Vec::new();
     for word in ["hello", "bonjour", "hallo"] {
-        tickets.push((word, producer.send(Record::to(topic).key("greeting").value(word)).await?));
+        tickets.push((
+            word,
+            producer
+                .send(Record::to(topic).key("greeting").value(word))
+                .await?,
+        ));
     }
     for (word, ticket) in tickets {
         let delivery = ticket.await?;
-        println!("`{word}` is durable on a majority at offset {}", delivery.offset);
+        println!(
+            "`{word}` is durable on a majority at offset {}",
+            delivery.offset
+        );
     }
     producer.close().await?;
 
@@ -41,7 +53,11 @@ pub async fn hello(address: &str, topic: &str) -> Result<(), Box<dyn Error>> {
     consumer.assign(topic, PartitionIndex(0), StartAt::Start);
     for word in ["hello", "bonjour", "hallo"] {
         let record = consumer.next().await?;
-        assert_eq!(record.value.as_deref(), Some(word.as_bytes()), "in the order sent");
+        assert_eq!(
+            record.value.as_deref(),
+            Some(word.as_bytes()),
+            "in the order sent"
+        );
         println!("read `{word}` at offset {}", record.offset);
     }
     Ok(())

@@ -3,8 +3,8 @@
 //! `cargo run -p raftline-client --example idempotent_writes [HOST:PORT]`
 
 use raftline_client::{
-    Client, ClientConfig, ConsumedRecord, GroupConsumerConfig, NewTopic, Offset, ProducerConfig, Record,
-    TopicPartition,
+    Client, ClientConfig, ConsumedRecord, GroupConsumerConfig, NewTopic, Offset, ProducerConfig,
+    Record, TopicPartition,
 };
 use std::collections::BTreeMap;
 
@@ -12,16 +12,25 @@ pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Failure> {
-    let address = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:9192".to_owned());
+    let address = std::env::args()
+        .nth(1)
+        .unwrap_or_else(|| "127.0.0.1:9192".to_owned());
     run(&Client::connect([address], ClientConfig::default()).await?).await
 }
 
 /// Runs the example on a topic that it creates and then deletes.
 pub async fn run(client: &Client) -> Result<(), Failure> {
-    client.admin().create_topic(&NewTopic::new("payments").partitions(1)).await?;
+    client
+        .admin()
+        .create_topic(&NewTopic::new("payments").partitions(1))
+        .await?;
     let producer = client.producer(ProducerConfig::default());
     for number in 0..10 {
-        drop(producer.send(Record::to("payments").key(number.to_string()).value("work")).await?);
+        drop(
+            producer
+                .send(Record::to("payments").key(number.to_string()).value("work"))
+                .await?,
+        );
     }
     producer.close().await?;
 

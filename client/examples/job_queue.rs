@@ -13,7 +13,9 @@ pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Failure> {
-    let address = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:9192".to_owned());
+    let address = std::env::args()
+        .nth(1)
+        .unwrap_or_else(|| "127.0.0.1:9192".to_owned());
     run(&Client::connect([address], ClientConfig::default()).await?).await
 }
 
@@ -21,8 +23,11 @@ async fn main() -> Result<(), Failure> {
 pub async fn run(client: &Client) -> Result<(), Failure> {
     let admin = client.admin();
     // ANCHOR: setup
-    admin.create_topic(&NewTopic::new("emails").partitions(1)).await?;
-    let dead_letters = NewTopic::new("dlq.emails").config("errors.deadletterqueue.group.enable", "true");
+    admin
+        .create_topic(&NewTopic::new("emails").partitions(1))
+        .await?;
+    let dead_letters =
+        NewTopic::new("dlq.emails").config("errors.deadletterqueue.group.enable", "true");
     admin.create_topic(&dead_letters.partitions(1)).await?;
     let configs = [
         ("share.auto.offset.reset", "earliest"),
@@ -33,13 +38,17 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
         ("errors.deadletterqueue.copy.record.enable", "true"),
     ];
     let configs = configs.map(|(name, value)| (name.into(), value.into()));
-    admin.alter_group_configs("mailers", configs.into(), Vec::new()).await?;
+    admin
+        .alter_group_configs("mailers", configs.into(), Vec::new())
+        .await?;
 
     let producer = client.producer(ProducerConfig::default());
     for address in ["ann@example.com", "busy@example.com", "no address"] {
         drop(producer.send(Record::to("emails").value(address)).await?);
     }
-    let reminder = Record::to("emails").value("bob@example.com").delay(Duration::from_millis(500));
+    let reminder = Record::to("emails")
+        .value("bob@example.com")
+        .delay(Duration::from_millis(500));
     drop(producer.send(reminder).await?);
     producer.close().await?;
     // ANCHOR_END: setup
@@ -64,7 +73,10 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
 
     let mut letters = client.consumer(ConsumerConfig::default());
     letters.assign("dlq.emails", PartitionIndex(0), StartAt::Start);
-    assert_eq!(letters.next().await?.value.as_deref(), Some(&b"no address"[..]));
+    assert_eq!(
+        letters.next().await?.value.as_deref(),
+        Some(&b"no address"[..])
+    );
     println!("3 emails are sent, and 1 is a dead letter");
     admin.delete_share_group("mailers").await?;
     admin.delete_topic("dlq.emails").await?;
@@ -89,7 +101,13 @@ fn send_email(job: &ConsumedRecord, attempt: u32) -> Result<(), MailError> {
 
 /// Waits until the queue is empty. A real worker would wait for a signal instead.
 async fn shutdown(client: &Client) -> Result<(), Failure> {
-    while client.admin().describe_share_group("mailers").await?.backlog() != Some(0) {
+    while client
+        .admin()
+        .describe_share_group("mailers")
+        .await?
+        .backlog()
+        != Some(0)
+    {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     Ok(())

@@ -10,25 +10,43 @@ pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Failure> {
-    let address = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:9192".to_owned());
+    let address = std::env::args()
+        .nth(1)
+        .unwrap_or_else(|| "127.0.0.1:9192".to_owned());
     run(&Client::connect([address], ClientConfig::default()).await?).await
 }
 
 /// Runs the example on a table that it creates and then deletes.
 pub async fn run(client: &Client) -> Result<(), Failure> {
-    client.admin().create_table(&NewTable::new("schedulers")).await?;
+    client
+        .admin()
+        .create_table(&NewTable::new("schedulers"))
+        .await?;
     let table = client.table("schedulers");
     let mut running = Vec::new();
     for address in ["one.example:80", "two.example:80"] {
         let (stop, stopped) = oneshot::channel();
-        running.push((address, stop, tokio::spawn(scheduler(table.clone(), address, stopped))));
+        running.push((
+            address,
+            stop,
+            tokio::spawn(scheduler(table.clone(), address, stopped)),
+        ));
     }
 
     let mut leaders = table.election("leader").observe();
     while !running.is_empty() {
-        let Some(leader) = leaders.next().await? else { continue };
-        println!("{} leads with token {}", String::from_utf8_lossy(&leader.value), leader.create_revision);
-        if let Some(index) = running.iter().position(|(address, ..)| leader.value == *address) {
+        let Some(leader) = leaders.next().await? else {
+            continue;
+        };
+        println!(
+            "{} leads with token {}",
+            String::from_utf8_lossy(&leader.value),
+            leader.create_revision
+        );
+        if let Some(index) = running
+            .iter()
+            .position(|(address, ..)| leader.value == *address)
+        {
             let (_, stop, task) = running.swap_remove(index);
             drop(stop);
             task.await??;

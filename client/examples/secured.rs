@@ -18,15 +18,24 @@ async fn main() -> Result<(), Box<dyn Error>> {
 /// Creates a user, logs in as that user, and deletes it. The listener must use `sasl+tls` and accept client
 /// certificates.
 pub async fn run(address: &str, folder: &Path) -> Result<(), Box<dyn Error>> {
-    let [authority, certificate, key] = ["ca.pem", "admin.pem", "admin.key"].map(|name| folder.join(name));
+    let [authority, certificate, key] =
+        ["ca.pem", "admin.pem", "admin.key"].map(|name| folder.join(name));
     let tls = TlsConfig::from_files(Some(&authority), Some((&certificate, &key)))?;
-    let admin = Client::connect([address], ClientConfig::default().tls(tls)).await?.admin();
-    admin.set_password("example", &Secret::new("correct horse"), 4096).await?;
+    let admin = Client::connect([address], ClientConfig::default().tls(tls))
+        .await?
+        .admin();
+    admin
+        .set_password("example", &Secret::new("correct horse"), 4096)
+        .await?;
 
     let config = ClientConfig::default()
         .tls(TlsConfig::from_files(Some(&authority), None)?)
         .credentials(Credentials::password("example", "correct horse"));
-    let topics = Client::connect([address], config).await?.admin().list_topics().await?;
+    let topics = Client::connect([address], config)
+        .await?
+        .admin()
+        .list_topics()
+        .await?;
     println!("the new user sees {} topics", topics.len());
     Ok(admin.delete_user("example").await?)
 }

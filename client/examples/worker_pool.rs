@@ -4,7 +4,8 @@
 
 use futures_util::{StreamExt, TryStreamExt};
 use raftline_client::{
-    Client, ClientConfig, ConsumedRecord, GroupConsumerConfig, NewTopic, Processed, ProducerConfig, Record,
+    Client, ClientConfig, ConsumedRecord, GroupConsumerConfig, NewTopic, Processed, ProducerConfig,
+    Record,
 };
 use std::time::Duration;
 
@@ -12,16 +13,25 @@ pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Failure> {
-    let address = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:9192".to_owned());
+    let address = std::env::args()
+        .nth(1)
+        .unwrap_or_else(|| "127.0.0.1:9192".to_owned());
     run(&Client::connect([address], ClientConfig::default()).await?).await
 }
 
 /// Runs the example on a topic that it creates and then deletes.
 pub async fn run(client: &Client) -> Result<(), Failure> {
-    client.admin().create_topic(&NewTopic::new("jobs").partitions(3)).await?;
+    client
+        .admin()
+        .create_topic(&NewTopic::new("jobs").partitions(3))
+        .await?;
     let producer = client.producer(ProducerConfig::default());
     for number in 0..100 {
-        drop(producer.send(Record::to("jobs").key(number.to_string()).value("work")).await?);
+        drop(
+            producer
+                .send(Record::to("jobs").key(number.to_string()).value("work"))
+                .await?,
+        );
     }
     producer.close().await?;
 
@@ -29,8 +39,11 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
     let config = GroupConsumerConfig::default().processed(Processed::WhenAcknowledged);
     let mut consumer = client.group_consumer("workers", ["jobs"], config);
     let done = &consumer.acknowledger();
-    let pool =
-        consumer.stream().take(100).err_into::<Failure>().try_for_each_concurrent(16, |job| async move {
+    let pool = consumer
+        .stream()
+        .take(100)
+        .err_into::<Failure>()
+        .try_for_each_concurrent(16, |job| async move {
             work_on(&job).await?;
             done.acknowledge(&job);
             Ok(())
@@ -40,7 +53,12 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
     // ANCHOR_END: pattern
 
     let group = client.admin().describe_group("workers").await?;
-    assert!(group.partitions.iter().all(|partition| partition.lag() == Some(0)));
+    assert!(
+        group
+            .partitions
+            .iter()
+            .all(|partition| partition.lag() == Some(0))
+    );
     println!("100 jobs are done and committed");
     Ok(client.admin().delete_topic("jobs").await?)
 }

@@ -114,7 +114,10 @@ enum Recipient<'a> {
 
 impl Admin {
     pub(crate) fn new(cluster: Arc<Cluster>) -> Self {
-        Self { cluster, isolation: Isolation::ReadUncommitted }
+        Self {
+            cluster,
+            isolation: Isolation::ReadUncommitted,
+        }
     }
 
     /// Returns an admin client that looks up offsets as a consumer with this isolation level does. With
@@ -161,7 +164,8 @@ impl Admin {
         partition: PartitionIndex,
         at: StartAt,
     ) -> Result<Offset, AdminError> {
-        self.offset_within(self.cluster.config.request_timeout, topic, partition, at).await
+        self.offset_within(self.cluster.config.request_timeout, topic, partition, at)
+            .await
     }
 
     async fn offset_within(
@@ -187,10 +191,15 @@ impl Admin {
         };
         let question = format!("get an offset of topic `{topic}` partition {partition}");
         let reply = self
-            .request_within(waited, &question, Recipient::Leader { topic, partition }, |mut stub| {
-                let request = request.clone();
-                async move { stub.list_offset(request).await }
-            })
+            .request_within(
+                waited,
+                &question,
+                Recipient::Leader { topic, partition },
+                |mut stub| {
+                    let request = request.clone();
+                    async move { stub.list_offset(request).await }
+                },
+            )
             .await?;
         Ok(Offset(reply.offset))
     }
@@ -207,10 +216,18 @@ impl Admin {
     ) -> Result<(), AdminError> {
         let to_node = to.map(NodeId::get);
         let question = format!("transfer the leadership of topic `{topic}` partition {partition}");
-        self.request(&question, Recipient::Leader { topic, partition }, |mut stub| {
-            let request = api::TransferRequest { topic: topic.to_owned(), partition: partition.0, to_node };
-            async move { stub.transfer(request).await }
-        })
+        self.request(
+            &question,
+            Recipient::Leader { topic, partition },
+            |mut stub| {
+                let request = api::TransferRequest {
+                    topic: topic.to_owned(),
+                    partition: partition.0,
+                    to_node,
+                };
+                async move { stub.transfer(request).await }
+            },
+        )
         .await?;
         Ok(())
     }
@@ -221,8 +238,14 @@ impl Admin {
     /// # Errors
     /// There is no such node, or it does not answer.
     pub async fn node_status(&self, node: NodeId) -> Result<NodeStatus, AdminError> {
-        self.request_status(node, api::NodeStatusRequest { groups: Vec::new(), without_safe_to_stop: true })
-            .await
+        self.request_status(
+            node,
+            api::NodeStatusRequest {
+                groups: Vec::new(),
+                without_safe_to_stop: true,
+            },
+        )
+        .await
     }
 
     /// Returns the status of a broker's replicas and peers, as [`Admin::node_status`] does. The broker also queries its
@@ -231,7 +254,8 @@ impl Admin {
     /// # Errors
     /// There is no such node, or it does not answer.
     pub async fn node_health(&self, node: NodeId) -> Result<NodeStatus, AdminError> {
-        self.request_status(node, api::NodeStatusRequest::default()).await
+        self.request_status(node, api::NodeStatusRequest::default())
+            .await
     }
 
     /// Returns a broker's resource usage since it started, or `None` if its version does not report it.
@@ -240,7 +264,10 @@ impl Admin {
     /// There is no such node, or it does not answer.
     pub async fn node_spent(&self, node: NodeId) -> Result<Option<Spent>, AdminError> {
         // Request only group 0, because an empty list would return every group.
-        let request = api::NodeStatusRequest { groups: vec![0], without_safe_to_stop: true };
+        let request = api::NodeStatusRequest {
+            groups: vec![0],
+            without_safe_to_stop: true,
+        };
         Ok(self.request_status(node, request).await?.spent)
     }
 
@@ -249,9 +276,12 @@ impl Admin {
         node: NodeId,
         request: api::NodeStatusRequest,
     ) -> Result<NodeStatus, AdminError> {
-        self.request_once(node, |mut stub| async move { stub.node_status(request).await })
-            .await
-            .map(Convert::convert)
+        self.request_once(
+            node,
+            |mut stub| async move { stub.node_status(request).await },
+        )
+        .await
+        .map(Convert::convert)
     }
 
     /// Sends a request to one broker without retries, so that the caller learns promptly that the broker is down.
@@ -278,11 +308,15 @@ impl Admin {
     /// # Errors
     /// [`ErrorCode::InvalidRequest`] lists the brokers that do not support the level or do not respond.
     pub async fn finalize_upgrade(&self, to: Option<u32>) -> Result<u32, AdminError> {
-        let request = api::FinalizeUpgradeRequest { feature_level: to.unwrap_or(0) };
+        let request = api::FinalizeUpgradeRequest {
+            feature_level: to.unwrap_or(0),
+        };
         let reply = self
-            .request("finalize the upgrade", Recipient::Controller, |mut stub| async move {
-                stub.finalize_upgrade(request).await
-            })
+            .request(
+                "finalize the upgrade",
+                Recipient::Controller,
+                |mut stub| async move { stub.finalize_upgrade(request).await },
+            )
             .await?;
         Ok(reply.feature_level)
     }
@@ -293,8 +327,9 @@ impl Admin {
     /// # Errors
     /// There is no such node, or it does not answer.
     pub async fn trust_clock(&self, node: NodeId) -> Result<Timestamp, AdminError> {
-        let asked = self
-            .request_once(node, |mut stub| async move { stub.trust_clock(api::TrustClockRequest {}).await });
+        let asked = self.request_once(node, |mut stub| async move {
+            stub.trust_clock(api::TrustClockRequest {}).await
+        });
         Ok(Timestamp(asked.await?.wall_time_ms))
     }
 
@@ -304,13 +339,26 @@ impl Admin {
         if let Some(stub) = self.cluster.node_stub(Purpose::Requests, node) {
             return Ok(stub);
         }
-        let refreshed = self.cluster.refresh(self.cluster.view().version, MissingTopic::Refuse);
+        let refreshed = self
+            .cluster
+            .refresh(self.cluster.view().version, MissingTopic::Refuse);
         // If the refresh fails, the lookup below reports the broker as unknown.
         let _ = tokio::time::timeout(at_most, refreshed).await;
-        self.cluster.node_stub(Purpose::Requests, node).ok_or_else(|| {
-            let known = self.cluster.view().brokers.keys().map(|node| node.get()).collect();
-            AdminError::UnknownNode { asked: node.get(), known }
-        })
+        self.cluster
+            .node_stub(Purpose::Requests, node)
+            .ok_or_else(|| {
+                let known = self
+                    .cluster
+                    .view()
+                    .brokers
+                    .keys()
+                    .map(|node| node.get())
+                    .collect();
+                AdminError::UnknownNode {
+                    asked: node.get(),
+                    known,
+                }
+            })
     }
 
     /// Sends a request, and retries until it succeeds, fails with a non-retriable error, or reaches the request
@@ -325,7 +373,8 @@ impl Admin {
         R: Reply,
         F: Future<Output = Result<tonic::Response<R>, tonic::Status>>,
     {
-        self.request_within(self.cluster.config.request_timeout, question, whom, call).await
+        self.request_within(self.cluster.config.request_timeout, question, whom, call)
+            .await
     }
 
     /// Sends a request, and retries until it succeeds, fails with a non-retriable error, or `waited` has elapsed.
@@ -340,7 +389,8 @@ impl Admin {
         R: Reply,
         F: Future<Output = Result<tonic::Response<R>, tonic::Status>>,
     {
-        self.request_on_session(waited, question, whom, |session| call(broker_stub(session))).await
+        self.request_on_session(waited, question, whom, |session| call(broker_stub(session)))
+            .await
     }
 
     /// Sends a request to any gRPC service, as [`Admin::request_within`] does.
@@ -359,7 +409,11 @@ impl Admin {
         let mut backoff = Backoff::new(&self.cluster.config);
         let mut last_failure =
             "not sent, because the timeout is too short. Raise the request timeout".to_owned();
-        let mut hint = if let Recipient::Coordinator(known) = whom { known.lock().take() } else { None };
+        let mut hint = if let Recipient::Coordinator(known) = whom {
+            known.lock().take()
+        } else {
+            None
+        };
         let mut was_refused = false;
         let mut silent: Option<String> = None;
         if let Recipient::Leader { topic, .. } = whom {
@@ -368,7 +422,12 @@ impl Admin {
         loop {
             let Some(left) = time_left(deadline) else {
                 let (question, may_be_done) = (question.to_owned(), R::CHANGES_STATE);
-                return Err(AdminError::TimedOut { question, waited, last_failure, may_be_done });
+                return Err(AdminError::TimedOut {
+                    question,
+                    waited,
+                    last_failure,
+                    may_be_done,
+                });
             };
             let hinted = hint.take();
             match self.target(&whom, hinted, silent.as_deref()) {
@@ -425,24 +484,35 @@ impl Admin {
     /// Fails if the partition that the request addresses does not exist, or if the client may not access it. In both
     /// cases, waiting for a leader would be futile.
     fn check_partition_exists(&self, whom: &Recipient<'_>) -> Result<(), AdminError> {
-        let Recipient::Leader { topic, partition } = whom else { return Ok(()) };
+        let Recipient::Leader { topic, partition } = whom else {
+            return Ok(());
+        };
         let view = self.cluster.view();
         if let Some(refusal) = view.denial(topic) {
             return Err(refusal.into());
         }
-        let known = view.topics.get(*topic).map_or(0, |topic| topic.partitions.len());
+        let known = view
+            .topics
+            .get(*topic)
+            .map_or(0, |topic| topic.partitions.len());
         if known > partition.0 as usize {
             return Ok(());
         }
         let message = match view.topics.get(*topic) {
             Some(_) => {
-                format!("topic `{topic}` has no partition {partition}: it has {known}, numbered from 0")
+                format!(
+                    "topic `{topic}` has no partition {partition}: it has {known}, numbered from 0"
+                )
             }
             None => {
                 format!("topic `{topic}` does not exist: check the name with `raftline topic list`")
             }
         };
-        Err(Refusal { code: ErrorCode::UnknownTopicOrPartition, message }.into())
+        Err(Refusal {
+            code: ErrorCode::UnknownTopicOrPartition,
+            message,
+        }
+        .into())
     }
 
     /// Waits for the response. Returns `None` if the broker stops responding and another broker can take the request.
@@ -464,7 +534,10 @@ impl Admin {
                 answer = &mut call => return Some(answer),
                 () = look_again => {}
             }
-            if self.target(whom, None, Some(address)).is_some_and(|(other, _)| other != address) {
+            if self
+                .target(whom, None, Some(address))
+                .is_some_and(|(other, _)| other != address)
+            {
                 return None;
             }
         }
@@ -480,24 +553,31 @@ impl Admin {
         silent: Option<&str>,
     ) -> Option<(String, Session)> {
         let view = self.cluster.view();
-        let node = hint.filter(|_| !matches!(whom, Recipient::Node(_))).or_else(|| match whom {
-            Recipient::Controller => view.controller,
-            Recipient::AnyBroker | Recipient::Coordinator(_) => None,
-            Recipient::Node(node) => Some(*node),
-            Recipient::Leader { topic, partition } => view.leader(topic, partition.0).map(|(node, _)| node),
-        });
+        let node = hint
+            .filter(|_| !matches!(whom, Recipient::Node(_)))
+            .or_else(|| match whom {
+                Recipient::Controller => view.controller,
+                Recipient::AnyBroker | Recipient::Coordinator(_) => None,
+                Recipient::Node(node) => Some(*node),
+                Recipient::Leader { topic, partition } => {
+                    view.leader(topic, partition.0).map(|(node, _)| node)
+                }
+            });
         let known = node.and_then(|node| view.brokers.get(&node).cloned());
         let address = match whom {
             Recipient::Leader { .. } | Recipient::Node(_) => known?,
-            Recipient::Controller | Recipient::AnyBroker | Recipient::Coordinator(_) => {
-                known.or_else(|| {
+            Recipient::Controller | Recipient::AnyBroker | Recipient::Coordinator(_) => known
+                .or_else(|| {
                     let mut candidates = self.cluster.candidates(None);
                     candidates.sort_by_key(|address| Some(address.as_str()) == silent);
                     candidates.into_iter().next()
-                })?
-            }
+                })?,
         };
-        let session = self.cluster.connections.session(Purpose::Requests, &address).ok()?;
+        let session = self
+            .cluster
+            .connections
+            .session(Purpose::Requests, &address)
+            .ok()?;
         Some((address, session))
     }
 }
@@ -507,7 +587,10 @@ impl Admin {
 fn node_error(node: NodeId, status: &tonic::Status) -> AdminError {
     let denial = final_refusal(status).filter(|refusal| refusal.code == ErrorCode::NotAuthorized);
     denial.map_or_else(
-        || AdminError::NodeSilent { node: node.get(), reason: describe_status(status) },
+        || AdminError::NodeSilent {
+            node: node.get(),
+            reason: describe_status(status),
+        },
         AdminError::from,
     )
 }

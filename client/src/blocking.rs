@@ -4,8 +4,8 @@
 
 use crate::{
     Admin, Client, ClientConfig, CommitError, ConnectError, ConsumeError, ConsumedRecord, Consumer,
-    ConsumerConfig, Delivery, DeliveryError, GroupConsumeError, GroupConsumer, GroupConsumerConfig, Producer,
-    ProducerConfig, Record, SendError, StartAt, Table, Ticket,
+    ConsumerConfig, Delivery, DeliveryError, GroupConsumeError, GroupConsumer, GroupConsumerConfig,
+    Producer, ProducerConfig, Record, SendError, StartAt, Table, Ticket,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,12 +30,21 @@ pub fn connect(
     brokers: impl IntoIterator<Item = impl Into<String>>,
     config: ClientConfig,
 ) -> Result<Blocking<Client>, ConnectError> {
-    let driven = Builder::new_current_thread().enable_all().build().expect("a runtime can be created");
+    let driven = Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .expect("a runtime can be created");
     let (runtime, (keeps_running, dropped)) = (driven.handle().clone(), oneshot::channel());
     let thread = std::thread::Builder::new().name("raftline-client".to_owned());
-    thread.spawn(move || driven.block_on(dropped)).expect("a thread can be started");
+    thread
+        .spawn(move || driven.block_on(dropped))
+        .expect("a thread can be started");
     let inner = runtime.block_on(Client::connect(brokers, config))?;
-    Ok(Blocking { inner, runtime, keeps_running: Arc::new(keeps_running) })
+    Ok(Blocking {
+        inner,
+        runtime,
+        keeps_running: Arc::new(keeps_running),
+    })
 }
 
 impl<T> Blocking<T> {
@@ -94,7 +103,9 @@ impl Blocking<Client> {
 impl Blocking<Producer> {
     /// Queues a record. Blocks while the producer is at its in-flight limit.
     pub fn send(&self, record: Record) -> Result<Blocking<Ticket>, SendError> {
-        self.runtime.block_on(self.inner.send(record)).map(|ticket| self.wrap(|_| ticket))
+        self.runtime
+            .block_on(self.inner.send(record))
+            .map(|ticket| self.wrap(|_| ticket))
     }
 
     /// Waits until every queued record is acknowledged or has failed.
@@ -122,9 +133,15 @@ impl Blocking<Consumer> {
     }
 
     /// Returns up to `records_max` records as soon as one is available, or none after `wait`.
-    pub fn poll(&mut self, records_max: usize, wait: Duration) -> Result<Vec<ConsumedRecord>, ConsumeError> {
-        self.call(async |consumer| tokio::time::timeout(wait, consumer.next_batch(records_max)).await)
-            .unwrap_or(Ok(Vec::new()))
+    pub fn poll(
+        &mut self,
+        records_max: usize,
+        wait: Duration,
+    ) -> Result<Vec<ConsumedRecord>, ConsumeError> {
+        self.call(async |consumer| {
+            tokio::time::timeout(wait, consumer.next_batch(records_max)).await
+        })
+        .unwrap_or(Ok(Vec::new()))
     }
 }
 
@@ -137,7 +154,9 @@ impl Blocking<GroupConsumer> {
         wait: Duration,
     ) -> Result<Vec<ConsumedRecord>, GroupConsumeError> {
         let first = self.runtime.block_on(self.inner.next_within(wait))?;
-        Ok(first.map(|first| self.inner.batch_from(first, records_max)).unwrap_or_default())
+        Ok(first
+            .map(|first| self.inner.batch_from(first, records_max))
+            .unwrap_or_default())
     }
 
     /// Commits the offsets of the processed records.

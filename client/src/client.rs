@@ -3,7 +3,9 @@
 use crate::admin::Admin;
 use crate::clock::{self, format_duration};
 use crate::cluster::{Backoff, Cluster, time_left};
-use crate::config::{ClientConfig, ConsumerConfig, GroupConsumerConfig, MissingTopic, ProducerConfig};
+use crate::config::{
+    ClientConfig, ConsumerConfig, GroupConsumerConfig, MissingTopic, ProducerConfig,
+};
 use crate::connection::{NOT_AUTHENTICATED, WRONG_PORT_PREFIXES};
 use crate::consumer::Consumer;
 use crate::error::{Attempt, Attempts, ConnectError};
@@ -45,7 +47,10 @@ impl Client {
         let waited = config.connect_timeout;
         let deadline = clock::monotonic() + waited;
         let mut backoff = Backoff::new(&config);
-        let cluster = Arc::new(Cluster::new(brokers.into_iter().map(Into::into).collect(), config)?);
+        let cluster = Arc::new(Cluster::new(
+            brokers.into_iter().map(Into::into).collect(),
+            config,
+        )?);
         let silent = |address: &String| Attempt {
             address: address.clone(),
             reason: format!("no answer within {}", format_duration(waited)),
@@ -56,18 +61,26 @@ impl Client {
                 Ok(Ok(_)) => return Ok(Self { cluster }),
                 Ok(Err(attempts)) => {
                     tried = attempts;
+                    if tried.0.iter().all(|attempt| {
+                        WRONG_PORT_PREFIXES
+                            .iter()
+                            .any(|it| attempt.reason.starts_with(it))
+                    }) {
+                        return Err(ConnectError::WrongPort { tried });
+                    }
                     if tried
                         .0
                         .iter()
-                        .all(|attempt| WRONG_PORT_PREFIXES.iter().any(|it| attempt.reason.starts_with(it)))
+                        .all(|attempt| attempt.reason.starts_with(NOT_AUTHENTICATED))
                     {
-                        return Err(ConnectError::WrongPort { tried });
-                    }
-                    if tried.0.iter().all(|attempt| attempt.reason.starts_with(NOT_AUTHENTICATED)) {
                         return Err(ConnectError::NotAuthenticated { tried });
                     }
-                    tokio::time::sleep(backoff.next_delay().min(time_left(deadline).unwrap_or_default()))
-                        .await;
+                    tokio::time::sleep(
+                        backoff
+                            .next_delay()
+                            .min(time_left(deadline).unwrap_or_default()),
+                    )
+                    .await;
                 }
                 Err(_) => break,
             }
@@ -106,7 +119,10 @@ impl Client {
         topics: impl IntoIterator<Item = impl Into<String>>,
         config: GroupConsumerConfig,
     ) -> Pipeline {
-        Pipeline::new(producer, self.group_consumer(group, topics, Pipeline::consumer_config(config)))
+        Pipeline::new(
+            producer,
+            self.group_consumer(group, topics, Pipeline::consumer_config(config)),
+        )
     }
 
     /// Creates a consumer with no assigned partitions.

@@ -32,7 +32,10 @@ pub(crate) struct View {
 impl View {
     /// Returns the authorisation error for a topic, if any. That error does not reveal whether the topic exists.
     pub(crate) fn denial(&self, topic: &str) -> Option<Refusal> {
-        self.refused.get(topic).filter(|refusal| refusal.code == ErrorCode::NotAuthorized).cloned()
+        self.refused
+            .get(topic)
+            .filter(|refusal| refusal.code == ErrorCode::NotAuthorized)
+            .cloned()
     }
 }
 
@@ -56,7 +59,11 @@ pub(crate) struct PartitionView {
 impl View {
     /// Returns a partition's leader and its address, if both are known.
     pub(crate) fn leader(&self, topic: &str, partition: u32) -> Option<(NodeId, &str)> {
-        let partition = self.topics.get(topic)?.partitions.get(usize::try_from(partition).ok()?)?;
+        let partition = self
+            .topics
+            .get(topic)?
+            .partitions
+            .get(usize::try_from(partition).ok()?)?;
         let leader = partition.leader?;
         Some((leader, self.brokers.get(&leader)?))
     }
@@ -132,10 +139,19 @@ impl Cluster {
         }
         let topics: Vec<String> = self.topics_in_use.read().iter().cloned().collect();
         // An empty list would request all topics. To get only the brokers, request a topic that cannot exist.
-        let topics = if topics.is_empty() { vec![NO_TOPIC.to_owned()] } else { topics };
-        let request =
-            api::MetadataRequest { topics, auto_create: missing == MissingTopic::Create, consistency: 0 };
-        let (reply, address) = self.fetch_merged_metadata(request, preferred.as_deref()).await?;
+        let topics = if topics.is_empty() {
+            vec![NO_TOPIC.to_owned()]
+        } else {
+            topics
+        };
+        let request = api::MetadataRequest {
+            topics,
+            auto_create: missing == MissingTopic::Create,
+            consistency: 0,
+        };
+        let (reply, address) = self
+            .fetch_merged_metadata(request, preferred.as_deref())
+            .await?;
         *preferred = Some(address);
         let next = Arc::new(merge(&view, reply));
         *self.view.write() = next.clone();
@@ -147,24 +163,35 @@ impl Cluster {
         self: &Arc<Self>,
         topics: Vec<String>,
     ) -> Result<api::MetadataReply, Attempts> {
-        let request = api::MetadataRequest { topics, auto_create: false, consistency: 0 };
+        let request = api::MetadataRequest {
+            topics,
+            auto_create: false,
+            consistency: 0,
+        };
         Ok(self.fetch_merged_metadata(request, None).await?.0)
     }
 
     pub(crate) fn node_stub(&self, purpose: Purpose, node: NodeId) -> Option<Stub> {
         let view = self.view();
-        self.connections.stub(purpose, view.brokers.get(&node)?).ok()
+        self.connections
+            .stub(purpose, view.brokers.get(&node)?)
+            .ok()
     }
 
     /// Caches the leader that an error response named for a partition. Ignores a leader that is not among the known
     /// brokers.
     pub(crate) fn note_leader(&self, topic: &str, partition: u32, leader: NodeId) {
         let mut view = self.view.write();
-        let Some(index) = usize::try_from(partition).ok() else { return };
+        let Some(index) = usize::try_from(partition).ok() else {
+            return;
+        };
         if !view.brokers.contains_key(&leader) {
             return;
         }
-        let known = view.topics.get(topic).and_then(|topic| topic.partitions.get(index));
+        let known = view
+            .topics
+            .get(topic)
+            .and_then(|topic| topic.partitions.get(index));
         if known.is_some_and(|partition| partition.leader != Some(leader))
             && let Some(topic) = Arc::make_mut(&mut view).topics.get_mut(topic)
         {
@@ -184,13 +211,23 @@ pub(crate) const NO_LEADER: &str = "no leader is known. Run `raftline cluster he
 /// wins.
 fn merge(old: &View, reply: api::MetadataReply) -> View {
     let count = reply.brokers.len();
-    let down = reply.brokers.iter().filter(|broker| !broker.alive).map(|broker| broker.grpc_address.clone());
+    let down = reply
+        .brokers
+        .iter()
+        .filter(|broker| !broker.alive)
+        .map(|broker| broker.grpc_address.clone());
     // A broker that sees at least half of the cluster as down is probably partitioned itself.
-    let down = Some(down.collect::<BTreeSet<_>>()).filter(|down| down.len() * 2 < count).unwrap_or_default();
+    let down = Some(down.collect::<BTreeSet<_>>())
+        .filter(|down| down.len() * 2 < count)
+        .unwrap_or_default();
     let mut next = View {
         version: old.version + 1,
         down,
-        brokers: reply.brokers.into_iter().map(|broker| (NodeId(broker.node), broker.grpc_address)).collect(),
+        brokers: reply
+            .brokers
+            .into_iter()
+            .map(|broker| (NodeId(broker.node), broker.grpc_address))
+            .collect(),
         controller: reply.coordinator_node.map(NodeId),
         ..View::default()
     };
@@ -202,11 +239,17 @@ fn merge(old: &View, reply: api::MetadataReply) -> View {
             next.refused.insert(topic.name, refusal(error));
             continue;
         }
-        let known = old.topics.get(&topic.name).filter(|known| known.id == topic.id);
+        let known = old
+            .topics
+            .get(&topic.name)
+            .filter(|known| known.id == topic.id);
         let mut partitions = topic.partitions;
         partitions.sort_unstable_by_key(|partition| partition.partition);
         let partitions = partitions.into_iter().enumerate().map(|(index, heard)| {
-            let heard = PartitionView { leader: heard.leader_node.map(NodeId), term: Term(heard.term) };
+            let heard = PartitionView {
+                leader: heard.leader_node.map(NodeId),
+                term: Term(heard.term),
+            };
             match known.and_then(|known| known.partitions.get(index)) {
                 // A higher term without a leader is not kept: it may belong to a lone candidate that then disappears.
                 Some(known) if known.term > heard.term && known.leader.is_some() => known.clone(),
@@ -224,12 +267,18 @@ fn merge(old: &View, reply: api::MetadataReply) -> View {
 }
 
 fn message_bytes_max(configs: &BTreeMap<String, String>) -> usize {
-    configs.get("max.message.bytes").and_then(|value| value.parse().ok()).unwrap_or(MESSAGE_BYTES_DEFAULT)
+    configs
+        .get("max.message.bytes")
+        .and_then(|value| value.parse().ok())
+        .unwrap_or(MESSAGE_BYTES_DEFAULT)
 }
 
 /// Converts a broker's error. An unknown code from a newer broker becomes `Unspecified` and keeps its message.
 pub(crate) fn refusal(error: api::Error) -> Refusal {
-    Refusal { code: error.code().convert(), message: error.message }
+    Refusal {
+        code: error.code().convert(),
+        message: error.message,
+    }
 }
 
 /// Bounded exponential backoff. Each delay is shortened by up to a third at random, so that clients do not all retry at
@@ -243,7 +292,11 @@ pub(crate) struct Backoff {
 
 impl Backoff {
     pub(crate) fn new(config: &ClientConfig) -> Self {
-        Self { next: config.backoff_min, min: config.backoff_min, max: config.backoff_max }
+        Self {
+            next: config.backoff_min,
+            min: config.backoff_min,
+            max: config.backoff_max,
+        }
     }
 
     /// Returns the next delay.
@@ -261,7 +314,9 @@ impl Backoff {
 
 /// Returns the time until `deadline`, or `None` once it has passed.
 pub(crate) fn time_left(deadline: tokio::time::Instant) -> Option<Duration> {
-    deadline.checked_duration_since(clock::monotonic()).filter(|left| !left.is_zero())
+    deadline
+        .checked_duration_since(clock::monotonic())
+        .filter(|left| !left.is_zero())
 }
 
 #[cfg(test)]
@@ -269,14 +324,22 @@ mod tests {
     use super::*;
 
     fn reply(term: u64, leader: Option<u32>, id: &str) -> api::MetadataReply {
-        let partition = api::PartitionInfo { term, leader_node: leader, ..Default::default() };
+        let partition = api::PartitionInfo {
+            term,
+            leader_node: leader,
+            ..Default::default()
+        };
         let topic = api::TopicInfo {
             name: "t".into(),
             id: id.into(),
             partitions: vec![partition],
             ..Default::default()
         };
-        let broker = |node| api::BrokerInfo { node, grpc_address: format!("b:{node}"), ..Default::default() };
+        let broker = |node| api::BrokerInfo {
+            node,
+            grpc_address: format!("b:{node}"),
+            ..Default::default()
+        };
         api::MetadataReply {
             brokers: vec![broker(1), broker(2)],
             topics: vec![topic],
@@ -290,9 +353,17 @@ mod tests {
         let view = merge(&view, reply(4, Some(1), "a"));
         assert_eq!(view.leader("t", 0), Some((NodeId(2), "b:2")));
         let view = merge(&view, reply(6, None, "a"));
-        assert_eq!(view.leader("t", 0), None, "a newer term without a leader wins");
+        assert_eq!(
+            view.leader("t", 0),
+            None,
+            "a newer term without a leader wins"
+        );
         let view = merge(&view, reply(5, Some(2), "a"));
-        assert_eq!(view.leader("t", 0), Some((NodeId(2), "b:2")), "its candidate has gone");
+        assert_eq!(
+            view.leader("t", 0),
+            Some((NodeId(2), "b:2")),
+            "its candidate has gone"
+        );
     }
 
     #[test]
@@ -311,11 +382,17 @@ mod tests {
                 alive: *alive,
                 ..api::BrokerInfo::default()
             });
-            let reply = api::MetadataReply { brokers: brokers.collect(), ..api::MetadataReply::default() };
+            let reply = api::MetadataReply {
+                brokers: brokers.collect(),
+                ..api::MetadataReply::default()
+            };
             Vec::from_iter(merge(&View::default(), reply).down)
         };
         assert_eq!(down_of(&[true, false, true]), ["b:2"]);
-        assert!(down_of(&[true, false, false]).is_empty(), "the first is cut off");
+        assert!(
+            down_of(&[true, false, false]).is_empty(),
+            "the first is cut off"
+        );
     }
 
     #[test]

@@ -66,7 +66,10 @@ impl ClientConfig {
     /// Sets the name that identifies this client in quotas and the audit log.
     #[must_use]
     pub fn client_id(self, client_id: impl Into<String>) -> Self {
-        Self { client_id: Some(client_id.into()), ..self }
+        Self {
+            client_id: Some(client_id.into()),
+            ..self
+        }
     }
 }
 
@@ -165,7 +168,10 @@ impl ProducerConfig {
     /// Sets the partitioner for records without an explicit partition.
     #[must_use]
     pub fn partitioner(self, partitioner: impl Partitioner) -> Self {
-        Self { partitioner: Some(Hook(Arc::new(partitioner))), ..self }
+        Self {
+            partitioner: Some(Hook(Arc::new(partitioner))),
+            ..self
+        }
     }
 
     /// Adds an interceptor. Interceptors run in the order in which they were added.
@@ -349,13 +355,19 @@ impl GroupConsumerConfig {
     /// Subscribes to the topics that match a regular expression, in addition to the named ones.
     #[must_use]
     pub fn pattern(self, pattern: impl Into<String>) -> Self {
-        Self { pattern: Some(pattern.into()), ..self }
+        Self {
+            pattern: Some(pattern.into()),
+            ..self
+        }
     }
 
     /// Enables static membership with this instance id.
     #[must_use]
     pub fn instance_id(self, instance_id: impl Into<String>) -> Self {
-        Self { instance_id: Some(instance_id.into()), ..self }
+        Self {
+            instance_id: Some(instance_id.into()),
+            ..self
+        }
     }
 
     /// Runs `hook` as a task whenever partitions are assigned, revoked or lost. The consumer returns no records meanwhile,
@@ -365,6 +377,9 @@ impl GroupConsumerConfig {
         self,
         hook: impl Fn(Rebalance) -> F + Send + Sync + 'static,
     ) -> Self {
-        Self { on_rebalance: Some(Hook(Arc::new(move |rebalance| Box::pin(hook(rebalance))))), ..self }
+        Self {
+            on_rebalance: Some(Hook(Arc::new(move |rebalance| Box::pin(hook(rebalance))))),
+            ..self
+        }
     }
 }

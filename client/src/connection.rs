@@ -5,7 +5,8 @@ use crate::config::ClientConfig;
 use crate::error::{ConnectError, Refusal};
 use crate::limits::{
     CONNECTION_WINDOW_BYTES, CONSUMER_KEEP_ALIVE, CONSUMER_WINDOW_BYTES, KEEP_ALIVE_INTERVAL,
-    KEEP_ALIVE_TIMEOUT, STREAM_WINDOW_BYTES, SUBSCRIPTION_WINDOW_BYTES, SUBSCRIPTIONS_PER_CONNECTION,
+    KEEP_ALIVE_TIMEOUT, STREAM_WINDOW_BYTES, SUBSCRIPTION_WINDOW_BYTES,
+    SUBSCRIPTIONS_PER_CONNECTION,
 };
 use crate::session::Session;
 use crate::wire::ErrorCode;
@@ -53,7 +54,11 @@ pub(crate) struct Connections {
 
 impl Connections {
     pub(crate) fn new(config: &ClientConfig) -> Self {
-        Self { config: config.clone(), channels: Mutex::default(), slots: Mutex::default() }
+        Self {
+            config: config.clone(),
+            channels: Mutex::default(),
+            slots: Mutex::default(),
+        }
     }
 
     /// Returns the stub for `address` (`host:port`). The connection opens on the first call.
@@ -82,11 +87,15 @@ impl Connections {
         &self,
         address: &str,
     ) -> Result<(Stub, SubscriptionSlot), ConnectError> {
-        self.reserve_stream(address).map(|(session, slot)| (broker_stub(session), slot))
+        self.reserve_stream(address)
+            .map(|(session, slot)| (broker_stub(session), slot))
     }
 
     /// Reserves an HTTP/2 stream as [`Self::reserve_subscription`] does, for a long call to any gRPC service.
-    pub(crate) fn reserve_stream(&self, address: &str) -> Result<(Session, SubscriptionSlot), ConnectError> {
+    pub(crate) fn reserve_stream(
+        &self,
+        address: &str,
+    ) -> Result<(Session, SubscriptionSlot), ConnectError> {
         self.reserve(Purpose::Subscriptions, address)
     }
 
@@ -105,21 +114,34 @@ impl Connections {
     ) -> Result<(Session, SubscriptionSlot), ConnectError> {
         let mut seats = self.slots.lock();
         let connections = seats.entry(address.to_owned()).or_default();
-        let with_room =
-            connections.iter().position(|taken| Arc::strong_count(taken) <= SUBSCRIPTIONS_PER_CONNECTION);
+        let with_room = connections
+            .iter()
+            .position(|taken| Arc::strong_count(taken) <= SUBSCRIPTIONS_PER_CONNECTION);
         let nth = with_room.unwrap_or(connections.len());
         connections.resize_with(connections.len().max(nth + 1), Arc::default);
-        Ok((self.session(purpose(nth), address)?, SubscriptionSlot { _taken: Arc::clone(&connections[nth]) }))
+        Ok((
+            self.session(purpose(nth), address)?,
+            SubscriptionSlot {
+                _taken: Arc::clone(&connections[nth]),
+            },
+        ))
     }
 
     fn endpoint(&self, purpose: Purpose, address: &str) -> Result<Endpoint, ConnectError> {
-        let invalid = |reason: String| ConnectError::InvalidAddress { address: address.to_owned(), reason };
-        let (host, port) = address.rsplit_once(':').ok_or_else(|| invalid("the port is missing".into()))?;
+        let invalid = |reason: String| ConnectError::InvalidAddress {
+            address: address.to_owned(),
+            reason,
+        };
+        let (host, port) = address
+            .rsplit_once(':')
+            .ok_or_else(|| invalid("the port is missing".into()))?;
         if host.is_empty() || port.parse::<u16>().is_err() {
             return Err(invalid("expected a host, a colon and a port number".into()));
         }
         let (stream_window, connection_window) = match purpose {
-            Purpose::Requests | Purpose::Queues(_) => (STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES),
+            Purpose::Requests | Purpose::Queues(_) => {
+                (STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES)
+            }
             Purpose::Subscriptions(_) => (SUBSCRIPTION_WINDOW_BYTES, CONSUMER_WINDOW_BYTES),
         };
         let (interval, timeout) = match purpose {
@@ -154,7 +176,8 @@ pub(crate) const LOGIN_INTERRUPTED: &str = "the broker ended the SCRAM login bef
     again, and check that the broker is running";
 
 /// The failure reason for a streaming call that the broker ended without an error.
-pub(crate) const BROKER_DISCONNECTED: &str = "the broker disconnected, possibly because it is shutting down";
+pub(crate) const BROKER_DISCONNECTED: &str =
+    "the broker disconnected, possibly because it is shutting down";
 
 /// The prefix of an authentication failure's message. Retrying such a failure does not help.
 pub(crate) const NOT_AUTHENTICATED: &str = "not authenticated: ";
@@ -166,7 +189,10 @@ pub(crate) fn final_refusal(status: &tonic::Status) -> Option<Refusal> {
         tonic::Code::Unauthenticated | tonic::Code::PermissionDenied => ErrorCode::NotAuthorized,
         _ => return None,
     };
-    Some(Refusal { code, message: describe_status(status) })
+    Some(Refusal {
+        code,
+        message: describe_status(status),
+    })
 }
 
 /// The beginning of the explanation that a broker's HTTP listener sends to a gRPC client.
@@ -187,13 +213,20 @@ pub(crate) fn describe_status(status: &tonic::Status) -> String {
         source = error.source();
     }
     // Two libraries wrap the broker's message in their own text.
-    if let Some(at) = WRONG_PORT_PREFIXES.iter().find_map(|prefix| text.find(prefix)) {
+    if let Some(at) = WRONG_PORT_PREFIXES
+        .iter()
+        .find_map(|prefix| text.find(prefix))
+    {
         return text[at..].trim_end_matches(['"', ')']).to_owned();
     }
     if status.code() == tonic::Code::Unauthenticated {
         return format!("{NOT_AUTHENTICATED}{text}");
     }
-    if text.is_empty() { format!("the connection ended ({})", status.code()) } else { text }
+    if text.is_empty() {
+        format!("the connection ended ({})", status.code())
+    } else {
+        text
+    }
 }
 
 #[cfg(test)]
@@ -203,9 +236,15 @@ mod tests {
     #[tokio::test]
     async fn subscriptions_open_another_connection_only_when_all_are_full() {
         let connections = Connections::new(&ClientConfig::default());
-        let seat = || connections.reserve_subscription("127.0.0.1:9192").expect("an address");
+        let seat = || {
+            connections
+                .reserve_subscription("127.0.0.1:9192")
+                .expect("an address")
+        };
         let count = || connections.channels.lock().len();
-        let mut held: Vec<_> = (0..2 * SUBSCRIPTIONS_PER_CONNECTION).map(|_| seat()).collect();
+        let mut held: Vec<_> = (0..2 * SUBSCRIPTIONS_PER_CONNECTION)
+            .map(|_| seat())
+            .collect();
         assert_eq!(count(), 2);
         drop(held.swap_remove(0));
         held.push(seat());
@@ -218,9 +257,15 @@ mod tests {
     async fn invalid_address_is_named_in_the_error() {
         let connections = Connections::new(&ClientConfig::default());
         for address in ["localhost", ":9192", "host:port", "host:70000", "ho st:1"] {
-            let error = connections.stub(Purpose::Requests, address).expect_err(address);
+            let error = connections
+                .stub(Purpose::Requests, address)
+                .expect_err(address);
             assert!(error.to_string().contains(address), "{error}");
         }
-        assert!(connections.stub(Purpose::Requests, "127.0.0.1:9192").is_ok());
+        assert!(
+            connections
+                .stub(Purpose::Requests, "127.0.0.1:9192")
+                .is_ok()
+        );
     }
 }

@@ -80,9 +80,25 @@ struct Assigned {
 }
 
 impl Assigned {
-    fn new(generation: u64, task: Option<AbortHandle>, start: StartAt, raft_group: Option<u64>) -> Self {
-        let position = if let StartAt::Offset(offset) = start { Some(offset) } else { None };
-        Self { generation, task, start, position, high_watermark: None, raft_group }
+    fn new(
+        generation: u64,
+        task: Option<AbortHandle>,
+        start: StartAt,
+        raft_group: Option<u64>,
+    ) -> Self {
+        let position = if let StartAt::Offset(offset) = start {
+            Some(offset)
+        } else {
+            None
+        };
+        Self {
+            generation,
+            task,
+            start,
+            position,
+            high_watermark: None,
+            raft_group,
+        }
     }
 }
 
@@ -95,7 +111,10 @@ impl Drop for Assigned {
 #[derive(Debug)]
 enum Message {
     Chunk(Chunk),
-    Failed { generation: u64, error: ConsumeError },
+    Failed {
+        generation: u64,
+        error: ConsumeError,
+    },
 }
 
 /// The batches of one subscription response, in offset order.
@@ -116,7 +135,9 @@ struct Chunk {
 impl Consumer {
     pub(crate) fn new(cluster: Arc<Cluster>, config: ConsumerConfig) -> Self {
         let (sender, messages) = mpsc::channel(CHUNKS_AHEAD_MAX);
-        let budget = Arc::new(Semaphore::new(config.prefetch_bytes.clamp(1, u32::MAX as usize)));
+        let budget = Arc::new(Semaphore::new(
+            config.prefetch_bytes.clamp(1, u32::MAX as usize),
+        ));
         Self {
             cluster,
             config,
@@ -133,7 +154,12 @@ impl Consumer {
 
     /// Assigns a partition and reads it from `start`, or seeks there if it is already assigned. [`Consumer::next`] reports
     /// any failure. Must be called within a tokio runtime, because it spawns a task.
-    pub fn assign(&mut self, topic: impl Into<Arc<str>>, partition: PartitionIndex, start: StartAt) {
+    pub fn assign(
+        &mut self,
+        topic: impl Into<Arc<str>>,
+        partition: PartitionIndex,
+        start: StartAt,
+    ) {
         self.subscribe(topic.into(), partition, start, None);
     }
 
@@ -182,12 +208,17 @@ impl Consumer {
         let first_version = view.version;
         let partitions = loop {
             if let Some(known) = view.topics.get(&*topic) {
-                break u32::try_from(known.partitions.len()).expect("partition numbers have 32 bits");
+                break u32::try_from(known.partitions.len())
+                    .expect("partition numbers have 32 bits");
             }
             if time_left(deadline).is_none() {
                 let waited = self.config.unknown_timeout;
                 let partition = PartitionIndex(0);
-                return Err(ConsumeError::UnknownPartition { topic: topic.to_string(), partition, waited });
+                return Err(ConsumeError::UnknownPartition {
+                    topic: topic.to_string(),
+                    partition,
+                    waited,
+                });
             }
             if let Some(refusal) = view.denial(&topic).filter(|_| view.version > first_version) {
                 return Err(ConsumeError::Refused {
@@ -199,7 +230,11 @@ impl Consumer {
             if view.refused.contains_key(&*topic) {
                 tokio::time::sleep(backoff.next_delay()).await;
             }
-            match self.cluster.refresh(view.version, MissingTopic::Refuse).await {
+            match self
+                .cluster
+                .refresh(view.version, MissingTopic::Refuse)
+                .await
+            {
                 Ok(newer) => view = newer,
                 Err(_) => tokio::time::sleep(backoff.next_delay()).await,
             }
@@ -224,7 +259,12 @@ impl Consumer {
     ///
     /// # Errors
     /// [`ConsumeError::NotAssigned`].
-    pub fn seek(&mut self, topic: &str, partition: PartitionIndex, to: StartAt) -> Result<(), ConsumeError> {
+    pub fn seek(
+        &mut self,
+        topic: &str,
+        partition: PartitionIndex,
+        to: StartAt,
+    ) -> Result<(), ConsumeError> {
         match self.find(topic, partition)?.task {
             Some(_) => self.assign(topic, partition, to),
             None => self.pause_at(topic, partition, to, None),
@@ -239,11 +279,14 @@ impl Consumer {
     /// # Errors
     /// [`ConsumeError::NotAssigned`].
     pub fn pause(&mut self, topic: &str, partition: PartitionIndex) -> Result<(), ConsumeError> {
-        let Assigned { start, raft_group, .. } = *self.find(topic, partition)?;
+        let Assigned {
+            start, raft_group, ..
+        } = *self.find(topic, partition)?;
         self.pause_at(
             topic,
             partition,
-            self.position(topic, partition).map_or(start, StartAt::Offset),
+            self.position(topic, partition)
+                .map_or(start, StartAt::Offset),
             raft_group,
         );
         Ok(())
@@ -254,32 +297,56 @@ impl Consumer {
     /// # Errors
     /// [`ConsumeError::NotAssigned`].
     pub fn resume(&mut self, topic: &str, partition: PartitionIndex) -> Result<(), ConsumeError> {
-        if let Assigned { task: None, start, raft_group, .. } = *self.find(topic, partition)? {
+        if let Assigned {
+            task: None,
+            start,
+            raft_group,
+            ..
+        } = *self.find(topic, partition)?
+        {
             self.subscribe(topic.into(), partition, start, raft_group);
         }
         Ok(())
     }
 
-    fn pause_at(&mut self, topic: &str, partition: PartitionIndex, start: StartAt, raft_group: Option<u64>) {
+    fn pause_at(
+        &mut self,
+        topic: &str,
+        partition: PartitionIndex,
+        start: StartAt,
+        raft_group: Option<u64>,
+    ) {
         self.unassign(topic, partition);
         self.generation += 1;
-        self.assigned
-            .insert((topic.into(), partition), Assigned::new(self.generation, None, start, raft_group));
+        self.assigned.insert(
+            (topic.into(), partition),
+            Assigned::new(self.generation, None, start, raft_group),
+        );
     }
 
     /// Reads a partition again from `offset`. Unlike a seek, this still detects that the topic was recreated.
     pub(crate) fn rewind(&mut self, of: &TopicPartition, offset: Offset) {
-        self.subscribe(of.topic.clone(), of.partition, StartAt::Offset(offset), self.raft_group(of));
+        self.subscribe(
+            of.topic.clone(),
+            of.partition,
+            StartAt::Offset(offset),
+            self.raft_group(of),
+        );
     }
 
     pub(crate) fn raft_group(&self, of: &TopicPartition) -> Option<u64> {
-        self.assigned.get(&(of.topic.clone(), of.partition))?.raft_group
+        self.assigned
+            .get(&(of.topic.clone(), of.partition))?
+            .raft_group
     }
 
     fn find(&self, topic: &str, partition: PartitionIndex) -> Result<&Assigned, ConsumeError> {
         self.assigned
             .get(&(Arc::from(topic), partition))
-            .ok_or_else(|| ConsumeError::NotAssigned { topic: topic.to_owned(), partition })
+            .ok_or_else(|| ConsumeError::NotAssigned {
+                topic: topic.to_owned(),
+                partition,
+            })
     }
 
     /// Returns the offset of the next record, or `None` if the partition is not assigned or its position is not known yet.
@@ -287,7 +354,10 @@ impl Consumer {
     pub fn position(&self, topic: &str, partition: PartitionIndex) -> Option<Offset> {
         let assigned = self.assigned.get(&(Arc::from(topic), partition))?;
         let being_read = |chunk: &&Chunk| &*chunk.topic == topic && chunk.partition == partition;
-        match (self.chunk.as_ref().filter(being_read), self.records.as_slice().first()) {
+        match (
+            self.chunk.as_ref().filter(being_read),
+            self.records.as_slice().first(),
+        ) {
             (Some(_), Some(record)) => Some(record.offset),
             _ => assigned.position,
         }
@@ -296,7 +366,9 @@ impl Consumer {
     /// Returns the partition's high watermark, as last reported by the broker.
     #[must_use]
     pub fn high_watermark(&self, topic: &str, partition: PartitionIndex) -> Option<Offset> {
-        self.assigned.get(&(Arc::from(topic), partition))?.high_watermark
+        self.assigned
+            .get(&(Arc::from(topic), partition))?
+            .high_watermark
     }
 
     /// Waits for the next record from any assigned partition. Cancel safe: dropping the future loses no records.
@@ -312,7 +384,10 @@ impl Consumer {
     ///
     /// # Errors
     /// As [`Consumer::next`]. Records that precede an error are returned first.
-    pub async fn next_batch(&mut self, records_max: usize) -> Result<Vec<ConsumedRecord>, ConsumeError> {
+    pub async fn next_batch(
+        &mut self,
+        records_max: usize,
+    ) -> Result<Vec<ConsumedRecord>, ConsumeError> {
         let mut records = vec![self.next().await?];
         records.extend(self.read_ahead().take(records_max.saturating_sub(1)));
         Ok(records)
@@ -329,13 +404,16 @@ impl Consumer {
         })
     }
 
-    fn poll_record(&mut self, context: &mut Context<'_>) -> Poll<Result<ConsumedRecord, ConsumeError>> {
+    fn poll_record(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<ConsumedRecord, ConsumeError>> {
         loop {
             if let Some(record) = self.next_ready()? {
                 return Poll::Ready(Ok(record));
             }
-            let message =
-                ready!(self.messages.poll_recv(context)).expect("the consumer itself holds a sender");
+            let message = ready!(self.messages.poll_recv(context))
+                .expect("the consumer itself holds a sender");
             self.handle_message(message)?;
         }
     }
@@ -364,7 +442,9 @@ impl Consumer {
             if let Some(record) = self.records.next() {
                 return Ok(Some(self.intercepted(record)));
             }
-            let Some(chunk) = &mut self.chunk else { return Ok(None) };
+            let Some(chunk) = &mut self.chunk else {
+                return Ok(None);
+            };
             let Some(batch) = chunk.batches.pop_front() else {
                 self.chunk = None;
                 return Ok(None);
@@ -394,7 +474,12 @@ impl Consumer {
                         assigned.generation = self.generation;
                     }
                     let topic = key.0.to_string();
-                    return Err(ConsumeError::Corrupt { topic, partition: key.1, offset, reason });
+                    return Err(ConsumeError::Corrupt {
+                        topic,
+                        partition: key.1,
+                        offset,
+                        reason,
+                    });
                 }
             }
         }
@@ -412,8 +497,12 @@ impl Consumer {
     fn handle_message(&mut self, message: Message) -> Result<(), ConsumeError> {
         match message {
             Message::Chunk(chunk) => {
-                let assigned = self.assigned.get_mut(&(chunk.topic.clone(), chunk.partition));
-                if let Some(assigned) = assigned.filter(|assigned| assigned.generation == chunk.generation) {
+                let assigned = self
+                    .assigned
+                    .get_mut(&(chunk.topic.clone(), chunk.partition));
+                if let Some(assigned) =
+                    assigned.filter(|assigned| assigned.generation == chunk.generation)
+                {
                     assigned.high_watermark = Some(chunk.high_watermark);
                     assigned.raft_group = chunk.raft_group;
                     assigned.position.get_or_insert(chunk.next);
@@ -422,7 +511,10 @@ impl Consumer {
                 Ok(())
             }
             Message::Failed { generation, error } => {
-                let current = self.assigned.values().any(|assigned| assigned.generation == generation);
+                let current = self
+                    .assigned
+                    .values()
+                    .any(|assigned| assigned.generation == generation);
                 if current { Err(error) } else { Ok(()) }
             }
         }

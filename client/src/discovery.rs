@@ -24,8 +24,11 @@ impl Cluster {
         for address in brokers_to_query(&reply) {
             let cluster = self.clone();
             // This follow-up request must not create topics.
-            let request =
-                api::MetadataRequest { topics: request.topics.clone(), auto_create: false, consistency: 0 };
+            let request = api::MetadataRequest {
+                topics: request.topics.clone(),
+                auto_create: false,
+                consistency: 0,
+            };
             asked.spawn(async move { cluster.fetch_from(&address, request).await });
         }
         let complete = async {
@@ -55,10 +58,18 @@ impl Cluster {
             return Ok(first);
         }
         // No cluster id: this broker's metadata may be corrupt or still catching up, so try the others.
-        let others = self.candidates(None).into_iter().filter(|address| *address != first.1).collect();
+        let others = self
+            .candidates(None)
+            .into_iter()
+            .filter(|address| *address != first.1)
+            .collect();
         let knowing = first_response(others, |address| {
             let reply = ask(address);
-            async { Some(reply.await?).filter(|reply| !reply.cluster_id.is_empty()).ok_or_else(String::new) }
+            async {
+                Some(reply.await?)
+                    .filter(|reply| !reply.cluster_id.is_empty())
+                    .ok_or_else(String::new)
+            }
         });
         Ok(tokio::time::timeout(METADATA_HEDGE_DELAY, knowing)
             .await
@@ -72,8 +83,10 @@ impl Cluster {
         address: &str,
         request: api::MetadataRequest,
     ) -> Result<api::MetadataReply, String> {
-        let mut stub =
-            self.connections.stub(Purpose::Requests, address).map_err(|error| error.to_string())?;
+        let mut stub = self
+            .connections
+            .stub(Purpose::Requests, address)
+            .map_err(|error| error.to_string())?;
         match tokio::time::timeout(METADATA_ATTEMPT_TIMEOUT, stub.metadata(request)).await {
             Ok(Ok(reply)) => Ok(reply.into_inner()),
             Ok(Err(status)) => Err(describe_status(&status)),
@@ -92,9 +105,14 @@ impl Cluster {
                 auto_create: false,
                 consistency: 0,
             };
-            let Ok(mut stub) = self.connections.stub(Purpose::Requests, address) else { return };
+            let Ok(mut stub) = self.connections.stub(Purpose::Requests, address) else {
+                return;
+            };
             // An error counts as a response: the caller's own request will get that error too.
-            if tokio::time::timeout(SILENCE_MAX, stub.metadata(request)).await.is_err() {
+            if tokio::time::timeout(SILENCE_MAX, stub.metadata(request))
+                .await
+                .is_err()
+            {
                 return;
             }
             pause = SILENCE_MAX;
@@ -159,12 +177,19 @@ where
 fn brokers_to_query(reply: &api::MetadataReply) -> Vec<String> {
     let partitions = reply.topics.iter().flat_map(|topic| &topic.partitions);
     let leaderless = partitions.filter(|partition| partition.leader_node.is_none());
-    let nodes: BTreeSet<u32> = leaderless.flat_map(|partition| partition.replicas.iter().copied()).collect();
+    let nodes: BTreeSet<u32> = leaderless
+        .flat_map(|partition| partition.replicas.iter().copied())
+        .collect();
     let knowing = |broker: &&api::BrokerInfo| {
         let may_know = nodes.contains(&broker.node) || reply.coordinator_node.is_none();
         may_know && broker.node != reply.answering_node
     };
-    reply.brokers.iter().filter(knowing).map(|broker| broker.grpc_address.clone()).collect()
+    reply
+        .brokers
+        .iter()
+        .filter(knowing)
+        .map(|broker| broker.grpc_address.clone())
+        .collect()
 }
 
 /// Updates the leaders in `reply` from the response `other`. A leader is copied if its term is higher, or if the terms
@@ -174,8 +199,14 @@ fn learn_leaders(reply: &mut api::MetadataReply, other: api::MetadataReply) {
     for partition in other.topics.into_iter().flat_map(|topic| topic.partitions) {
         known.insert(partition.group, partition);
     }
-    for partition in reply.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-        let Some(other) = known.get(&partition.group) else { continue };
+    for partition in reply
+        .topics
+        .iter_mut()
+        .flat_map(|topic| &mut topic.partitions)
+    {
+        let Some(other) = known.get(&partition.group) else {
+            continue;
+        };
         let newer = other.term > partition.term;
         let more = other.term == partition.term && partition.leader_node.is_none();
         if newer || more {
@@ -189,14 +220,19 @@ mod tests {
     use super::*;
 
     fn reply(answering_node: u32, partitions: &[(u64, u64, Option<u32>)]) -> api::MetadataReply {
-        let partitions = partitions.iter().map(|(group, term, leader_node)| api::PartitionInfo {
-            group: *group,
-            term: *term,
-            leader_node: *leader_node,
-            replicas: vec![2, 3],
-            ..api::PartitionInfo::default()
-        });
-        let topic = api::TopicInfo { partitions: partitions.collect(), ..api::TopicInfo::default() };
+        let partitions = partitions
+            .iter()
+            .map(|(group, term, leader_node)| api::PartitionInfo {
+                group: *group,
+                term: *term,
+                leader_node: *leader_node,
+                replicas: vec![2, 3],
+                ..api::PartitionInfo::default()
+            });
+        let topic = api::TopicInfo {
+            partitions: partitions.collect(),
+            ..api::TopicInfo::default()
+        };
         let broker = |node| api::BrokerInfo {
             node,
             grpc_address: format!("b:{node}"),
@@ -213,24 +249,54 @@ mod tests {
     }
 
     fn leaders(reply: &api::MetadataReply) -> Vec<Option<u32>> {
-        reply.topics[0].partitions.iter().map(|partition| partition.leader_node).collect()
+        reply.topics[0]
+            .partitions
+            .iter()
+            .map(|partition| partition.leader_node)
+            .collect()
     }
 
     #[test]
     fn replicas_are_queried_for_unknown_leaders() {
-        assert_eq!(brokers_to_query(&reply(1, &[(7, 0, None)])), ["b:2", "b:3"], "3 is down for 1");
+        assert_eq!(
+            brokers_to_query(&reply(1, &[(7, 0, None)])),
+            ["b:2", "b:3"],
+            "3 is down for 1"
+        );
         assert!(brokers_to_query(&reply(1, &[(7, 1, Some(2))])).is_empty());
         assert_eq!(brokers_to_query(&reply(2, &[(7, 0, None)])), ["b:3"]);
-        let without_coordinator = api::MetadataReply { coordinator_node: None, ..reply(1, &[]) };
-        assert_eq!(brokers_to_query(&without_coordinator), ["b:2", "b:3", "b:4"]);
+        let without_coordinator = api::MetadataReply {
+            coordinator_node: None,
+            ..reply(1, &[])
+        };
+        assert_eq!(
+            brokers_to_query(&without_coordinator),
+            ["b:2", "b:3", "b:4"]
+        );
     }
 
     #[test]
     fn newer_terms_win() {
-        let mut ours = reply(1, &[(7, 0, None), (8, 5, Some(2)), (9, 5, Some(2)), (10, 5, None)]);
+        let mut ours = reply(
+            1,
+            &[
+                (7, 0, None),
+                (8, 5, Some(2)),
+                (9, 5, Some(2)),
+                (10, 5, None),
+            ],
+        );
         learn_leaders(
             &mut ours,
-            reply(2, &[(7, 3, Some(3)), (8, 4, Some(3)), (9, 6, None), (10, 5, Some(2))]),
+            reply(
+                2,
+                &[
+                    (7, 3, Some(3)),
+                    (8, 4, Some(3)),
+                    (9, 6, None),
+                    (10, 5, Some(2)),
+                ],
+            ),
         );
         assert_eq!(leaders(&ours), [Some(3), Some(2), None, Some(2)]);
     }

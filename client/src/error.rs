@@ -38,7 +38,11 @@ impl fmt::Display for Attempts {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (position, attempt) in self.0.iter().enumerate() {
             let separator = if position == 0 { "" } else { "; " };
-            write!(formatter, "{separator}{}: {}", attempt.address, attempt.reason)?;
+            write!(
+                formatter,
+                "{separator}{}: {}",
+                attempt.address, attempt.reason
+            )?;
         }
         Ok(())
     }
@@ -264,7 +268,10 @@ pub enum ConsumeError {
         "topic `{topic}` was deleted and recreated while this consumer was reading partition {partition}: seek to \
          the start of the partition"
     )]
-    TopicReplaced { topic: String, partition: PartitionIndex },
+    TopicReplaced {
+        topic: String,
+        partition: PartitionIndex,
+    },
     /// A received batch is corrupt.
     #[error(
         "reading of topic `{topic}` partition {partition} stopped at offset {offset}, because the broker \
@@ -288,8 +295,13 @@ pub enum ConsumeError {
         refusal: Refusal,
     },
     /// The partition is not assigned to this consumer.
-    #[error("topic `{topic}` partition {partition} is not assigned to this consumer: assign it first")]
-    NotAssigned { topic: String, partition: PartitionIndex },
+    #[error(
+        "topic `{topic}` partition {partition} is not assigned to this consumer: assign it first"
+    )]
+    NotAssigned {
+        topic: String,
+        partition: PartitionIndex,
+    },
 }
 
 /// An error from a group consumer. If the group coordinator moves or is briefly unreachable, the consumer retries and
@@ -382,7 +394,9 @@ pub enum AdminError {
         may_be_done: bool,
     },
     /// The broker did not respond.
-    #[error("broker {node} does not answer: check that it is running and reachable. Cause: {reason}")]
+    #[error(
+        "broker {node} does not answer: check that it is running and reachable. Cause: {reason}"
+    )]
     NodeSilent {
         /// The broker's node id.
         node: u32,
@@ -437,13 +451,19 @@ impl AdminError {
 /// Removes the last sentence of a broker's error if it only says that the outcome is unknown. The client's own
 /// messages state that already, with advice that suits the call.
 pub(crate) fn cause_only(failure: &str) -> &str {
-    failure.split_once(". The outcome is unknown").map_or(failure, |(cause, _)| cause)
+    failure
+        .split_once(". The outcome is unknown")
+        .map_or(failure, |(cause, _)| cause)
 }
 
 /// Names the topic, unless the broker's error already does.
 fn topic_prefix(topic: &str, refusal: &Refusal) -> String {
     let quoted = format!("`{topic}`");
-    if refusal.message.contains(&quoted) { String::new() } else { format!("cannot send to topic {quoted}: ") }
+    if refusal.message.contains(&quoted) {
+        String::new()
+    } else {
+        format!("cannot send to topic {quoted}: ")
+    }
 }
 
 /// Explains a rejected join, and names the group only once.
@@ -457,11 +477,16 @@ fn not_joined(group: &str, refusal: &Refusal) -> String {
 
 /// Suggests checking the addresses, unless a broker did answer. That attempt's reason has its own advice.
 fn address_advice(tried: &Attempts) -> &'static str {
-    let answered =
-        |it: &Attempt| it.reason.contains(LOGIN_INTERRUPTED) || it.reason.contains("does not answer in TLS");
+    let answered = |it: &Attempt| {
+        it.reason.contains(LOGIN_INTERRUPTED) || it.reason.contains("does not answer in TLS")
+    };
     if tried.0.iter().any(answered) {
         ""
-    } else if tried.0.iter().all(|it| it.reason.contains("cannot resolve")) {
+    } else if tried
+        .0
+        .iter()
+        .all(|it| it.reason.contains("cannot resolve"))
+    {
         ". Check the host names"
     } else {
         ". Check that the brokers are running, and that these are their gRPC addresses"
@@ -471,9 +496,14 @@ fn address_advice(tried: &Attempts) -> &'static str {
 /// Explains each connection to a Kafka or HTTP port, with the gRPC address that the broker suggested.
 fn wrong_ports(tried: &Attempts) -> String {
     let each = tried.0.iter().map(|Attempt { address, reason }| {
-        let grpc = reason.rsplit_once(": use ").map_or("the broker's gRPC port", |(_, port)| port);
-        let kind =
-            if reason.starts_with(crate::connection::HTTP_MISMATCH_PREFIX) { "an HTTP" } else { "a Kafka" };
+        let grpc = reason
+            .rsplit_once(": use ")
+            .map_or("the broker's gRPC port", |(_, port)| port);
+        let kind = if reason.starts_with(crate::connection::HTTP_MISMATCH_PREFIX) {
+            "an HTTP"
+        } else {
+            "a Kafka"
+        };
         format!("{address} is {kind} port, but this client uses gRPC. Connect to {grpc}")
     });
     each.collect::<Vec<_>>().join(". ")

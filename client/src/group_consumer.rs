@@ -136,7 +136,10 @@ impl GroupConsumer {
     ///
     /// # Errors
     /// As [`GroupConsumer::next`].
-    pub async fn next_within(&mut self, wait: Duration) -> Result<Option<ConsumedRecord>, GroupConsumeError> {
+    pub async fn next_within(
+        &mut self,
+        wait: Duration,
+    ) -> Result<Option<ConsumedRecord>, GroupConsumeError> {
         self.next_before(clock::monotonic().checked_add(wait)).await
     }
 
@@ -145,23 +148,39 @@ impl GroupConsumer {
     ///
     /// # Errors
     /// As [`GroupConsumer::next`]. Records that precede an error are returned first.
-    pub async fn next_batch(&mut self, records_max: usize) -> Result<Vec<ConsumedRecord>, GroupConsumeError> {
+    pub async fn next_batch(
+        &mut self,
+        records_max: usize,
+    ) -> Result<Vec<ConsumedRecord>, GroupConsumeError> {
         let first = self.next().await?;
         Ok(self.batch_from(first, records_max))
     }
 
-    pub(crate) fn batch_from(&mut self, first: ConsumedRecord, records_max: usize) -> Vec<ConsumedRecord> {
+    pub(crate) fn batch_from(
+        &mut self,
+        first: ConsumedRecord,
+        records_max: usize,
+    ) -> Vec<ConsumedRecord> {
         let more = records_max.saturating_sub(1).min(self.remaining_capacity());
-        let records: Vec<_> = [first].into_iter().chain(self.consumer.read_ahead().take(more)).collect();
-        records[1..].iter().for_each(|record| self.track_returned(record));
+        let records: Vec<_> = [first]
+            .into_iter()
+            .chain(self.consumer.read_ahead().take(more))
+            .collect();
+        records[1..]
+            .iter()
+            .for_each(|record| self.track_returned(record));
         records
     }
 
     /// Returns a stream that calls [`GroupConsumer::next`] repeatedly. By default, requesting a record marks the
     /// previous one as processed. Combinators that process records concurrently request them early, so use those only
     /// with [`Processed::WhenAcknowledged`].
-    pub fn stream(&mut self) -> impl Stream<Item = Result<ConsumedRecord, GroupConsumeError>> + Send + Unpin {
-        Box::pin(stream::unfold(self, |consumer| async { Some((consumer.next().await, consumer)) }))
+    pub fn stream(
+        &mut self,
+    ) -> impl Stream<Item = Result<ConsumedRecord, GroupConsumeError>> + Send + Unpin {
+        Box::pin(stream::unfold(self, |consumer| async {
+            Some((consumer.next().await, consumer))
+        }))
     }
 
     /// Returns the handle that acknowledges records under [`Processed::WhenAcknowledged`].
@@ -183,14 +202,19 @@ impl GroupConsumer {
     ) -> Result<Offset, GroupConsumeError> {
         let sought = TopicPartition::new(topic, partition);
         let offset = match to {
-            StartAt::Offset(asked) => {
-                self.admin.check_offset_in_range(std::slice::from_ref(&sought), asked).await.map(|_| asked)
-            }
+            StartAt::Offset(asked) => self
+                .admin
+                .check_offset_in_range(std::slice::from_ref(&sought), asked)
+                .await
+                .map(|_| asked),
             _ => self.admin.offset(topic, partition, to).await,
         };
-        let offset =
-            offset.map_err(|error| GroupConsumeError::Offsets { group: self.group.clone(), error })?;
-        self.consumer.seek(topic, partition, StartAt::Offset(offset))?;
+        let offset = offset.map_err(|error| GroupConsumeError::Offsets {
+            group: self.group.clone(),
+            error,
+        })?;
+        self.consumer
+            .seek(topic, partition, StartAt::Offset(offset))?;
         self.reset_position(sought, offset);
         Ok(offset)
     }
@@ -225,9 +249,11 @@ impl GroupConsumer {
     fn remaining_capacity(&self) -> usize {
         match self.config.processed {
             Processed::WhenNextIsAsked => usize::MAX,
-            Processed::WhenAcknowledged => {
-                self.config.unacknowledged_max.max(1).saturating_sub(self.acknowledger.count())
-            }
+            Processed::WhenAcknowledged => self
+                .config
+                .unacknowledged_max
+                .max(1)
+                .saturating_sub(self.acknowledger.count()),
         }
     }
 
@@ -235,7 +261,8 @@ impl GroupConsumer {
         if self.config.processed == Processed::WhenAcknowledged {
             self.acknowledger.track(record);
         }
-        self.returned.push((record.topic_partition(), record.offset.next()));
+        self.returned
+            .push((record.topic_partition(), record.offset.next()));
     }
 
     async fn next_before(
@@ -285,7 +312,9 @@ impl GroupConsumer {
     /// Waits until a pending rebalance's hook and acknowledgements complete or time out. Returns false if `deadline`
     /// comes first.
     async fn wait_for_application(&mut self, deadline: Option<Instant>) -> bool {
-        let Some(announcement) = &mut self.rebalance else { return true };
+        let Some(announcement) = &mut self.rebalance else {
+            return true;
+        };
         tokio::select! {
             biased;
             () = announcement.wait(&self.acknowledger) => true,
@@ -369,19 +398,34 @@ impl GroupConsumer {
         let told = self.updates.borrow_and_update().clone();
         match told {
             MembershipUpdate::Nothing => {}
-            MembershipUpdate::Refused(_) | MembershipUpdate::Lost { .. } if !self.reading.is_empty() => {
+            MembershipUpdate::Refused(_) | MembershipUpdate::Lost { .. }
+                if !self.reading.is_empty() =>
+            {
                 self.start_rebalance(RebalanceKind::Lost, self.reading.clone());
             }
             MembershipUpdate::Refused(refusal) => {
                 // This error repeats on every call, so slow down a caller that only logs it.
                 tokio::time::sleep(HOLD_PAUSE).await;
-                return Err(GroupConsumeError::Refused { group: self.group.clone(), refusal });
+                return Err(GroupConsumeError::Refused {
+                    group: self.group.clone(),
+                    refusal,
+                });
             }
-            MembershipUpdate::NotJoined { round, waited, last_failure } if round != self.round => {
+            MembershipUpdate::NotJoined {
+                round,
+                waited,
+                last_failure,
+            } if round != self.round => {
                 self.round = round;
-                return Err(GroupConsumeError::NotJoined { group: self.group.clone(), waited, last_failure });
+                return Err(GroupConsumeError::NotJoined {
+                    group: self.group.clone(),
+                    waited,
+                    last_failure,
+                });
             }
-            MembershipUpdate::Lost { round } if round != self.round => self.report_owned(round).await,
+            MembershipUpdate::Lost { round } if round != self.round => {
+                self.report_owned(round).await
+            }
             MembershipUpdate::Assigned { round, partitions } if round != self.round => {
                 let revoked: BTreeSet<_> = self.reading.difference(&partitions).cloned().collect();
                 if !revoked.is_empty() {
@@ -421,20 +465,33 @@ impl GroupConsumer {
     /// Completes a rebalance after the application's hook has ended. Commits the offsets of revoked partitions before
     /// releasing them, so that their next owner resumes at those offsets.
     async fn finish_rebalance(&mut self) -> Result<(), CommitError> {
-        let Some(announcement) = &self.rebalance else { return Ok(()) };
-        let (kind, moved, set) =
-            (announcement.kind, announcement.partitions.clone(), announcement.positions.borrow().clone());
-        for (partition, offset) in set.iter().filter(|(partition, _)| moved.contains(partition)) {
+        let Some(announcement) = &self.rebalance else {
+            return Ok(());
+        };
+        let (kind, moved, set) = (
+            announcement.kind,
+            announcement.partitions.clone(),
+            announcement.positions.borrow().clone(),
+        );
+        for (partition, offset) in set
+            .iter()
+            .filter(|(partition, _)| moved.contains(partition))
+        {
             if kind == RebalanceKind::Assigned {
-                self.consumer.assign(partition.topic.clone(), partition.partition, StartAt::Offset(*offset));
+                self.consumer.assign(
+                    partition.topic.clone(),
+                    partition.partition,
+                    StartAt::Offset(*offset),
+                );
             }
             self.reset_position(partition.clone(), *offset);
         }
         let mut committed = Ok(());
         if kind == RebalanceKind::Revoking {
             let commits_all = self.config.auto_commit != AutoCommit::Never;
-            committed =
-                self.commit_now(|it| moved.contains(it) && (commits_all || set.contains_key(it))).await;
+            committed = self
+                .commit_now(|it| moved.contains(it) && (commits_all || set.contains_key(it)))
+                .await;
             self.forget(&moved);
         }
         self.rebalance = None;
@@ -444,13 +501,23 @@ impl GroupConsumer {
     /// Starts reading newly assigned partitions at their committed offsets. A partition without one starts at the
     /// configured position, and that offset is committed at once. Otherwise, with `StartAt::End`, a later owner of the
     /// partition would look up the end again and skip records.
-    async fn start_reading(&mut self, added: BTreeSet<TopicPartition>) -> Result<(), GroupConsumeError> {
+    async fn start_reading(
+        &mut self,
+        added: BTreeSet<TopicPartition>,
+    ) -> Result<(), GroupConsumeError> {
         if added.is_empty() {
             return Ok(());
         }
         let added: Vec<TopicPartition> = added.into_iter().collect();
-        let unknown = |error| GroupConsumeError::Offsets { group: self.group.clone(), error };
-        let found = self.admin.committed_offsets(&self.group, &added).await.map_err(unknown)?;
+        let unknown = |error| GroupConsumeError::Offsets {
+            group: self.group.clone(),
+            error,
+        };
+        let found = self
+            .admin
+            .committed_offsets(&self.group, &added)
+            .await
+            .map_err(unknown)?;
         let (mut known, mut new) = (Positions::new(), Vec::new());
         for (partition, found) in added.iter().cloned().zip(found) {
             match found.offset {
@@ -466,7 +533,11 @@ impl GroupConsumer {
         let starts: Positions = new.into_iter().zip(starts).collect();
         self.read.extend(starts.clone());
         for (partition, offset) in known.into_iter().chain(starts) {
-            self.consumer.assign(partition.topic.clone(), partition.partition, StartAt::Offset(offset));
+            self.consumer.assign(
+                partition.topic.clone(),
+                partition.partition,
+                StartAt::Offset(offset),
+            );
             self.reading.insert(partition);
         }
         self.start_rebalance(RebalanceKind::Assigned, added.into_iter().collect());
@@ -481,7 +552,11 @@ impl GroupConsumer {
         };
         let firsts = self.admin.list_offsets(new, StartAt::Start).await?;
         let ends = self.admin.high_watermarks(new).await?;
-        Ok(firsts.into_iter().zip(ends).map(|(first, end)| asked.clamp(first, end)).collect())
+        Ok(firsts
+            .into_iter()
+            .zip(ends)
+            .map(|(first, end)| asked.clamp(first, end))
+            .collect())
     }
 
     fn stop_reading(&mut self, partitions: &BTreeSet<TopicPartition>) {
@@ -493,7 +568,8 @@ impl GroupConsumer {
 
     fn forget(&mut self, partitions: &BTreeSet<TopicPartition>) {
         for partition in partitions {
-            self.consumer.unassign(&partition.topic, partition.partition);
+            self.consumer
+                .unassign(&partition.topic, partition.partition);
             self.reading.remove(partition);
             self.read.remove(partition);
             self.acknowledger.forget(partition);
@@ -503,7 +579,10 @@ impl GroupConsumer {
 
     /// Tells the membership task which partitions this consumer owns after applying the update numbered `round`.
     async fn report_owned(&mut self, round: u64) {
-        let command = MemberCommand::ReportOwned { round, partitions: self.reading.clone() };
+        let command = MemberCommand::ReportOwned {
+            round,
+            partitions: self.reading.clone(),
+        };
         // If the task has ended, `next` reports that.
         let _ = self.commands.send(command).await;
         self.round = round;
@@ -536,14 +615,19 @@ impl GroupConsumer {
         }
     }
 
-    async fn commit_now(&mut self, of: impl Fn(&TopicPartition) -> bool) -> Result<(), CommitError> {
+    async fn commit_now(
+        &mut self,
+        of: impl Fn(&TopicPartition) -> bool,
+    ) -> Result<(), CommitError> {
         // A pending commit is ahead of this one in the task's queue, so its result is not needed.
         self.committing = None;
         let offsets = self.uncommitted(of);
         if offsets.is_empty() {
             return Ok(());
         }
-        let stopped = || CommitError::Stopped { group: self.group.clone() };
+        let stopped = || CommitError::Stopped {
+            group: self.group.clone(),
+        };
         let (command, answer) = self.commit_command(&offsets, None);
         self.commands.send(command).await.map_err(|_| stopped())?;
         answer.await.map_err(|_| stopped())??;
@@ -557,17 +641,36 @@ impl GroupConsumer {
         transaction: Option<TransactionOwner>,
     ) -> (MemberCommand, oneshot::Receiver<Result<(), CommitError>>) {
         let (done, answer) = oneshot::channel();
-        let raft_groups =
-            offsets.keys().filter_map(|it| Some((it.clone(), self.consumer.raft_group(it)?))).collect();
-        (MemberCommand::Commit { offsets: offsets.clone(), raft_groups, transaction, done }, answer)
+        let raft_groups = offsets
+            .keys()
+            .filter_map(|it| Some((it.clone(), self.consumer.raft_group(it)?)))
+            .collect();
+        (
+            MemberCommand::Commit {
+                offsets: offsets.clone(),
+                raft_groups,
+                transaction,
+                done,
+            },
+            answer,
+        )
     }
 
     fn uncommitted(&self, of: impl Fn(&TopicPartition) -> bool) -> Positions {
-        let processed = self.read.iter().filter(|(partition, _)| of(partition)).map(|(partition, next)| {
-            let open = self.acknowledger.first_unacknowledged(partition);
-            (partition.clone(), open.map_or(*next, |open| open.min(*next)))
-        });
-        processed.filter(|(partition, next)| self.committed.get(partition) != Some(next)).collect()
+        let processed =
+            self.read
+                .iter()
+                .filter(|(partition, _)| of(partition))
+                .map(|(partition, next)| {
+                    let open = self.acknowledger.first_unacknowledged(partition);
+                    (
+                        partition.clone(),
+                        open.map_or(*next, |open| open.min(*next)),
+                    )
+                });
+        processed
+            .filter(|(partition, next)| self.committed.get(partition) != Some(next))
+            .collect()
     }
 }
 

@@ -90,7 +90,8 @@ pub enum RebalanceKind {
 }
 
 /// The callback that [`crate::GroupConsumerConfig::on_rebalance`] stores.
-pub type RebalanceListener = dyn Fn(Rebalance) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync;
+pub type RebalanceListener =
+    dyn Fn(Rebalance) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync;
 
 /// An application callback, wrapped so that a config can be cloned and printed.
 pub struct Hook<T: ?Sized>(pub(crate) Arc<T>);

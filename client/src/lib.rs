@@ -86,13 +86,14 @@ pub use admin::{
 };
 pub use client::Client;
 pub use config::{
-    Assignor, AutoCommit, ClientConfig, Compression, ConsumerConfig, Durability, GroupConsumerConfig,
-    Idempotence, Isolation, MissingTopic, OutOfRange, Processed, ProducerConfig,
+    Assignor, AutoCommit, ClientConfig, Compression, ConsumerConfig, Durability,
+    GroupConsumerConfig, Idempotence, Isolation, MissingTopic, OutOfRange, Processed,
+    ProducerConfig,
 };
 pub use consumer::Consumer;
 pub use error::{
-    AdminError, Attempt, Attempts, CommitError, ConnectError, ConsumeError, DeliveryError, ErrorCode,
-    GroupConsumeError, Outcome, Refusal, SendError,
+    AdminError, Attempt, Attempts, CommitError, ConnectError, ConsumeError, DeliveryError,
+    ErrorCode, GroupConsumeError, Outcome, Refusal, SendError,
 };
 pub use group_consumer::{Acknowledger, GroupConsumer};
 pub use hooks::{ConsumerInterceptor, Partitioner, ProducerInterceptor, Rebalance, RebalanceKind};
@@ -108,10 +109,10 @@ pub use record::{ConsumedRecord, DUE_HEADER, Delivery, Header, Record, TopicPart
 pub use security::{Credentials, TlsConfig};
 pub use start_at::StartAt;
 pub use table::{
-    Compare, Consistency, Direction, Election, KeyRange, KeyValue, LeaderWatch, Leadership, Lease, LeaseId,
-    Lock, Operation, OperationResult, RedisTable, RedisTableStatus, RegionSize, RegionStatus, Relation,
-    Revision, Scan, ScanOptions, Sequence, Swap, Table, TableError, TableStatus, Txn, TxnOutcome, Watch,
-    WatchEvent,
+    Compare, Consistency, Direction, Election, KeyRange, KeyValue, LeaderWatch, Leadership, Lease,
+    LeaseId, Lock, Operation, OperationResult, RedisTable, RedisTableStatus, RegionSize,
+    RegionStatus, Relation, Revision, Scan, ScanOptions, Sequence, Swap, Table, TableError,
+    TableStatus, Txn, TxnOutcome, Watch, WatchEvent,
 };
 pub use transactions::{
     AbortCause, Pipeline, PipelineBatch, Transaction, TransactionConfig, TransactionError,
@@ -126,7 +127,9 @@ pub use wire::Pinning;
 
 /// Re-exports of the id and time types under the paths that the first release used, so that older programs still
 /// compile.
-#[deprecated(note = "import these types from the crate root, for example `raftline_client::PartitionIndex`")]
+#[deprecated(
+    note = "import these types from the crate root, for example `raftline_client::PartitionIndex`"
+)]
 pub mod proto {
     pub use raftline_proto::{ids, time};
 }

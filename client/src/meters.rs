@@ -8,7 +8,12 @@ use metrics::{counter, gauge, histogram};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) fn produced<T, E>(topic: &Arc<str>, records: u32, took: Duration, result: &Result<T, E>) {
+pub(crate) fn produced<T, E>(
+    topic: &Arc<str>,
+    records: u32,
+    took: Duration,
+    result: &Result<T, E>,
+) {
     #[cfg(feature = "metrics")]
     {
         counter!("raftline_client_produced_records_total", "topic" => topic.clone(), "outcome" => outcome(result))
@@ -22,7 +27,8 @@ pub(crate) fn consumed(of: &TopicPartition, records: usize, bytes: u32, lag: u64
     {
         counter!("raftline_client_consumed_records_total", "topic" => of.topic.clone())
             .increment(records as u64);
-        counter!("raftline_client_consumed_bytes_total", "topic" => of.topic.clone()).increment(bytes.into());
+        counter!("raftline_client_consumed_bytes_total", "topic" => of.topic.clone())
+            .increment(bytes.into());
         let partition = of.partition.to_string();
         gauge!("raftline_client_lag_records", "topic" => of.topic.clone(), "partition" => partition)
             .set(lag as f64);

@@ -51,12 +51,20 @@ pub(crate) struct StickyPartitioner {
 impl StickyPartitioner {
     /// Starts at `partition`. Callers choose it at random, so that short-lived producers spread their records.
     pub(crate) fn starting_at(partition: u32) -> Self {
-        Self { current: AtomicU32::new(partition), given_bytes: AtomicUsize::new(0) }
+        Self {
+            current: AtomicU32::new(partition),
+            given_bytes: AtomicUsize::new(0),
+        }
     }
 
     /// Returns the partition for a keyless record whose size is `bytes`. Skips partitions for which `usable` is false
     /// because they have no leader, unless that is true of all partitions.
-    pub(crate) fn next(&self, bytes: usize, partitions: u32, usable: impl Fn(u32) -> bool) -> PartitionIndex {
+    pub(crate) fn next(
+        &self,
+        bytes: usize,
+        partitions: u32,
+        usable: impl Fn(u32) -> bool,
+    ) -> PartitionIndex {
         let current = self.current.load(Ordering::Relaxed) % partitions;
         let given_bytes = self.given_bytes.fetch_add(bytes, Ordering::Relaxed);
         if given_bytes < STICKY_BYTES && usable(current) {
@@ -83,19 +91,30 @@ mod tests {
             (b"foobar", -790_332_482),
             (b"a-little-bit-long-string", -985_981_536),
             (b"a-little-bit-longer-string", -1_486_304_829),
-            (b"lkjh234lh9fiuh90y23oiuhsafujhadof229phr9h19h89h8", -58_897_971),
+            (
+                b"lkjh234lh9fiuh90y23oiuhsafujhadof229phr9h19h89h8",
+                -58_897_971,
+            ),
             (b"abc", 479_470_107),
             (b"", 275_646_681),
         ];
         for (key, expected) in known {
-            assert_eq!(murmur2(key).cast_signed(), expected, "{}", String::from_utf8_lossy(key));
+            assert_eq!(
+                murmur2(key).cast_signed(),
+                expected,
+                "{}",
+                String::from_utf8_lossy(key)
+            );
         }
     }
 
     #[test]
     fn keys_map_to_the_same_partitions_as_in_kafka() {
         // toPositive(hash) % partitions, from the known hashes above.
-        assert_eq!(partition_of_key(b"21", 10), PartitionIndex(1_173_551_340 % 10));
+        assert_eq!(
+            partition_of_key(b"21", 10),
+            PartitionIndex(1_173_551_340 % 10)
+        );
         assert_eq!(partition_of_key(b"abc", 3), PartitionIndex(479_470_107 % 3));
     }
 
@@ -112,7 +131,14 @@ mod tests {
     #[test]
     fn sticky_partitioner_skips_partitions_without_a_leader() {
         let turns = StickyPartitioner::default();
-        assert_eq!(turns.next(1, 3, |partition| partition == 2), PartitionIndex(2));
-        assert_eq!(turns.next(1, 3, |_| false), PartitionIndex(0), "rotates even if none has a leader");
+        assert_eq!(
+            turns.next(1, 3, |partition| partition == 2),
+            PartitionIndex(2)
+        );
+        assert_eq!(
+            turns.next(1, 3, |_| false),
+            PartitionIndex(0),
+            "rotates even if none has a leader"
+        );
     }
 }

@@ -122,7 +122,13 @@ impl Producer {
         let (events, receiver) = mpsc::unbounded_channel();
         let sender = Sender::new(shared.clone(), cluster.clone(), receiver, events.clone());
         tokio::spawn(sender.run());
-        Self { handle: Arc::new(Handle { shared, cluster, events }) }
+        Self {
+            handle: Arc::new(Handle {
+                shared,
+                cluster,
+                events,
+            }),
+        }
     }
 
     /// Queues a record, and returns a future (a ticket) that resolves to its delivery result. This call waits only if
@@ -136,7 +142,11 @@ impl Producer {
         if shared.closed.load(Ordering::Acquire) {
             return Err(SendError::Closed);
         }
-        shared.config.interceptors.iter().for_each(|hook| hook.0.on_send(&mut record));
+        shared
+            .config
+            .interceptors
+            .iter()
+            .for_each(|hook| hook.0.on_send(&mut record));
         let known = shared.topics.read().get(&record.topic).cloned();
         let topic = match known {
             Some(topic) => topic,
@@ -151,7 +161,12 @@ impl Producer {
         let permits = u32::try_from(charged_bytes).expect("the budget is bounded by 32 bits");
         match shared.budget.try_acquire_many(permits) {
             Ok(taken) => taken.forget(),
-            Err(_) => shared.budget.acquire_many(permits).await.map_err(|_| SendError::Closed)?.forget(),
+            Err(_) => shared
+                .budget
+                .acquire_many(permits)
+                .await
+                .map_err(|_| SendError::Closed)?
+                .forget(),
         }
         let queue = &topic.partitions[topic.choose(&record, record_bytes)];
         let terms = PushParams {
@@ -176,9 +191,14 @@ impl Producer {
     /// # Errors
     /// The first failure among those records. Each ticket reports its own result.
     pub async fn flush(&self) -> Result<(), DeliveryError> {
-        let stopped = || DeliveryError::Stopped { outcome: crate::Outcome::Unknown };
+        let stopped = || DeliveryError::Stopped {
+            outcome: crate::Outcome::Unknown,
+        };
         let (reply, tickets) = oneshot::channel();
-        self.handle.events.send(Event::Flush(reply)).map_err(|_| stopped())?;
+        self.handle
+            .events
+            .send(Event::Flush(reply))
+            .map_err(|_| stopped())?;
         let mut first_failure = None;
         for ticket in tickets.await.map_err(|_| stopped())? {
             if let Err(error) = ticket.await {
@@ -199,7 +219,11 @@ impl Producer {
 
     /// Sets the producer id and epoch of the next transaction's batches.
     pub(crate) fn begin_transaction(&self, producer_id: u64, epoch: u16) {
-        let identity = batch::ProducerIdentity { id: ProducerId(producer_id), epoch, is_transactional: true };
+        let identity = batch::ProducerIdentity {
+            id: ProducerId(producer_id),
+            epoch,
+            is_transactional: true,
+        };
         // If the sender task is gone, the transaction's flush fails.
         let _ = self.handle.events.send(Event::Identified(identity));
     }
@@ -228,26 +252,39 @@ impl Producer {
             let waited = cluster.config.request_timeout;
             let limit = match view.refused.get(&**name).filter(|_| failure.is_none()) {
                 // A broker that auto-creates topics does so before it responds, so this error is real even then.
-                Some(refusal) if refusal.code == ErrorCode::UnknownTopicOrPartition => MISSING_TOPIC_TIMEOUT,
+                Some(refusal) if refusal.code == ErrorCode::UnknownTopicOrPartition => {
+                    MISSING_TOPIC_TIMEOUT
+                }
                 Some(refusal) if !is_transient(refusal.code) => {
-                    return Err(SendError::Refused { topic: name.to_string(), refusal: refusal.clone() });
+                    return Err(SendError::Refused {
+                        topic: name.to_string(),
+                        refusal: refusal.clone(),
+                    });
                 }
                 _ => waited,
             };
             if time_left(began + limit).is_none() {
                 let topic = name.to_string();
                 return Err(match (failure, view.refused.get(&**name)) {
-                    (Some(tried), _) => SendError::Unreachable { topic, waited, tried },
-                    (None, Some(refusal)) if is_transient(refusal.code) => {
-                        SendError::Refused { topic, refusal: refusal.clone() }
-                    }
+                    (Some(tried), _) => SendError::Unreachable {
+                        topic,
+                        waited,
+                        tried,
+                    },
+                    (None, Some(refusal)) if is_transient(refusal.code) => SendError::Refused {
+                        topic,
+                        refusal: refusal.clone(),
+                    },
                     (None, _) => SendError::UnknownTopic { topic },
                 });
             }
             if view.refused.contains_key(&**name) || failure.is_some() {
                 tokio::time::sleep(backoff.next_delay()).await;
             }
-            match cluster.refresh(view.version, shared.config.missing_topic).await {
+            match cluster
+                .refresh(view.version, shared.config.missing_topic)
+                .await
+            {
                 Ok(newer) => (view, failure) = (newer, None),
                 Err(tried) => failure = Some(tried),
             }
@@ -256,20 +293,39 @@ impl Producer {
 
     /// Checks that the partition which the record names exists. If the cached metadata lacks it, refreshes the metadata
     /// once before failing.
-    async fn with_partition(&self, topic: Arc<Topic>, record: &Record) -> Result<Arc<Topic>, SendError> {
-        let Some(asked) = record.partition.filter(|asked| asked.0 >= topic.partition_count()) else {
+    async fn with_partition(
+        &self,
+        topic: Arc<Topic>,
+        record: &Record,
+    ) -> Result<Arc<Topic>, SendError> {
+        let Some(asked) = record
+            .partition
+            .filter(|asked| asked.0 >= topic.partition_count())
+        else {
             return Ok(topic);
         };
         let (cluster, shared) = (&self.handle.cluster, &self.handle.shared);
-        if let Ok(view) = cluster.refresh(cluster.view().version, MissingTopic::Refuse).await {
+        if let Ok(view) = cluster
+            .refresh(cluster.view().version, MissingTopic::Refuse)
+            .await
+        {
             shared.adopt(&view);
         }
-        let topic = shared.topics.read().get(&record.topic).cloned().unwrap_or(topic);
+        let topic = shared
+            .topics
+            .read()
+            .get(&record.topic)
+            .cloned()
+            .unwrap_or(topic);
         let partitions = topic.partition_count();
         if asked.0 < partitions {
             return Ok(topic);
         }
-        Err(SendError::NoSuchPartition { topic: record.topic.to_string(), asked, partitions })
+        Err(SendError::NoSuchPartition {
+            topic: record.topic.to_string(),
+            asked,
+            partitions,
+        })
     }
 }
 
@@ -298,20 +354,33 @@ impl Shared {
         let known_count = known.map_or(0, |known| known.partitions.len());
         // Partitions are never removed, so a view with fewer is stale.
         let count = known_count.max(view.partitions.len());
-        if known.is_some_and(|known| count == known_count && known.message_bytes_max == message_bytes_max) {
+        if known.is_some_and(|known| {
+            count == known_count && known.message_bytes_max == message_bytes_max
+        }) {
             return;
         }
-        let mut partitions = known.map(|known| known.partitions.clone()).unwrap_or_default();
+        let mut partitions = known
+            .map(|known| known.partitions.clone())
+            .unwrap_or_default();
         let mut queues = self.queues.lock();
         for index in known_count..count {
-            let partition = PartitionIndex(u32::try_from(index).expect("partition numbers have 32 bits"));
+            let partition =
+                PartitionIndex(u32::try_from(index).expect("partition numbers have 32 bits"));
             let queue = Arc::new(Queue::new(name.clone(), partition, queues.len()));
             queues.push(queue.clone());
             partitions.push(queue);
         }
-        let turns =
-            StickyPartitioner::starting_at(rand::random_range(0..u32::try_from(count.max(1)).unwrap_or(1)));
-        topics.insert(name.clone(), Arc::new(Topic { partitions, sticky: turns, message_bytes_max }));
+        let turns = StickyPartitioner::starting_at(rand::random_range(
+            0..u32::try_from(count.max(1)).unwrap_or(1),
+        ));
+        topics.insert(
+            name.clone(),
+            Arc::new(Topic {
+                partitions,
+                sticky: turns,
+                message_bytes_max,
+            }),
+        );
     }
 }
 
@@ -322,11 +391,17 @@ impl Topic {
 
     /// Returns the index of the record's partition.
     fn choose(&self, record: &Record, record_bytes: usize) -> usize {
-        let usable = |partition: u32| self.partitions[partition as usize].usable.load(Ordering::Relaxed);
+        let usable = |partition: u32| {
+            self.partitions[partition as usize]
+                .usable
+                .load(Ordering::Relaxed)
+        };
         let partition = match (record.partition, &record.key) {
             (Some(partition), _) => partition,
             (None, Some(key)) => partition_of_key(key, self.partition_count()),
-            (None, None) => self.sticky.next(record_bytes, self.partition_count(), usable),
+            (None, None) => self
+                .sticky
+                .next(record_bytes, self.partition_count(), usable),
         };
         partition.0 as usize
     }
@@ -351,12 +426,18 @@ const MISSING_TOPIC_TIMEOUT: Duration = Duration::from_secs(1);
 /// Returns an upper bound on the record's encoded size. Fails if the record is too large or has too many headers.
 fn check_size(record: &Record, bytes_max: usize) -> Result<usize, SendError> {
     if record.headers.len() > RECORD_HEADERS_MAX as usize {
-        return Err(SendError::TooManyHeaders { found: record.headers.len() });
+        return Err(SendError::TooManyHeaders {
+            found: record.headers.len(),
+        });
     }
     let record_bytes = batch::record_bytes_max(record);
     let bytes = batch::single_batch_bytes(record_bytes);
     if bytes > bytes_max {
-        return Err(SendError::RecordTooLarge { topic: record.topic.to_string(), bytes, bytes_max });
+        return Err(SendError::RecordTooLarge {
+            topic: record.topic.to_string(),
+            bytes,
+            bytes_max,
+        });
     }
     Ok(record_bytes)
 }

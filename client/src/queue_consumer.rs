@@ -71,7 +71,9 @@ impl Default for QueueConsumerConfig {
     }
 }
 
-setters!(QueueConsumerConfig { in_flight_max: usize });
+setters!(QueueConsumerConfig {
+    in_flight_max: usize
+});
 
 /// The state that a consumer shares with its tasks.
 #[derive(Debug)]
@@ -122,7 +124,11 @@ impl Client {
         let topics = topics.into_iter().map(Into::into).collect();
         let membership = ShareMember::join(Arc::clone(&shared), topics).await?;
         let (open, closed) = oneshot::channel();
-        Ok(QueueConsumer { shared, open, membership: tokio::spawn(membership.run(closed)) })
+        Ok(QueueConsumer {
+            shared,
+            open,
+            membership: tokio::spawn(membership.run(closed)),
+        })
     }
 }
 
@@ -148,12 +154,18 @@ impl QueueConsumer {
     /// The first failure among the acknowledgements that were still unconfirmed.
     pub async fn close(self) -> Result<(), AcknowledgeError> {
         drop(self.open);
-        self.membership.await.unwrap_or_else(|_| Err(AcknowledgeError::stopped()))
+        self.membership
+            .await
+            .unwrap_or_else(|_| Err(AcknowledgeError::stopped()))
     }
 
     fn poll_delivery(&self, context: &Context<'_>) -> Poll<Result<QueueDelivery, QueueError>> {
         let mut inbox = self.shared.inbox.lock();
-        let next = inbox.errors.pop_front().map(Err).or_else(|| inbox.deliveries.pop_front().map(Ok));
+        let next = inbox
+            .errors
+            .pop_front()
+            .map(Err)
+            .or_else(|| inbox.deliveries.pop_front().map(Ok));
         if next.is_none() {
             inbox.waker = Some(context.waker().clone());
         }
@@ -162,9 +174,9 @@ impl QueueConsumer {
         }
         match next {
             Some(next) => Poll::Ready(next),
-            None if self.open.is_closed() => {
-                Poll::Ready(Err(QueueError::Stopped { group: self.shared.group.clone() }))
-            }
+            None if self.open.is_closed() => Poll::Ready(Err(QueueError::Stopped {
+                group: self.shared.group.clone(),
+            })),
             None => Poll::Pending,
         }
     }

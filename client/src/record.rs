@@ -24,7 +24,10 @@ impl TopicPartition {
     /// Creates a topic-partition pair.
     #[must_use]
     pub fn new(topic: impl Into<Arc<str>>, partition: PartitionIndex) -> Self {
-        Self { topic: topic.into(), partition }
+        Self {
+            topic: topic.into(),
+            partition,
+        }
     }
 }
 
@@ -107,7 +110,10 @@ impl Record {
     /// Appends a header.
     #[must_use]
     pub fn header(mut self, name: impl Into<String>, value: impl Into<Bytes>) -> Self {
-        self.headers.push(Header { name: name.into(), value: Some(value.into()) });
+        self.headers.push(Header {
+            name: name.into(),
+            value: Some(value.into()),
+        });
         self
     }
 
@@ -179,8 +185,18 @@ impl ConsumedRecord {
     /// Returns the time in the record's last [`DUE_HEADER`], if that is a number.
     #[must_use]
     pub fn due_time(&self) -> Option<Timestamp> {
-        let value = self.headers.iter().rfind(|header| header.name == DUE_HEADER)?.value.as_deref()?;
-        std::str::from_utf8(value).ok()?.trim().parse().ok().map(Timestamp)
+        let value = self
+            .headers
+            .iter()
+            .rfind(|header| header.name == DUE_HEADER)?
+            .value
+            .as_deref()?;
+        std::str::from_utf8(value)
+            .ok()?
+            .trim()
+            .parse()
+            .ok()
+            .map(Timestamp)
     }
 
     /// Returns the record's topic and partition.

@@ -38,16 +38,30 @@ impl TlsConfig {
     ///
     /// # Errors
     /// A file is unreadable or invalid, or other users can read the key file.
-    pub fn from_files(authorities: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<Self, FileError> {
+    pub fn from_files(
+        authorities: Option<&Path>,
+        own: Option<(&Path, &Path)>,
+    ) -> Result<Self, FileError> {
         tls::client_config(authorities, own).map(Self::from)
     }
 
     pub(crate) fn channel(&self, endpoint: &Endpoint) -> Channel {
-        let (config, address) =
-            (Arc::clone(&self.0), endpoint.uri().authority().map(ToString::to_string).unwrap_or_default());
+        let (config, address) = (
+            Arc::clone(&self.0),
+            endpoint
+                .uri()
+                .authority()
+                .map(ToString::to_string)
+                .unwrap_or_default(),
+        );
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
             let (config, address) = (Arc::clone(&config), address.clone());
-            async move { connect(&address, config).await.map(TokioIo::new).map_err(explain_tls_error) }
+            async move {
+                connect(&address, config)
+                    .await
+                    .map(TokioIo::new)
+                    .map_err(explain_tls_error)
+            }
         }))
     }
 }
@@ -65,7 +79,11 @@ impl From<rustls::ClientConfig> for TlsConfig {
 pub enum Credentials {
     /// SCRAM credentials. The password never leaves this process, and each broker must prove that it holds the user's
     /// credentials.
-    Scram { user: String, password: Secret, mechanism: ScramMechanism },
+    Scram {
+        user: String,
+        password: Secret,
+        mechanism: ScramMechanism,
+    },
     /// A callback that returns a valid JWT or an error message. It runs before each request, so it must be fast.
     Token(Arc<dyn Fn() -> Result<Secret, String> + Send + Sync>),
 }
@@ -85,7 +103,9 @@ impl Credentials {
 impl fmt::Debug for Credentials {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Scram { user, mechanism, .. } => write!(formatter, "{user} by {mechanism}"),
+            Self::Scram {
+                user, mechanism, ..
+            } => write!(formatter, "{user} by {mechanism}"),
             Self::Token(_) => formatter.write_str("a token"),
         }
     }
@@ -104,7 +124,12 @@ pub(crate) struct Login {
 
 impl Login {
     pub(crate) fn new(channel: Channel, credentials: Option<Credentials>) -> Self {
-        Self { channel, credentials, ticket: Mutex::default(), exchanging: tokio::sync::Mutex::default() }
+        Self {
+            channel,
+            credentials,
+            ticket: Mutex::default(),
+            exchanging: tokio::sync::Mutex::default(),
+        }
     }
 
     pub(crate) async fn call(
@@ -112,7 +137,9 @@ impl Login {
         mut request: Request<Body>,
     ) -> Result<Response<Body>, StdError> {
         let shown = self.authorization().await?;
-        request.headers_mut().extend(shown.clone().map(|shown| (header::AUTHORIZATION, shown)));
+        request
+            .headers_mut()
+            .extend(shown.clone().map(|shown| (header::AUTHORIZATION, shown)));
 
         let response = self.channel.clone().oneshot(request).await?;
         if matches!(self.credentials, Some(Credentials::Scram { .. }))
@@ -120,7 +147,9 @@ impl Login {
                 .is_some_and(|status| status.code() == Code::Unauthenticated)
         {
             // Usually the broker has restarted. If the password has changed, the next exchange reports that.
-            self.ticket.lock().take_if(|(ticket, _)| Some(&*ticket) == shown.as_ref());
+            self.ticket
+                .lock()
+                .take_if(|(ticket, _)| Some(&*ticket) == shown.as_ref());
             return Err(Status::unavailable(LOGIN_EXPIRED).into());
         }
         Ok(response)
@@ -132,11 +161,16 @@ impl Login {
             Some(Credentials::Token(token)) => {
                 sensitive("Bearer", token().map_err(Status::unauthenticated)?.expose()).map(Some)
             }
-            Some(Credentials::Scram { user, password, mechanism }) => {
+            Some(Credentials::Scram {
+                user,
+                password,
+                mechanism,
+            }) => {
                 if let Some(header) = self.valid_ticket() {
                     return Ok(Some(header));
                 }
-                let renewal = Arc::clone(self).renew_ticket(*mechanism, user.clone(), password.clone());
+                let renewal =
+                    Arc::clone(self).renew_ticket(*mechanism, user.clone(), password.clone());
                 in_own_task(Box::pin(renewal)).await.map(Some)
             }
         }
@@ -144,7 +178,10 @@ impl Login {
 
     fn valid_ticket(&self) -> Option<HeaderValue> {
         let ticket = self.ticket.lock();
-        ticket.as_ref().filter(|(_, due)| clock::monotonic() < *due).map(|(header, _)| header.clone())
+        ticket
+            .as_ref()
+            .filter(|(_, due)| clock::monotonic() < *due)
+            .map(|(header, _)| header.clone())
     }
 
     async fn renew_ticket(
@@ -170,13 +207,12 @@ impl Login {
         password: Secret,
     ) -> Result<(HeaderValue, Duration), Status> {
         let (sender, requests) = mpsc::channel(2);
-        let send =
-            |message: String| {
-                drop(sender.try_send(AuthenticateRequest {
-                    mechanism: mechanism.to_string(),
-                    message: message.into(),
-                }))
-            };
+        let send = |message: String| {
+            drop(sender.try_send(AuthenticateRequest {
+                mechanism: mechanism.to_string(),
+                message: message.into(),
+            }))
+        };
         let (ended, failed) = (
             || Status::unavailable(LOGIN_INTERRUPTED),
             |error: SaslError| Status::unauthenticated(error.to_string()),
@@ -195,7 +231,10 @@ impl Login {
         if !expected.is(&last.message) {
             return Err(failed(SaslError::WrongServer));
         }
-        Ok((sensitive("Ticket", &last.ticket)?, Duration::from_millis(last.lifetime_ms)))
+        Ok((
+            sensitive("Ticket", &last.ticket)?,
+            Duration::from_millis(last.lifetime_ms),
+        ))
     }
 }
 
@@ -253,13 +292,21 @@ mod tests {
     async fn suspended_login_does_not_block_the_next() {
         // A bound socket that does not listen refuses connections.
         let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
-        socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+        socket
+            .bind(([127, 0, 0, 1], 0).into())
+            .expect("a free port");
         let url = format!("http://{}", socket.local_addr().expect("bound"));
         let channel = Endpoint::from_shared(url).expect("a URL").connect_lazy();
-        let login = Arc::new(Login::new(channel, Some(Credentials::password("ann", "secret"))));
+        let login = Arc::new(Login::new(
+            channel,
+            Some(Credentials::password("ann", "secret")),
+        ));
         let mut suspended = Box::pin(login.authorization());
         assert!((&mut suspended).now_or_never().is_none());
         let second = tokio::time::timeout(Duration::from_secs(60), login.authorization()).await;
-        assert_eq!(second.expect("not blocked").expect_err("refused").code(), Code::Unavailable);
+        assert_eq!(
+            second.expect("not blocked").expect_err("refused").code(),
+            Code::Unavailable
+        );
     }
 }

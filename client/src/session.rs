@@ -23,13 +23,18 @@ impl Session {
     pub(crate) fn new(endpoint: &Endpoint, config: &ClientConfig) -> Self {
         #[cfg(feature = "security")]
         let channel = {
-            let channel =
-                config.tls.as_ref().map_or_else(|| endpoint.connect_lazy(), |tls| tls.channel(endpoint));
+            let channel = config
+                .tls
+                .as_ref()
+                .map_or_else(|| endpoint.connect_lazy(), |tls| tls.channel(endpoint));
             crate::security::Login::new(channel, config.credentials.clone()).into()
         };
         #[cfg(not(feature = "security"))]
         let channel = endpoint.connect_lazy();
-        let client_id = config.client_id.as_ref().and_then(|id| id.escape_default().to_string().parse().ok());
+        let client_id = config
+            .client_id
+            .as_ref()
+            .and_then(|id| id.escape_default().to_string().parse().ok());
         Self { channel, client_id }
     }
 }
@@ -45,7 +50,9 @@ impl Service<Request<Body>> for Session {
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         if let Some(client_id) = &self.client_id {
-            request.headers_mut().insert(CLIENT_ID_HEADER, client_id.clone());
+            request
+                .headers_mut()
+                .insert(CLIENT_ID_HEADER, client_id.clone());
         }
         let channel = self.channel.clone();
         #[cfg(feature = "security")]

@@ -91,7 +91,11 @@ pub struct TableStatus {
 
 impl Table {
     pub(crate) fn new(cluster: Arc<Cluster>, name: String) -> Self {
-        Self { cluster, name: name.into(), route: Arc::default() }
+        Self {
+            cluster,
+            name: name.into(),
+            route: Arc::default(),
+        }
     }
 
     /// Returns the table's name, which is also the name of the topic that holds its changes.
@@ -112,18 +116,33 @@ impl Table {
         consistency: Consistency,
     ) -> Result<Option<KeyValue>, TableError> {
         let serializable = consistency == Consistency::Serializable;
-        let mut reply = self.read(RangeRequest { serializable, ..KeyRange::key(key).into_read() }).await?;
+        let mut reply = self
+            .read(RangeRequest {
+                serializable,
+                ..KeyRange::key(key).into_read()
+            })
+            .await?;
         Ok(reply.kvs.pop().map(KeyValue::from_wire))
     }
 
     /// Returns the number of keys in a range.
     pub async fn count(&self, range: KeyRange) -> Result<u64, TableError> {
-        Ok(unsigned(self.read(RangeRequest { count_only: true, ..range.into_read() }).await?.count))
+        Ok(unsigned(
+            self.read(RangeRequest {
+                count_only: true,
+                ..range.into_read()
+            })
+            .await?
+            .count,
+        ))
     }
 
     /// Returns the revision of the latest write.
     pub async fn revision(&self) -> Result<Revision, TableError> {
-        let request = RangeRequest { count_only: true, ..KeyRange::key([0]).into_read() };
+        let request = RangeRequest {
+            count_only: true,
+            ..KeyRange::key([0]).into_read()
+        };
         Ok(Revision::of(self.read(request).await?.header.as_ref()))
     }
 
@@ -131,8 +150,13 @@ impl Table {
     ///
     /// # Errors
     /// [`TableError::QuotaExceeded`], or [`TableError::Refused`] if the key is empty or the request exceeds 1.5 MiB.
-    pub async fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<Revision, TableError> {
-        self.write(put_request(key.as_ref(), value.into(), None)).await
+    pub async fn put(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl Into<Bytes>,
+    ) -> Result<Revision, TableError> {
+        self.write(put_request(key.as_ref(), value.into(), None))
+            .await
     }
 
     /// Writes a key that the table deletes when the lease ends.
@@ -145,7 +169,8 @@ impl Table {
         value: impl Into<Bytes>,
         lease: LeaseId,
     ) -> Result<Revision, TableError> {
-        self.write(put_request(key.as_ref(), value.into(), Some(lease))).await
+        self.write(put_request(key.as_ref(), value.into(), Some(lease)))
+            .await
     }
 
     /// Deletes a key, and returns true if it existed.
@@ -157,7 +182,14 @@ impl Table {
     pub async fn delete_range(&self, range: KeyRange) -> Result<u64, TableError> {
         let call = |session, request| async move { kv_stub(session).delete_range(request).await };
         Ok(unsigned(
-            self.request("delete keys", Resend::IfNotExecuted, range.into_delete(), call).await?.deleted,
+            self.request(
+                "delete keys",
+                Resend::IfNotExecuted,
+                range.into_delete(),
+                call,
+            )
+            .await?
+            .deleted,
         ))
     }
 
@@ -166,18 +198,29 @@ impl Table {
     /// # Errors
     /// [`TableError::Compacted`] if that history is already gone, or [`TableError::Refused`] for a future revision.
     pub async fn compact(&self, up_to: Revision) -> Result<(), TableError> {
-        let message = CompactionRequest { revision: up_to.to_wire(), physical: false };
+        let message = CompactionRequest {
+            revision: up_to.to_wire(),
+            physical: false,
+        };
         let call = |session, request| async move { kv_stub(session).compact(request).await };
-        self.request("discard history", Resend::IfNotExecuted, message, call).await.map(drop)
+        self.request("discard history", Resend::IfNotExecuted, message, call)
+            .await
+            .map(drop)
     }
 
     /// Returns the table's size, quota, revision and leader.
     pub async fn status(&self) -> Result<TableStatus, TableError> {
-        let call = |session, request| async move { MaintenanceClient::new(session).status(request).await };
-        let reply = self.request("get the status", Resend::Always, StatusRequest {}, call).await?;
+        let call =
+            |session, request| async move { MaintenanceClient::new(session).status(request).await };
+        let reply = self
+            .request("get the status", Resend::Always, StatusRequest {}, call)
+            .await?;
         Ok(TableStatus {
             revision: Revision::of(reply.header.as_ref()),
-            leader: u32::try_from(reply.leader).ok().filter(|node| *node != 0).map(NodeId),
+            leader: u32::try_from(reply.leader)
+                .ok()
+                .filter(|node| *node != 0)
+                .map(NodeId),
             term: Term(reply.raft_term),
             size_bytes: unsigned(reply.db_size),
             quota_bytes: unsigned(reply.db_size_quota),
@@ -186,19 +229,28 @@ impl Table {
 
     async fn read(&self, message: RangeRequest) -> Result<RangeResponse, TableError> {
         let call = |session, request| async move { kv_stub(session).range(request).await };
-        self.request("read keys", Resend::Always, message, call).await
+        self.request("read keys", Resend::Always, message, call)
+            .await
     }
 
     async fn write(&self, message: PutRequest) -> Result<Revision, TableError> {
         let call = |session, request| async move { kv_stub(session).put(request).await };
         // A second put could overwrite a value that another client wrote after the first.
         Ok(Revision::of(
-            self.request("write a key", Resend::IfNotExecuted, message, call).await?.header.as_ref(),
+            self.request("write a key", Resend::IfNotExecuted, message, call)
+                .await?
+                .header
+                .as_ref(),
         ))
     }
 }
 
 fn put_request(key: &[u8], value: Bytes, lease: Option<LeaseId>) -> PutRequest {
     let lease = lease.map_or(0, |lease| lease.0);
-    PutRequest { key: Bytes::copy_from_slice(key), value, lease, ..PutRequest::default() }
+    PutRequest {
+        key: Bytes::copy_from_slice(key),
+        value,
+        lease,
+        ..PutRequest::default()
+    }
 }

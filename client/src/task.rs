@@ -7,7 +7,9 @@ use tokio::task::JoinSet;
 /// A caller may stop polling a future without dropping it, as a `select!` loop does while it runs another branch. If
 /// that future held a lock of the client, or were next in the lock's queue, every other call would wait for it, and the
 /// other branch could wait forever. A task is always polled, so it releases the lock.
-pub(crate) async fn in_own_task<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> T {
+pub(crate) async fn in_own_task<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> T {
     let mut task = JoinSet::new();
     task.spawn(work);
     match task.join_next().await.expect("one task was spawned") {

@@ -58,11 +58,17 @@ pub struct TransactionConfig {
 
 impl Default for TransactionConfig {
     fn default() -> Self {
-        Self { producer: ProducerConfig::default(), timeout: Duration::from_secs(60) }
+        Self {
+            producer: ProducerConfig::default(),
+            timeout: Duration::from_secs(60),
+        }
     }
 }
 
-setters!(TransactionConfig { producer: ProducerConfig, timeout: Duration });
+setters!(TransactionConfig {
+    producer: ProducerConfig,
+    timeout: Duration
+});
 
 /// An open transaction. Dropping it aborts it in the background.
 #[derive(Debug)]
@@ -80,7 +86,10 @@ impl TransactionalProducer {
         config: TransactionConfig,
     ) -> Result<Self, TransactionError> {
         let session = ProducerSession::start(client, id, config).await?;
-        Ok(Self { session: Arc::new(Mutex::new(session)), runtime: Handle::current() })
+        Ok(Self {
+            session: Arc::new(Mutex::new(session)),
+            runtime: Handle::current(),
+        })
     }
 
     /// Begins a transaction. This waits only if the previous transaction is still being aborted. Cancel safe.
@@ -91,7 +100,10 @@ impl TransactionalProducer {
     pub async fn begin(&mut self) -> Result<Transaction<'_>, TransactionError> {
         let mut session = Arc::clone(&self.session).lock_owned().await;
         session.begin().await?;
-        Ok(Transaction { session: Some(session), runtime: &self.runtime })
+        Ok(Transaction {
+            session: Some(session),
+            runtime: &self.runtime,
+        })
     }
 
     /// Waits until a dropped transaction is aborted. If a program exits before that, the transaction stays open until
@@ -164,11 +176,15 @@ impl Transaction<'_> {
     }
 
     fn session(&self) -> &ProducerSession {
-        self.session.as_ref().expect("only `drop` takes the session")
+        self.session
+            .as_ref()
+            .expect("only `drop` takes the session")
     }
 
     fn session_mut(&mut self) -> &mut ProducerSession {
-        self.session.as_mut().expect("only `drop` takes the session")
+        self.session
+            .as_mut()
+            .expect("only `drop` takes the session")
     }
 }
 

@@ -9,8 +9,8 @@ use raftline_proto::batch::{self, Builder, Codec, Header};
 use raftline_proto::command::{Command, TrimReason};
 use raftline_proto::entry::{EntryBody, EntryInfo, ProducerBatch};
 use raftline_proto::ids::{
-    ClusterId, EntryId, GroupId, Incarnation, Index, Membership, NodeId, Offset, PartitionIndex, ProducerId,
-    Term, TopicId,
+    ClusterId, EntryId, GroupId, Incarnation, Index, Membership, NodeId, Offset, PartitionIndex,
+    ProducerId, Term, TopicId,
 };
 use raftline_proto::metadata::{BrokerRecord, MetadataRecord, PartitionRecord, ReplicaChanges};
 use raftline_proto::peer::{self, group_message, peer_frame};
@@ -42,7 +42,9 @@ fn main() -> io::Result<()> {
 }
 
 fn write(target: &str, at: usize, bytes: &[u8]) -> io::Result<()> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fuzz/corpus").join(target);
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../tests/fuzz/corpus")
+        .join(target);
     std::fs::create_dir_all(&folder)?;
     std::fs::write(folder.join(format!("seed-{at}")), bytes)
 }
@@ -50,31 +52,61 @@ fn write(target: &str, at: usize, bytes: &[u8]) -> io::Result<()> {
 /// Builds one batch per codec, with every kind of key, value and header. The first batch has an idempotent producer.
 fn batches() -> Vec<Bytes> {
     let value = b"the same again and again ".repeat(8);
-    [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd]
-        .map(|codec| {
-            let mut builder = Builder::new(codec);
-            if codec == Codec::None {
-                builder.set_producer(ProducerBatch { id: ProducerId(7), epoch: 1, base_sequence: 2 });
-            }
-            let headers = [Header { name: b"h", value: Some(b"1") }, Header { name: b"h", value: None }];
-            for (key, value, headers) in [
-                (Some(&b"k"[..]), Some(&value[..]), &headers[..]),
-                (None, Some(b""), &[]),
-                (Some(b""), None, &[]),
-            ] {
-                builder.push(Timestamp(1_700_000_000_000), key, value, headers).expect("small");
-            }
-            builder.build()
-        })
-        .to_vec()
+    [
+        Codec::None,
+        Codec::Gzip,
+        Codec::Snappy,
+        Codec::Lz4,
+        Codec::Zstd,
+    ]
+    .map(|codec| {
+        let mut builder = Builder::new(codec);
+        if codec == Codec::None {
+            builder.set_producer(ProducerBatch {
+                id: ProducerId(7),
+                epoch: 1,
+                base_sequence: 2,
+            });
+        }
+        let headers = [
+            Header {
+                name: b"h",
+                value: Some(b"1"),
+            },
+            Header {
+                name: b"h",
+                value: None,
+            },
+        ];
+        for (key, value, headers) in [
+            (Some(&b"k"[..]), Some(&value[..]), &headers[..]),
+            (None, Some(b""), &[]),
+            (Some(b""), None, &[]),
+        ] {
+            builder
+                .push(Timestamp(1_700_000_000_000), key, value, headers)
+                .expect("small");
+        }
+        builder.build()
+    })
+    .to_vec()
 }
 
 fn bodies() -> Vec<EntryBody> {
-    let partitions =
-        vec![PartitionRecord { group: GroupId(1), replicas: vec![NodeId(1), NodeId(2)], changes: None }];
-    let changes =
-        ReplicaChanges { first: vec![NodeId(1)], before: vec![NodeId(1)], ..ReplicaChanges::default() };
-    let moving = PartitionRecord { changes: Some(changes.into()), ..partitions[0].clone() };
+    let partitions = vec![PartitionRecord {
+        group: GroupId(1),
+        replicas: vec![NodeId(1), NodeId(2)],
+        changes: None,
+    }];
+    let changes = ReplicaChanges {
+        first: vec![NodeId(1)],
+        before: vec![NodeId(1)],
+        ..ReplicaChanges::default()
+    };
+    let moving = PartitionRecord {
+        changes: Some(changes.into()),
+        ..partitions[0].clone()
+    };
     let configs = [("retention.ms".to_owned(), "1000".to_owned())].into();
     let id = TopicId(5);
     let broker = BrokerRecord {
@@ -85,15 +117,37 @@ fn bodies() -> Vec<EntryBody> {
         kafka: [("IN".into(), "h:2".into()), ("OUT".into(), "o:2".into())].into(),
     };
     let records = vec![
-        MetadataRecord::Cluster { id: ClusterId(9), name: "c".into(), feature_level: 1 },
+        MetadataRecord::Cluster {
+            id: ClusterId(9),
+            name: "c".into(),
+            feature_level: 1,
+        },
         MetadataRecord::Broker(broker),
-        MetadataRecord::TopicCreated { id, name: "t".into(), partitions: partitions.clone(), configs },
-        MetadataRecord::TopicConfigured { id, configs: [].into() },
+        MetadataRecord::TopicCreated {
+            id,
+            name: "t".into(),
+            partitions: partitions.clone(),
+            configs,
+        },
+        MetadataRecord::TopicConfigured {
+            id,
+            configs: [].into(),
+        },
         MetadataRecord::PartitionsAdded { id, partitions },
-        MetadataRecord::PartitionPlaced { id, index: PartitionIndex(0), partition: moving },
-        MetadataRecord::LeadersPinned { id, partitions: vec![PartitionIndex(0)], is_pinned: true },
+        MetadataRecord::PartitionPlaced {
+            id,
+            index: PartitionIndex(0),
+            partition: moving,
+        },
+        MetadataRecord::LeadersPinned {
+            id,
+            partitions: vec![PartitionIndex(0)],
+            is_pinned: true,
+        },
         MetadataRecord::TopicDeleted { id },
-        MetadataRecord::ProducerIds { next: ProducerId(1000) },
+        MetadataRecord::ProducerIds {
+            next: ProducerId(1000),
+        },
         MetadataRecord::FeatureLevel { level: 2 },
         MetadataRecord::Access(AccessRecord::AclCreated(
             Acl::from_parts([2, 4, 3, 3], ["t", "User:u", "::/8"]).expect("valid"),
@@ -103,7 +157,11 @@ fn bodies() -> Vec<EntryBody> {
         next: GroupId(9),
         deleted: vec![(GroupId(1), GroupId(3)), (GroupId(5), GroupId(6))],
     };
-    let snapshot = SnapshotPart { part: 0, is_last: true, records: [records[0].clone(), groups].into() };
+    let snapshot = SnapshotPart {
+        part: 0,
+        is_last: true,
+        records: [records[0].clone(), groups].into(),
+    };
     let membership = Membership {
         learners: vec![NodeId(4)],
         ..Membership::of_voters(vec![NodeId(1), NodeId(2), NodeId(3)])
@@ -114,7 +172,10 @@ fn bodies() -> Vec<EntryBody> {
         tombstones_before: Offset(2),
         start_offset: Offset(1),
     };
-    let trim = Command::TrimTo { offset: Offset(1), reason: TrimReason::Size };
+    let trim = Command::TrimTo {
+        offset: Offset(1),
+        reason: TrimReason::Size,
+    };
     let remembered = RememberedBatch {
         entry: EntryId::new(Term(1), Index(2)),
         base_offset: Offset(3),
@@ -122,7 +183,10 @@ fn bodies() -> Vec<EntryBody> {
         base_sequence: 0,
         last_sequence: 5,
     };
-    let later = RememberedBatch { entry: EntryId::new(Term(1), Index(3)), ..remembered };
+    let later = RememberedBatch {
+        entry: EntryId::new(Term(1), Index(3)),
+        ..remembered
+    };
     let producers = Command::Producers {
         producers: [
             ProducerState {
@@ -131,7 +195,12 @@ fn bodies() -> Vec<EntryBody> {
                 batches: vec![remembered, later],
                 transaction: None,
             },
-            ProducerState { id: ProducerId(8), epoch: 0, batches: vec![later], transaction: None },
+            ProducerState {
+                id: ProducerId(8),
+                epoch: 0,
+                batches: vec![later],
+                transaction: None,
+            },
         ]
         .into(),
     };
@@ -142,7 +211,11 @@ fn bodies() -> Vec<EntryBody> {
         EntryBody::Command(compact),
         EntryBody::Command(trim),
         EntryBody::Command(producers),
-        EntryBody::Command(Command::MachineSnapshot { part: 1, is_last: true, state: [1, 2, 3].into() }),
+        EntryBody::Command(Command::MachineSnapshot {
+            part: 1,
+            is_last: true,
+            state: [1, 2, 3].into(),
+        }),
         EntryBody::Snapshot(snapshot),
     ]
 }
@@ -161,7 +234,10 @@ fn run(batches: &[Bytes], bodies: &[EntryBody]) -> Vec<u8> {
         let entry = EntryInfo::new(GroupId(1), id, offset, body);
         let parts = match batch {
             Some(batch) => batch::stamped(batch, offset, id.term),
-            None => [entry.body.encode_payload().unwrap_or_default().into(), Bytes::new()],
+            None => [
+                entry.body.encode_payload().unwrap_or_default().into(),
+                Bytes::new(),
+            ],
         };
         run.extend(entry.header.encode(&[&parts[0], &parts[1]]));
         run.extend(parts.concat());
@@ -172,10 +248,22 @@ fn run(batches: &[Bytes], bodies: &[EntryBody]) -> Vec<u8> {
 
 fn frame(entries: Vec<u8>) -> peer::PeerFrame {
     let previous = Some(peer::EntryId { term: 1, index: 0 });
-    let append =
-        peer::Append { term: 1, previous, commit: 0, ack_memory: false, entries: entries.into(), round: 0 };
+    let append = peer::Append {
+        term: 1,
+        previous,
+        commit: 0,
+        ack_memory: false,
+        entries: entries.into(),
+        round: 0,
+    };
     let message = Some(group_message::Message::Append(append));
     let messages = vec![peer::GroupMessage { group: 1, message }];
-    let batch = peer::Batch { from_incarnation: 1, to_incarnation: 2, messages };
-    peer::PeerFrame { frame: Some(peer_frame::Frame::Batch(batch)) }
+    let batch = peer::Batch {
+        from_incarnation: 1,
+        to_incarnation: 2,
+        messages,
+    };
+    peer::PeerFrame {
+        frame: Some(peer_frame::Frame::Batch(batch)),
+    }
 }

@@ -6,9 +6,20 @@ use crate::api;
 impl From<&Acl> for api::Acl {
     fn from(acl: &Acl) -> Self {
         let [resource_type, pattern_type, operation, permission] = acl.codes().map(i32::from);
-        let (resource_name, principal, host) =
-            (acl.pattern.name.clone(), acl.principal.clone(), acl.hosts.to_string());
-        Self { resource_type, resource_name, pattern_type, principal, host, operation, permission }
+        let (resource_name, principal, host) = (
+            acl.pattern.name.clone(),
+            acl.principal.clone(),
+            acl.hosts.to_string(),
+        );
+        Self {
+            resource_type,
+            resource_name,
+            pattern_type,
+            principal,
+            host,
+            operation,
+            permission,
+        }
     }
 }
 
@@ -16,7 +27,12 @@ impl TryFrom<&api::Acl> for Acl {
     type Error = String;
 
     fn try_from(acl: &api::Acl) -> Result<Self, String> {
-        let codes = [acl.resource_type, acl.pattern_type, acl.operation, acl.permission];
+        let codes = [
+            acl.resource_type,
+            acl.pattern_type,
+            acl.operation,
+            acl.permission,
+        ];
         Self::from_parts(codes, [&acl.resource_name, &acl.principal, &acl.host])
     }
 }
@@ -36,6 +52,10 @@ impl api::QuotaEntityPart {
     /// # Errors
     /// See [`QuotaEntity::from_parts`].
     pub fn join(parts: &[Self]) -> Result<QuotaEntity, &'static str> {
-        QuotaEntity::from_parts(parts.iter().map(|part| (part.entity_type.as_str(), part.name.as_deref())))
+        QuotaEntity::from_parts(
+            parts
+                .iter()
+                .map(|part| (part.entity_type.as_str(), part.name.as_deref())),
+        )
     }
 }

@@ -214,11 +214,10 @@ impl BatchHeader {
     /// # Errors
     /// Names the invalid field and its value.
     pub fn decode(bytes: &[u8]) -> Result<Self, BatchError> {
-        let mut reader =
-            Reader::new(bytes.get(..HEADER_BYTES).ok_or(BatchError::Truncated {
-                needed: HEADER_BYTES as u64,
-                available: bytes.len() as u64,
-            })?);
+        let mut reader = Reader::new(bytes.get(..HEADER_BYTES).ok_or(BatchError::Truncated {
+            needed: HEADER_BYTES as u64,
+            available: bytes.len() as u64,
+        })?);
         let base_offset = i64::from_be_bytes(reader.array()?);
         let batch_bytes = batch_bytes(bytes)?;
         reader.bytes(size_of::<i32>())?;
@@ -264,7 +263,11 @@ impl BatchHeader {
             None => (u64::MAX, u16::MAX, u32::MAX),
         };
         let mut bytes = [0; HEADER_BYTES];
-        bytes[..STAMP_BYTES].copy_from_slice(&stamp(self.base_offset, self.leader_epoch, self.batch_bytes));
+        bytes[..STAMP_BYTES].copy_from_slice(&stamp(
+            self.base_offset,
+            self.leader_epoch,
+            self.batch_bytes,
+        ));
         bytes[16] = MAGIC;
         bytes[17..21].copy_from_slice(&self.crc.to_be_bytes());
         bytes[21..23].copy_from_slice(&self.attributes.0.to_be_bytes());
@@ -315,9 +318,10 @@ fn batch_bytes(bytes: &[u8]) -> Result<u32, BatchError> {
     }
     match u32::try_from(batch_bytes) {
         Ok(batch_bytes) if batch_bytes <= BATCH_BYTES_MAX => Ok(batch_bytes),
-        Ok(_) | Err(_) => {
-            Err(BatchError::TooLarge { found: batch_bytes.unsigned_abs(), max: BATCH_BYTES_MAX })
-        }
+        Ok(_) | Err(_) => Err(BatchError::TooLarge {
+            found: batch_bytes.unsigned_abs(),
+            max: BATCH_BYTES_MAX,
+        }),
     }
 }
 
@@ -327,24 +331,45 @@ fn check_counts(record_count: i32, last_offset_delta: i32) -> Result<(u32, u32),
     let records = u32::try_from(record_count)
         .ok()
         .filter(|records| *records <= BATCH_RECORDS_MAX)
-        .ok_or(BatchError::RecordCount { found: record_count })?;
-    let offsets = u32::try_from(last_offset_delta).ok().map(|last| last.saturating_add(1));
+        .ok_or(BatchError::RecordCount {
+            found: record_count,
+        })?;
+    let offsets = u32::try_from(last_offset_delta)
+        .ok()
+        .map(|last| last.saturating_add(1));
     offsets
         .filter(|offsets| (records.max(1)..=BATCH_RECORDS_MAX).contains(offsets))
         .map(|offsets| (records, offsets))
-        .ok_or(BatchError::LastOffsetDelta { record_count, last_offset_delta })
+        .ok_or(BatchError::LastOffsetDelta {
+            record_count,
+            last_offset_delta,
+        })
 }
 
-fn check_producer(id: i64, epoch: i16, base_sequence: i32) -> Result<Option<ProducerBatch>, BatchError> {
+fn check_producer(
+    id: i64,
+    epoch: i16,
+    base_sequence: i32,
+) -> Result<Option<ProducerBatch>, BatchError> {
     // Without a producer id, the other two fields are meaningless: Kafka's own client sends -1, and others send 0.
     if id == -1 {
         return Ok(None);
     }
-    match (u64::try_from(id), u16::try_from(epoch), u32::try_from(base_sequence)) {
-        (Ok(id), Ok(epoch), Ok(base_sequence)) => {
-            Ok(Some(ProducerBatch { id: ProducerId(id), epoch, base_sequence }))
-        }
-        _ => Err(BatchError::Producer { id, epoch, base_sequence }),
+    match (
+        u64::try_from(id),
+        u16::try_from(epoch),
+        u32::try_from(base_sequence),
+    ) {
+        (Ok(id), Ok(epoch), Ok(base_sequence)) => Ok(Some(ProducerBatch {
+            id: ProducerId(id),
+            epoch,
+            base_sequence,
+        })),
+        _ => Err(BatchError::Producer {
+            id,
+            epoch,
+            base_sequence,
+        }),
     }
 }
 
@@ -365,7 +390,10 @@ fn stamp(base_offset: Offset, leader_epoch: i32, batch_bytes: u32) -> [u8; STAMP
 /// Panics if `batch` is shorter than a header, which validation rules out.
 #[must_use]
 pub fn stamped(batch: &Bytes, base_offset: Offset, term: Term) -> [Bytes; 2] {
-    assert!(batch.len() >= HEADER_BYTES, "a validated batch has a header");
+    assert!(
+        batch.len() >= HEADER_BYTES,
+        "a validated batch has a header"
+    );
     let batch_bytes = u32::try_from(batch.len()).expect("a validated batch is within the bound");
     let stamp = stamp(base_offset, term.leader_epoch(), batch_bytes);
     [Bytes::copy_from_slice(&stamp), batch.slice(STAMP_BYTES..)]
@@ -374,19 +402,26 @@ pub fn stamped(batch: &Bytes, base_offset: Offset, term: Term) -> [Bytes; 2] {
 /// Returns the record count in a validated batch's header, without any checks. Returns zero for less than a header.
 #[must_use]
 pub fn record_count(batch: &[u8]) -> u32 {
-    batch.get(57..61).and_then(|bytes| bytes.try_into().ok()).map_or(0, u32::from_be_bytes)
+    batch
+        .get(57..61)
+        .and_then(|bytes| bytes.try_into().ok())
+        .map_or(0, u32::from_be_bytes)
 }
 
 /// Returns whether the header of a validated batch names a compression codec.
 #[must_use]
 pub fn is_compressed(batch: &[u8]) -> bool {
-    batch.get(22).is_some_and(|attributes| attributes & 0x7 != 0)
+    batch
+        .get(22)
+        .is_some_and(|attributes| attributes & 0x7 != 0)
 }
 
 /// Returns whether the header of a validated batch marks it as part of a transaction.
 #[must_use]
 pub fn is_transactional(batch: &[u8]) -> bool {
-    batch.get(22).is_some_and(|attributes| u16::from(*attributes) & TRANSACTIONAL != 0)
+    batch
+        .get(22)
+        .is_some_and(|attributes| u16::from(*attributes) & TRANSACTIONAL != 0)
 }
 
 /// Returns the first of the consecutive batches in `bytes`, or `None` at the end. Advance by its length to find the
@@ -402,7 +437,10 @@ pub fn next(bytes: &Bytes) -> Option<Result<Bytes, BatchError>> {
     Some(batch_bytes(bytes).and_then(|size| {
         let size = size as usize;
         if size > bytes.len() {
-            return Err(BatchError::Truncated { needed: size as u64, available: bytes.len() as u64 });
+            return Err(BatchError::Truncated {
+                needed: size as u64,
+                available: bytes.len() as u64,
+            });
         }
         Ok(bytes.slice(..size))
     }))

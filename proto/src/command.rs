@@ -92,7 +92,12 @@ impl Command {
         let mut writer = Writer::new();
         writer.u16(VERSION);
         match self {
-            Self::Compact { through, end_offset, tombstones_before, start_offset } => {
+            Self::Compact {
+                through,
+                end_offset,
+                tombstones_before,
+                start_offset,
+            } => {
                 writer.u8(TAG_COMPACT);
                 writer.u64(through.0);
                 writer.u64(end_offset.0);
@@ -113,10 +118,18 @@ impl Command {
             }
             Self::Producers { producers } => {
                 let with_transactions = producers::has_transactions(producers);
-                writer.u8(if with_transactions { TAG_TRANSACTIONAL_PRODUCERS } else { TAG_PRODUCERS });
+                writer.u8(if with_transactions {
+                    TAG_TRANSACTIONAL_PRODUCERS
+                } else {
+                    TAG_PRODUCERS
+                });
                 producers::encode(&mut writer, producers);
             }
-            Self::MachineSnapshot { part, is_last, state } => {
+            Self::MachineSnapshot {
+                part,
+                is_last,
+                state,
+            } => {
                 writer.u8(TAG_MACHINE_SNAPSHOT);
                 writer.u32(*part);
                 writer.u8((*is_last).into());
@@ -159,7 +172,10 @@ impl Command {
                 tombstones_before: Offset(reader.u64()?),
                 start_offset: Offset(reader.u64()?),
             },
-            TAG_TRIM_TO => Self::TrimTo { offset: Offset(reader.u64()?), reason: TrimReason::Asked },
+            TAG_TRIM_TO => Self::TrimTo {
+                offset: Offset(reader.u64()?),
+                reason: TrimReason::Asked,
+            },
             TAG_TRIM_BY_RETENTION => {
                 let offset = Offset(reader.u64()?);
                 let reason = match reader.u8()? {
@@ -175,7 +191,9 @@ impl Command {
                 if producers::has_transactions(&producers) != with_transactions {
                     return Err(PayloadError::Tag { found: tag });
                 }
-                Self::Producers { producers: producers.into() }
+                Self::Producers {
+                    producers: producers.into(),
+                }
             }
             TAG_MACHINE_SNAPSHOT => {
                 let part = reader.u32()?;
@@ -185,7 +203,11 @@ impl Command {
                     found => return Err(PayloadError::Tag { found }),
                 };
                 let state = reader.bytes(reader.remaining())?.into();
-                Self::MachineSnapshot { part, is_last, state }
+                Self::MachineSnapshot {
+                    part,
+                    is_last,
+                    state,
+                }
             }
             found => return Err(PayloadError::Command { found }),
         };

@@ -51,7 +51,10 @@ impl<'a> Reader<'a> {
                 self.rest = rest;
                 Ok(taken)
             }
-            None => Err(CursorError::Truncated { needed: count as u64, available: self.rest.len() as u64 }),
+            None => Err(CursorError::Truncated {
+                needed: count as u64,
+                available: self.rest.len() as u64,
+            }),
         }
     }
 
@@ -65,7 +68,10 @@ impl<'a> Reader<'a> {
                 self.rest = rest;
                 Ok(*taken)
             }
-            None => Err(CursorError::Truncated { needed: N as u64, available: self.rest.len() as u64 }),
+            None => Err(CursorError::Truncated {
+                needed: N as u64,
+                available: self.rest.len() as u64,
+            }),
         }
     }
 
@@ -138,11 +144,17 @@ impl<'a> Reader<'a> {
         let found = self.u32()?;
         let count = usize::try_from(found).unwrap_or(usize::MAX);
         if count > max {
-            return Err(CursorError::Count { found: u64::from(found), max: max as u64 });
+            return Err(CursorError::Count {
+                found: u64::from(found),
+                max: max as u64,
+            });
         }
         let needed = count.saturating_mul(item_bytes_min);
         if needed > self.rest.len() {
-            return Err(CursorError::Truncated { needed: needed as u64, available: self.rest.len() as u64 });
+            return Err(CursorError::Truncated {
+                needed: needed as u64,
+                available: self.rest.len() as u64,
+            });
         }
         Ok(count)
     }
@@ -154,10 +166,15 @@ impl<'a> Reader<'a> {
     pub fn text(&mut self, bytes_max: usize) -> Result<String, CursorError> {
         let size = usize::from(self.u16()?);
         if size > bytes_max {
-            return Err(CursorError::Count { found: size as u64, max: bytes_max as u64 });
+            return Err(CursorError::Count {
+                found: size as u64,
+                max: bytes_max as u64,
+            });
         }
         let bytes = self.bytes(size)?;
-        core::str::from_utf8(bytes).map(String::from).map_err(|_| CursorError::Text)
+        core::str::from_utf8(bytes)
+            .map(String::from)
+            .map_err(|_| CursorError::Text)
     }
 
     /// Checks that all bytes have been read.
@@ -168,7 +185,9 @@ impl<'a> Reader<'a> {
         if self.rest.is_empty() {
             Ok(())
         } else {
-            Err(CursorError::Trailing { bytes: self.rest.len() as u64 })
+            Err(CursorError::Trailing {
+                bytes: self.rest.len() as u64,
+            })
         }
     }
 
@@ -191,7 +210,10 @@ impl<'a> Reader<'a> {
             }
             shift += 7;
         }
-        Err(CursorError::Truncated { needed: self.rest.len() as u64 + 1, available: self.rest.len() as u64 })
+        Err(CursorError::Truncated {
+            needed: self.rest.len() as u64 + 1,
+            available: self.rest.len() as u64,
+        })
     }
 }
 
@@ -311,15 +333,24 @@ impl fmt::Display for CursorError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Truncated { needed, available } => {
-                write!(formatter, "the data is truncated: {needed} bytes needed, {available} available")
+                write!(
+                    formatter,
+                    "the data is truncated: {needed} bytes needed, {available} available"
+                )
             }
             Self::Count { found, max } => {
-                write!(formatter, "a count or size of {found} exceeds the limit of {max}")
+                write!(
+                    formatter,
+                    "a count or size of {found} exceeds the limit of {max}"
+                )
             }
             Self::Varint => write!(formatter, "a variable-length integer is too long"),
             Self::Text => write!(formatter, "a string is not valid UTF-8"),
             Self::Trailing { bytes } => {
-                write!(formatter, "{bytes} unexpected bytes follow the end of the encoded data")
+                write!(
+                    formatter,
+                    "{bytes} unexpected bytes follow the end of the encoded data"
+                )
             }
         }
     }

@@ -191,8 +191,13 @@ impl EntryHeader {
         let bytes: &[u8; HEADER_BYTES] = bytes
             .get(..HEADER_BYTES)
             .and_then(|head| head.try_into().ok())
-            .ok_or(EntryError::Truncated { needed: HEADER_BYTES as u64, available: bytes.len() as u64 })?;
-        let u32_at = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
+            .ok_or(EntryError::Truncated {
+                needed: HEADER_BYTES as u64,
+                available: bytes.len() as u64,
+            })?;
+        let u32_at = |at: usize| {
+            u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
+        };
         let u64_at = |at: usize| u64::from(u32_at(at)) | u64::from(u32_at(at + 4)) << 32;
         if bytes[..8] == [0; 8] {
             return Err(EntryError::Empty);
@@ -251,7 +256,9 @@ impl EntryHeader {
             return Err(EntryError::Id { found: self.id });
         }
         if self.payload_bytes > crate::limits::ENTRY_PAYLOAD_BYTES_MAX {
-            return Err(EntryError::PayloadTooLarge { found: self.payload_bytes });
+            return Err(EntryError::PayloadTooLarge {
+                found: self.payload_bytes,
+            });
         }
         let counts_fit = match self.kind {
             EntryKind::Data => (1..=crate::limits::BATCH_RECORDS_MAX).contains(&self.record_count),
@@ -260,10 +267,15 @@ impl EntryHeader {
             | EntryKind::Metadata
             | EntryKind::Command
             | EntryKind::Snapshot => self.record_count == 0,
-            EntryKind::Gap => self.payload_bytes > 0 || self.record_count <= crate::limits::BATCH_RECORDS_MAX,
+            EntryKind::Gap => {
+                self.payload_bytes > 0 || self.record_count <= crate::limits::BATCH_RECORDS_MAX
+            }
         };
         if !counts_fit || self.base_offset.0 > i64::MAX as u64 - u64::from(u32::MAX) {
-            return Err(EntryError::RecordCount { kind: self.kind, found: self.record_count });
+            return Err(EntryError::RecordCount {
+                kind: self.kind,
+                found: self.record_count,
+            });
         }
         Ok(())
     }
@@ -311,7 +323,10 @@ pub enum EntryError {
         computed: u32,
     },
     /// The payload is not valid for the entry's kind.
-    Payload { kind: EntryKind, reason: PayloadError },
+    Payload {
+        kind: EntryKind,
+        reason: PayloadError,
+    },
     /// The payload is not a record batch.
     Batch(BatchError),
     /// The batch header disagrees with the entry's header, because its offset and leader epoch were set for another
@@ -358,10 +373,18 @@ impl core::fmt::Display for EntryError {
         match self {
             Self::Empty => write!(formatter, "found only zeros where an entry should start"),
             Self::Truncated { needed, available } => {
-                write!(formatter, "an entry is incomplete, with {available} bytes where {needed} are needed")
+                write!(
+                    formatter,
+                    "an entry is incomplete, with {available} bytes where {needed} are needed"
+                )
             }
-            Self::Magic { .. } => write!(formatter, "found unrecognisable bytes where an entry should start"),
-            Self::Version { found } => write!(formatter, "an entry has the unknown format version {found}"),
+            Self::Magic { .. } => write!(
+                formatter,
+                "found unrecognisable bytes where an entry should start"
+            ),
+            Self::Version { found } => {
+                write!(formatter, "an entry has the unknown format version {found}")
+            }
             Self::Kind { found } => {
                 write!(formatter, "an entry has the unknown type {found}")
             }
@@ -373,18 +396,36 @@ impl core::fmt::Display for EntryError {
                 )
             }
             Self::PayloadTooLarge { found } => {
-                write!(formatter, "an entry has the impossible size of {found} bytes")
+                write!(
+                    formatter,
+                    "an entry has the impossible size of {found} bytes"
+                )
             }
             Self::RecordCount { found, .. } => {
-                write!(formatter, "an entry claims {found} records, which is impossible for its type")
+                write!(
+                    formatter,
+                    "an entry claims {found} records, which is impossible for its type"
+                )
             }
             Self::Crc { stored, computed } => {
-                write!(formatter, "checksum mismatch: {stored:08x} stored, {computed:08x} computed")
+                write!(
+                    formatter,
+                    "checksum mismatch: {stored:08x} stored, {computed:08x} computed"
+                )
             }
-            Self::Payload { reason, .. } if reason.is_newer_format() => write!(formatter, "{reason}"),
-            Self::Payload { kind, reason } => write!(formatter, "in {}, {reason}", kind_description(*kind)),
+            Self::Payload { reason, .. } if reason.is_newer_format() => {
+                write!(formatter, "{reason}")
+            }
+            Self::Payload { kind, reason } => {
+                write!(formatter, "in {}, {reason}", kind_description(*kind))
+            }
             Self::Batch(reason) => write!(formatter, "{reason:#}"),
-            Self::Stamp { id, what, header, batch } => write!(
+            Self::Stamp {
+                id,
+                what,
+                header,
+                batch,
+            } => write!(
                 formatter,
                 "the header at index {} has {what} {header}, but its batch has {batch}",
                 id.index

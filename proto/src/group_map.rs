@@ -16,18 +16,25 @@ pub struct GroupMap<V> {
 
 impl<V> Default for GroupMap<V> {
     fn default() -> Self {
-        Self { values: HashTable::new(), order: BTreeSet::new() }
+        Self {
+            values: HashTable::new(),
+            order: BTreeSet::new(),
+        }
     }
 }
 
 impl<V> GroupMap<V> {
     #[must_use]
     pub fn get(&self, group: &GroupId) -> Option<&V> {
-        self.values.find(hash(*group), |(key, _)| key == group).map(|(_, value)| value)
+        self.values
+            .find(hash(*group), |(key, _)| key == group)
+            .map(|(_, value)| value)
     }
 
     pub fn get_mut(&mut self, group: &GroupId) -> Option<&mut V> {
-        self.values.find_mut(hash(*group), |(key, _)| key == group).map(|(_, value)| value)
+        self.values
+            .find_mut(hash(*group), |(key, _)| key == group)
+            .map(|(_, value)| value)
     }
 
     #[must_use]
@@ -37,7 +44,9 @@ impl<V> GroupMap<V> {
 
     /// Returns the group's value, after inserting the result of `create` if the group has none.
     pub fn get_or_insert_with(&mut self, group: GroupId, create: impl FnOnce() -> V) -> &mut V {
-        let entry = self.values.entry(hash(group), |(key, _)| *key == group, |(key, _)| hash(*key));
+        let entry = self
+            .values
+            .entry(hash(group), |(key, _)| *key == group, |(key, _)| hash(*key));
         let insert = || {
             self.order.insert(group);
             (group, create())
@@ -52,7 +61,11 @@ impl<V> GroupMap<V> {
     }
 
     pub fn remove(&mut self, group: &GroupId) -> Option<V> {
-        let ((_, value), _) = self.values.find_entry(hash(*group), |(key, _)| key == group).ok()?.remove();
+        let ((_, value), _) = self
+            .values
+            .find_entry(hash(*group), |(key, _)| key == group)
+            .ok()?
+            .remove();
         self.order.remove(group);
         Some(value)
     }
@@ -69,7 +82,9 @@ impl<V> GroupMap<V> {
         &self,
         groups: impl RangeBounds<GroupId>,
     ) -> impl DoubleEndedIterator<Item = (&GroupId, &V)> + Clone {
-        self.order.range(groups).filter_map(|group| Some((group, self.get(group)?)))
+        self.order
+            .range(groups)
+            .filter_map(|group| Some((group, self.get(group)?)))
     }
 
     pub fn values(&self) -> impl DoubleEndedIterator<Item = &V> {

@@ -69,7 +69,10 @@ pub const SCHEMA_REFERENCES_MAX: usize = 256;
 /// The maximum total size of one message between peers, or between a client and a broker: 32 MiB.
 pub const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
-const _: () = assert!(ENTRY_PAYLOAD_BYTES_MAX as usize <= MESSAGE_BYTES_MAX / 2, "two entries fit a message");
+const _: () = assert!(
+    ENTRY_PAYLOAD_BYTES_MAX as usize <= MESSAGE_BYTES_MAX / 2,
+    "two entries fit a message"
+);
 const _: () = assert!(
     SCHEMA_BYTES_MAX + SCHEMA_DETAILS_BYTES_MAX + 3 * SCHEMA_REFERENCES_MAX * TEXT_BYTES_MAX
         < ENTRY_PAYLOAD_BYTES_MAX as usize,
@@ -77,7 +80,10 @@ const _: () = assert!(
 );
 const _: () = assert!(BATCH_BYTES_MAX <= ENTRY_PAYLOAD_BYTES_MAX);
 
-const _: () = assert!(BROKERS_MAX + VOTERS_MAX <= REPLICAS_MAX, "every broker copies the metadata");
+const _: () = assert!(
+    BROKERS_MAX + VOTERS_MAX <= REPLICAS_MAX,
+    "every broker copies the metadata"
+);
 
 /// The allowed PBKDF2 iteration counts of a credential (KIP-554). Fewer make guessing too fast, and more cost the
 /// broker too much CPU time.

@@ -44,7 +44,10 @@ pub enum MetadataRecord {
         configs: BTreeMap<String, String>,
     },
     /// Appends partitions to a topic.
-    PartitionsAdded { id: TopicId, partitions: Vec<PartitionRecord> },
+    PartitionsAdded {
+        id: TopicId,
+        partitions: Vec<PartitionRecord>,
+    },
     /// Starts or completes a change of a partition's replicas. Since feature level 6.
     PartitionPlaced {
         id: TopicId,
@@ -55,11 +58,20 @@ pub enum MetadataRecord {
     /// Removes a broker, and permanently bans its data directory from the cluster. Its replicas count as lost, and are
     /// rebuilt when the node returns with an empty disk. In a snapshot, this record lists a directory that was banned
     /// earlier. Since feature level 6.
-    BrokerRemoved { node: NodeId, incarnation: Incarnation },
+    BrokerRemoved {
+        node: NodeId,
+        incarnation: Incarnation,
+    },
     /// Replaces all of a broker's dynamic configs. Since feature level 6.
-    BrokerConfigured { node: NodeId, configs: BTreeMap<String, String> },
+    BrokerConfigured {
+        node: NodeId,
+        configs: BTreeMap<String, String>,
+    },
     /// Replaces all of a share group's configs. Since feature level 15.
-    GroupConfigured { group: String, configs: BTreeMap<String, String> },
+    GroupConfigured {
+        group: String,
+        configs: BTreeMap<String, String>,
+    },
     /// Changes a user, an ACL or a quota. Since feature level 10.
     Access(AccessRecord),
     /// Sets the brokers that should be the voters of the metadata group. Since feature level 6.
@@ -210,7 +222,9 @@ impl PartitionRecord {
     /// Returns the brokers whose replicas vote but store no records; see [`ReplicaChanges::witnesses`].
     #[must_use]
     pub fn witnesses(&self) -> &[NodeId] {
-        self.changes.as_ref().map_or(&[], |changes| &changes.witnesses)
+        self.changes
+            .as_ref()
+            .map_or(&[], |changes| &changes.witnesses)
     }
 
     /// Returns the last unsafe recovery; see [`ReplicaChanges::recovery`].
@@ -222,37 +236,60 @@ impl PartitionRecord {
     /// Returns the replicas that the partition should have after the current reassignment, with the preferred leader
     /// first.
     pub fn wanted(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let goes =
-            |node: &NodeId| self.changes.as_ref().is_some_and(|changes| changes.leaving.contains(node));
-        self.replicas.iter().copied().filter(move |node| !goes(node))
+        let goes = |node: &NodeId| {
+            self.changes
+                .as_ref()
+                .is_some_and(|changes| changes.leaving.contains(node))
+        };
+        self.replicas
+            .iter()
+            .copied()
+            .filter(move |node| !goes(node))
     }
 
     /// Returns the replicas that the partition will finally have. This is the value of [`Self::wanted`] once all lost
     /// replicas have been rebuilt.
     #[must_use]
     pub fn destination(&self) -> Vec<NodeId> {
-        let rebuilt = self.changes.as_ref().filter(|changes| !changes.returning.is_empty());
-        rebuilt.map_or_else(|| self.wanted().collect(), |changes| changes.returning.clone())
+        let rebuilt = self
+            .changes
+            .as_ref()
+            .filter(|changes| !changes.returning.is_empty());
+        rebuilt.map_or_else(
+            || self.wanted().collect(),
+            |changes| changes.returning.clone(),
+        )
     }
 
     /// Returns the brokers that lost their replica, and get a new one when they return.
     pub fn awaited(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let returning = self.changes.as_ref().map_or(&[][..], |changes| &changes.returning);
-        returning.iter().copied().filter(|node| !self.replicas.contains(node))
+        let returning = self
+            .changes
+            .as_ref()
+            .map_or(&[][..], |changes| &changes.returning);
+        returning
+            .iter()
+            .copied()
+            .filter(|node| !self.replicas.contains(node))
     }
 
     /// Returns the replicas that a reassignment should remove, but that stay because the brokers meant to replace them
     /// are absent.
     pub fn stand_ins(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let returning = self.changes.as_ref().map_or(&[][..], |changes| &changes.returning);
-        self.wanted().filter(|node| !returning.is_empty() && !returning.contains(node))
+        let returning = self
+            .changes
+            .as_ref()
+            .map_or(&[][..], |changes| &changes.returning);
+        self.wanted()
+            .filter(|node| !returning.is_empty() && !returning.contains(node))
     }
 
     /// Returns the replicas shown to operators as being added: [`Self::adding`], and the absent brokers that a paused
     /// reassignment waits for.
     pub fn reported_adding(&self) -> impl Iterator<Item = NodeId> + '_ {
         let is_held_up = self.stand_ins().next().is_some();
-        self.adding().chain(self.awaited().filter(move |_| is_held_up))
+        self.adding()
+            .chain(self.awaited().filter(move |_| is_held_up))
     }
 
     /// Returns the replicas shown to operators as being removed: [`Self::removing`], and those that stay only until
@@ -271,12 +308,17 @@ impl PartitionRecord {
     /// Returns the group's initial voters.
     #[must_use]
     pub fn first(&self) -> &[NodeId] {
-        self.changes.as_ref().map_or(&self.replicas, |changes| &changes.first)
+        self.changes
+            .as_ref()
+            .map_or(&self.replicas, |changes| &changes.first)
     }
 
     /// Returns the replicas that a reassignment is adding.
     pub fn adding(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let before = self.changes.as_ref().map_or(&[][..], |changes| &changes.before);
+        let before = self
+            .changes
+            .as_ref()
+            .map_or(&[][..], |changes| &changes.before);
         let comes = |node: &NodeId| !before.is_empty() && !before.contains(node);
         self.wanted().filter(comes)
     }
@@ -284,20 +326,28 @@ impl PartitionRecord {
     /// Returns the replicas that are deleted once the Raft group has committed a membership without them.
     #[must_use]
     pub fn removing(&self) -> &[NodeId] {
-        self.changes.as_ref().map_or(&[], |changes| &changes.leaving)
+        self.changes
+            .as_ref()
+            .map_or(&[], |changes| &changes.leaving)
     }
 
     /// Returns the sets of brokers in which the Raft group may need a majority to commit. These are the desired
     /// replicas and, during a reassignment, also the previous replicas.
     pub fn quorums(&self) -> impl Iterator<Item = Vec<NodeId>> + use<> {
-        let before = self.changes.as_ref().filter(|_| self.is_moving()).map(|changes| changes.before.clone());
+        let before = self
+            .changes
+            .as_ref()
+            .filter(|_| self.is_moving())
+            .map(|changes| changes.before.clone());
         core::iter::once(self.wanted().collect()).chain(before)
     }
 
     /// Returns whether a reassignment is in progress.
     #[must_use]
     pub fn is_moving(&self) -> bool {
-        self.changes.as_ref().is_some_and(|changes| !changes.before.is_empty())
+        self.changes
+            .as_ref()
+            .is_some_and(|changes| !changes.before.is_empty())
     }
 }
 

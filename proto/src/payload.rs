@@ -55,7 +55,8 @@ pub(crate) use error::{BUG_ADVICE, UPGRADE_ADVICE};
 
 use crate::cursor::{Reader, Writer};
 use crate::ids::{
-    ClusterId, GroupId, Incarnation, Membership, NodeId, PartitionIndex, ProducerId, SchemaId, TopicId,
+    ClusterId, GroupId, Incarnation, Membership, NodeId, PartitionIndex, ProducerId, SchemaId,
+    TopicId,
 };
 use crate::limits;
 use crate::metadata::{BrokerRecord, MetadataRecord, PLAINTEXT};
@@ -64,7 +65,9 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use partitions::{get_extended, get_partitions, get_placed, is_extended, put_partitions, put_placed};
+use partitions::{
+    get_extended, get_partitions, get_placed, is_extended, put_partitions, put_placed,
+};
 use tags::*;
 
 /// The base version of the layouts described in the module documentation.
@@ -115,14 +118,28 @@ pub fn decode_membership(bytes: &[u8]) -> Result<Membership, PayloadError> {
     };
     let voters = get_nodes(&mut reader)?;
     let learners = get_nodes(&mut reader)?;
-    let outgoing = if has_changed { get_nodes(&mut reader)? } else { Vec::new() };
+    let outgoing = if has_changed {
+        get_nodes(&mut reader)?
+    } else {
+        Vec::new()
+    };
     let wish = if has_changed { reader.u64()? } else { 0 };
-    let witnesses = if version == WITNESS_VERSION { get_voters(&mut reader)? } else { Vec::new() };
+    let witnesses = if version == WITNESS_VERSION {
+        get_voters(&mut reader)?
+    } else {
+        Vec::new()
+    };
     reader.finish()?;
     if has_changed && outgoing.is_empty() && wish == 0 {
         return Err(PayloadError::NoVoters);
     }
-    let membership = Membership { voters, learners, outgoing, wish, witnesses };
+    let membership = Membership {
+        voters,
+        learners,
+        outgoing,
+        wish,
+        witnesses,
+    };
     check_membership(&membership)?;
     Ok(membership)
 }
@@ -143,7 +160,11 @@ pub fn encode_metadata(records: &[MetadataRecord]) -> Result<Vec<u8>, PayloadErr
 /// # Errors
 /// Fails if the input is malformed, out of order or over a limit.
 pub fn decode_metadata(bytes: &[u8]) -> Result<Vec<MetadataRecord>, PayloadError> {
-    no_longer("metadata change", bytes.len(), limits::ENTRY_PAYLOAD_BYTES_MAX as usize)?;
+    no_longer(
+        "metadata change",
+        bytes.len(),
+        limits::ENTRY_PAYLOAD_BYTES_MAX as usize,
+    )?;
     let mut reader = Reader::new(bytes);
     check_version(&mut reader)?;
     let records = get_records(&mut reader)?;
@@ -151,13 +172,24 @@ pub fn decode_metadata(bytes: &[u8]) -> Result<Vec<MetadataRecord>, PayloadError
     Ok(records)
 }
 
-pub(crate) fn put_records(writer: &mut Writer, records: &[MetadataRecord]) -> Result<(), PayloadError> {
-    at_most("metadata records", records.len(), limits::METADATA_RECORDS_MAX)?;
+pub(crate) fn put_records(
+    writer: &mut Writer,
+    records: &[MetadataRecord],
+) -> Result<(), PayloadError> {
+    at_most(
+        "metadata records",
+        records.len(),
+        limits::METADATA_RECORDS_MAX,
+    )?;
     put_count(writer, records.len());
     for record in records {
         put_record(writer, record)?;
     }
-    no_longer("metadata change", writer.len(), limits::ENTRY_PAYLOAD_BYTES_MAX as usize)
+    no_longer(
+        "metadata change",
+        writer.len(),
+        limits::ENTRY_PAYLOAD_BYTES_MAX as usize,
+    )
 }
 
 pub(crate) fn get_records(reader: &mut Reader<'_>) -> Result<Vec<MetadataRecord>, PayloadError> {
@@ -171,7 +203,11 @@ pub(crate) fn get_records(reader: &mut Reader<'_>) -> Result<Vec<MetadataRecord>
 
 fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), PayloadError> {
     match record {
-        MetadataRecord::Cluster { id, name, feature_level } => {
+        MetadataRecord::Cluster {
+            id,
+            name,
+            feature_level,
+        } => {
             writer.u8(TAG_CLUSTER);
             writer.u128(id.0);
             put_text(writer, "cluster name", name, limits::TEXT_BYTES_MAX)?;
@@ -187,18 +223,30 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
             });
             writer.u32(broker.node.0);
             writer.u64(broker.incarnation.0);
-            put_text(writer, "broker address", &broker.grpc_address, limits::TEXT_BYTES_MAX)?;
+            put_text(
+                writer,
+                "broker address",
+                &broker.grpc_address,
+                limits::TEXT_BYTES_MAX,
+            )?;
             if let Some(rack) = &broker.rack {
                 put_text(writer, "rack", rack, limits::TEXT_BYTES_MAX)?;
                 return put_listeners(writer, &broker.kafka);
             }
             match plain {
                 _ if broker.kafka.is_empty() => {}
-                Some(address) => put_text(writer, "broker address", address, limits::TEXT_BYTES_MAX)?,
+                Some(address) => {
+                    put_text(writer, "broker address", address, limits::TEXT_BYTES_MAX)?
+                }
                 None => put_listeners(writer, &broker.kafka)?,
             }
         }
-        MetadataRecord::TopicCreated { id, name, partitions, configs } => {
+        MetadataRecord::TopicCreated {
+            id,
+            name,
+            partitions,
+            configs,
+        } => {
             writer.u8(TAG_TOPIC_CREATED);
             writer.u128(id.0);
             put_text(writer, "topic name", name, limits::TOPIC_NAME_BYTES_MAX)?;
@@ -219,8 +267,16 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
             writer.u128(id.0);
             put_partitions(writer, partitions)?;
         }
-        MetadataRecord::PartitionPlaced { id, index, partition } => {
-            writer.u8(if is_extended(partition) { TAG_PARTITION_EXTENDED } else { TAG_PARTITION_PLACED });
+        MetadataRecord::PartitionPlaced {
+            id,
+            index,
+            partition,
+        } => {
+            writer.u8(if is_extended(partition) {
+                TAG_PARTITION_EXTENDED
+            } else {
+                TAG_PARTITION_PLACED
+            });
             writer.u128(id.0);
             writer.u32(index.0);
             put_placed(writer, partition)?;
@@ -249,7 +305,11 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
             writer.u8(TAG_COORDINATOR_RECOVERED);
             writer.u64(*epoch);
         }
-        MetadataRecord::LeadersPinned { id, partitions, is_pinned } => {
+        MetadataRecord::LeadersPinned {
+            id,
+            partitions,
+            is_pinned,
+        } => {
             writer.u8(TAG_LEADERS_PINNED);
             writer.u128(id.0);
             writer.u8((*is_pinned).into());
@@ -269,13 +329,22 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
             writer.u8(TAG_PRODUCER_IDS);
             writer.u64(next.0);
         }
-        MetadataRecord::Schema { context, id, schema } => {
+        MetadataRecord::Schema {
+            context,
+            id,
+            schema,
+        } => {
             writer.u8(TAG_SCHEMA);
             put_text(writer, "context name", context, limits::TEXT_BYTES_MAX)?;
             writer.u32(id.0);
             schemas::put_schema(writer, schema)?;
         }
-        MetadataRecord::SubjectVersion { subject, version, id, is_deleted } => {
+        MetadataRecord::SubjectVersion {
+            subject,
+            version,
+            id,
+            is_deleted,
+        } => {
             writer.u8(TAG_SUBJECT_VERSION);
             put_text(writer, "subject name", subject, limits::TEXT_BYTES_MAX)?;
             writer.u32(*version);
@@ -312,41 +381,55 @@ fn get_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, PayloadError> {
             name: reader.text(limits::TEXT_BYTES_MAX)?,
             feature_level: reader.u32()?,
         },
-        tag @ (TAG_BROKER | TAG_BROKER_WITH_KAFKA | TAG_BROKER_WITH_LISTENERS | TAG_BROKER_IN_RACK) => {
-            MetadataRecord::Broker(BrokerRecord {
-                node: NodeId(reader.u32()?),
-                incarnation: Incarnation(reader.u64()?),
-                grpc_address: reader.text(limits::TEXT_BYTES_MAX)?,
-                rack: (tag == TAG_BROKER_IN_RACK).then(|| reader.text(limits::TEXT_BYTES_MAX)).transpose()?,
-                kafka: match tag {
-                    TAG_BROKER_IN_RACK => get_texts(reader, limits::KAFKA_LISTENERS_MAX, "listener names")?,
-                    TAG_BROKER => BTreeMap::new(),
-                    TAG_BROKER_WITH_KAFKA => {
-                        BTreeMap::from([(PLAINTEXT.to_owned(), reader.text(limits::TEXT_BYTES_MAX)?)])
-                    }
-                    _ => get_listeners(reader)?,
-                },
-            })
-        }
+        tag @ (TAG_BROKER
+        | TAG_BROKER_WITH_KAFKA
+        | TAG_BROKER_WITH_LISTENERS
+        | TAG_BROKER_IN_RACK) => MetadataRecord::Broker(BrokerRecord {
+            node: NodeId(reader.u32()?),
+            incarnation: Incarnation(reader.u64()?),
+            grpc_address: reader.text(limits::TEXT_BYTES_MAX)?,
+            rack: (tag == TAG_BROKER_IN_RACK)
+                .then(|| reader.text(limits::TEXT_BYTES_MAX))
+                .transpose()?,
+            kafka: match tag {
+                TAG_BROKER_IN_RACK => {
+                    get_texts(reader, limits::KAFKA_LISTENERS_MAX, "listener names")?
+                }
+                TAG_BROKER => BTreeMap::new(),
+                TAG_BROKER_WITH_KAFKA => {
+                    BTreeMap::from([(PLAINTEXT.to_owned(), reader.text(limits::TEXT_BYTES_MAX)?)])
+                }
+                _ => get_listeners(reader)?,
+            },
+        }),
         TAG_TOPIC_CREATED => MetadataRecord::TopicCreated {
             id: TopicId(reader.u128()?),
             name: reader.text(limits::TOPIC_NAME_BYTES_MAX)?,
             partitions: get_partitions(reader)?,
             configs: get_configs(reader)?,
         },
-        TAG_TOPIC_DELETED => MetadataRecord::TopicDeleted { id: TopicId(reader.u128()?) },
-        TAG_TOPIC_CONFIGURED => {
-            MetadataRecord::TopicConfigured { id: TopicId(reader.u128()?), configs: get_configs(reader)? }
-        }
+        TAG_TOPIC_DELETED => MetadataRecord::TopicDeleted {
+            id: TopicId(reader.u128()?),
+        },
+        TAG_TOPIC_CONFIGURED => MetadataRecord::TopicConfigured {
+            id: TopicId(reader.u128()?),
+            configs: get_configs(reader)?,
+        },
         TAG_PARTITIONS_ADDED => MetadataRecord::PartitionsAdded {
             id: TopicId(reader.u128()?),
             partitions: get_partitions(reader)?,
         },
-        TAG_COORDINATOR_RECOVERED => MetadataRecord::CoordinatorRecovered { epoch: reader.u64()? },
+        TAG_COORDINATOR_RECOVERED => MetadataRecord::CoordinatorRecovered {
+            epoch: reader.u64()?,
+        },
         tag @ (TAG_PARTITION_PLACED | TAG_PARTITION_EXTENDED) => MetadataRecord::PartitionPlaced {
             id: TopicId(reader.u128()?),
             index: PartitionIndex(reader.u32()?),
-            partition: if tag == TAG_PARTITION_PLACED { get_placed(reader)? } else { get_extended(reader)? },
+            partition: if tag == TAG_PARTITION_PLACED {
+                get_placed(reader)?
+            } else {
+                get_extended(reader)?
+            },
         },
         TAG_BROKER_REMOVED => MetadataRecord::BrokerRemoved {
             node: NodeId(reader.u32()?),
@@ -354,14 +437,21 @@ fn get_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, PayloadError> {
         },
         TAG_GROUP_CONFIGURED => {
             let group = reader.text(limits::TEXT_BYTES_MAX)?;
-            MetadataRecord::GroupConfigured { group, configs: get_configs(reader)? }
+            MetadataRecord::GroupConfigured {
+                group,
+                configs: get_configs(reader)?,
+            }
         }
-        TAG_BROKER_CONFIGURED => {
-            MetadataRecord::BrokerConfigured { node: NodeId(reader.u32()?), configs: get_configs(reader)? }
-        }
+        TAG_BROKER_CONFIGURED => MetadataRecord::BrokerConfigured {
+            node: NodeId(reader.u32()?),
+            configs: get_configs(reader)?,
+        },
         TAG_COORDINATOR_VOTERS => {
             let wanted = reader.u32()?;
-            MetadataRecord::CoordinatorVoters { voters: get_voters(reader)?, wanted }
+            MetadataRecord::CoordinatorVoters {
+                voters: get_voters(reader)?,
+                wanted,
+            }
         }
         TAG_FEATURE_LEVEL => {
             let level = reader.u64()?;
@@ -372,8 +462,13 @@ fn get_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, PayloadError> {
             })?;
             MetadataRecord::FeatureLevel { level }
         }
-        TAG_GROUPS => MetadataRecord::Groups { next: GroupId(reader.u64()?), deleted: get_ranges(reader)? },
-        TAG_PRODUCER_IDS => MetadataRecord::ProducerIds { next: ProducerId(reader.u64()?) },
+        TAG_GROUPS => MetadataRecord::Groups {
+            next: GroupId(reader.u64()?),
+            deleted: get_ranges(reader)?,
+        },
+        TAG_PRODUCER_IDS => MetadataRecord::ProducerIds {
+            next: ProducerId(reader.u64()?),
+        },
         TAG_SCHEMA => MetadataRecord::Schema {
             context: reader.text(limits::TEXT_BYTES_MAX)?,
             id: SchemaId(reader.u32()?),
@@ -416,7 +511,11 @@ fn get_flag(reader: &mut Reader<'_>) -> Result<bool, PayloadError> {
 }
 
 fn put_ranges(writer: &mut Writer, ranges: &[(GroupId, GroupId)]) -> Result<(), PayloadError> {
-    at_most("ranges of Raft group ids", ranges.len(), limits::GROUP_RANGES_MAX)?;
+    at_most(
+        "ranges of Raft group ids",
+        ranges.len(),
+        limits::GROUP_RANGES_MAX,
+    )?;
     put_count(writer, ranges.len());
     for (first, up_to) in ranges {
         writer.u64(first.0);
@@ -438,7 +537,13 @@ fn get_ranges(reader: &mut Reader<'_>) -> Result<Vec<(GroupId, GroupId)>, Payloa
 fn check_ranges(ranges: &[(GroupId, GroupId)]) -> Result<(), PayloadError> {
     let in_order = ranges.iter().all(|(first, up_to)| first < up_to)
         && ranges.windows(2).all(|pair| pair[0].1 < pair[1].0);
-    if in_order { Ok(()) } else { Err(PayloadError::Order { what: "ranges of Raft group ids" }) }
+    if in_order {
+        Ok(())
+    } else {
+        Err(PayloadError::Order {
+            what: "ranges of Raft group ids",
+        })
+    }
 }
 
 /// Returns the address of a broker's only listener, if that listener has the default name.
@@ -446,7 +551,10 @@ fn only_plain(listeners: &BTreeMap<String, String>) -> Option<&String> {
     listeners.get(PLAINTEXT).filter(|_| listeners.len() == 1)
 }
 
-fn put_listeners(writer: &mut Writer, listeners: &BTreeMap<String, String>) -> Result<(), PayloadError> {
+fn put_listeners(
+    writer: &mut Writer,
+    listeners: &BTreeMap<String, String>,
+) -> Result<(), PayloadError> {
     at_most("listeners", listeners.len(), limits::KAFKA_LISTENERS_MAX)?;
     put_count(writer, listeners.len());
     for (name, address) in listeners {
@@ -465,7 +573,10 @@ fn get_listeners(reader: &mut Reader<'_>) -> Result<BTreeMap<String, String>, Pa
     Ok(listeners)
 }
 
-fn put_configs(writer: &mut Writer, configs: &BTreeMap<String, String>) -> Result<(), PayloadError> {
+fn put_configs(
+    writer: &mut Writer,
+    configs: &BTreeMap<String, String>,
+) -> Result<(), PayloadError> {
     at_most("configs", configs.len(), limits::TOPIC_CONFIGS_MAX)?;
     put_count(writer, configs.len());
     for (name, value) in configs {
@@ -489,7 +600,10 @@ fn get_texts(
     let mut texts = BTreeMap::new();
     for _ in 0..count {
         let name = reader.text(limits::TEXT_BYTES_MAX)?;
-        if texts.last_key_value().is_some_and(|(last, _)| *last >= name) {
+        if texts
+            .last_key_value()
+            .is_some_and(|(last, _)| *last >= name)
+        {
             return Err(PayloadError::Order { what });
         }
         texts.insert(name, reader.text(limits::TEXT_BYTES_MAX)?);
@@ -524,7 +638,10 @@ fn get_voters(reader: &mut Reader<'_>) -> Result<Vec<NodeId>, PayloadError> {
 }
 
 fn check_voters(voters: &[NodeId]) -> Result<(), PayloadError> {
-    check_membership(&Membership { voters: voters.to_vec(), ..Membership::default() })
+    check_membership(&Membership {
+        voters: voters.to_vec(),
+        ..Membership::default()
+    })
 }
 
 fn put_text(
@@ -551,9 +668,22 @@ fn check_version(reader: &mut Reader<'_>) -> Result<(), PayloadError> {
 }
 
 fn check_membership(membership: &Membership) -> Result<(), PayloadError> {
-    let Membership { voters, learners, outgoing, .. } = membership;
-    at_most("voters", voters.len().max(outgoing.len()), limits::VOTERS_MAX)?;
-    at_most("replicas", voters.len() + learners.len(), limits::REPLICAS_MAX)?;
+    let Membership {
+        voters,
+        learners,
+        outgoing,
+        ..
+    } = membership;
+    at_most(
+        "voters",
+        voters.len().max(outgoing.len()),
+        limits::VOTERS_MAX,
+    )?;
+    at_most(
+        "replicas",
+        voters.len() + learners.len(),
+        limits::REPLICAS_MAX,
+    )?;
     if voters.is_empty() {
         return Err(PayloadError::NoVoters);
     }
@@ -561,21 +691,34 @@ fn check_membership(membership: &Membership) -> Result<(), PayloadError> {
     if !ascending(voters) || !ascending(learners) || !ascending(outgoing) {
         return Err(PayloadError::Order { what: "replicas" });
     }
-    if learners.iter().any(|node| voters.binary_search(node).is_ok()) {
-        return Err(PayloadError::Order { what: "the broker ids" });
+    if learners
+        .iter()
+        .any(|node| voters.binary_search(node).is_ok())
+    {
+        return Err(PayloadError::Order {
+            what: "the broker ids",
+        });
     }
     Ok(())
 }
 
 fn no_longer(what: &'static str, found: usize, max: usize) -> Result<(), PayloadError> {
-    (found <= max).then_some(()).ok_or(PayloadError::TooLong { what, found: found as u64, max: max as u64 })
+    (found <= max).then_some(()).ok_or(PayloadError::TooLong {
+        what,
+        found: found as u64,
+        max: max as u64,
+    })
 }
 
 fn at_most(what: &'static str, found: usize, max: usize) -> Result<(), PayloadError> {
     if found <= max {
         Ok(())
     } else {
-        Err(PayloadError::Limit { what, found: found as u64, max: max as u64 })
+        Err(PayloadError::Limit {
+            what,
+            found: found as u64,
+            max: max as u64,
+        })
     }
 }
 

@@ -80,15 +80,24 @@ impl ProducerState {
     /// Returns the entry and timestamp of the producer's last batch or marker.
     #[must_use]
     pub fn last_write(&self) -> (EntryId, Timestamp) {
-        let batch = self.batches.last().map(|batch| (batch.entry, batch.max_timestamp));
+        let batch = self
+            .batches
+            .last()
+            .map(|batch| (batch.entry, batch.max_timestamp));
         let marker = self.marker().map(|marker| (marker.entry, marker.timestamp));
-        batch.into_iter().chain(marker).max_by_key(|(entry, _)| entry.index).unwrap_or_default()
+        batch
+            .into_iter()
+            .chain(marker)
+            .max_by_key(|(entry, _)| entry.index)
+            .unwrap_or_default()
     }
 }
 
 /// Returns whether a snapshot of these producers needs the layout with transactions.
 pub(crate) fn has_transactions(producers: &[ProducerState]) -> bool {
-    producers.iter().any(|producer| producer.transaction.is_some())
+    producers
+        .iter()
+        .any(|producer| producer.transaction.is_some())
 }
 
 /// The location of an idempotent producer's batch, and the sequence numbers that identify a retry of it.
@@ -114,12 +123,19 @@ pub const SEQUENCE_MAX: u32 = i32::MAX.cast_unsigned();
 /// # Panics
 /// Panics if there are more than [`PRODUCERS_MAX`] producers, or one has more than [`BATCHES_REMEMBERED`] batches.
 pub(crate) fn encode(writer: &mut Writer, producers: &[ProducerState]) {
-    assert!(producers.len() <= PRODUCERS_MAX, "{} producers exceed the limit", producers.len());
+    assert!(
+        producers.len() <= PRODUCERS_MAX,
+        "{} producers exceed the limit",
+        producers.len()
+    );
     writer.u32(u32::try_from(producers.len()).expect("the bound fits 32 bits"));
     let with_transactions = has_transactions(producers);
     for producer in producers {
         let count = producer.batches.len();
-        assert!(count <= BATCHES_REMEMBERED, "{count} batches of a producer exceed the limit");
+        assert!(
+            count <= BATCHES_REMEMBERED,
+            "{count} batches of a producer exceed the limit"
+        );
         writer.u64(producer.id.0);
         writer.u16(producer.epoch);
         writer.u8(u8::try_from(count).expect("the bound fits a byte"));
@@ -161,7 +177,12 @@ pub(crate) fn decode(
     reader: &mut Reader<'_>,
     with_transactions: bool,
 ) -> Result<Vec<ProducerState>, PayloadError> {
-    let item_bytes_min = 11 + if with_transactions { 1 + MARKER_BYTES } else { BATCH_BYTES };
+    let item_bytes_min = 11
+        + if with_transactions {
+            1 + MARKER_BYTES
+        } else {
+            BATCH_BYTES
+        };
     let count = reader.count(PRODUCERS_MAX, item_bytes_min)?;
     let mut producers: Vec<ProducerState> = Vec::with_capacity(count);
     for _ in 0..count {
@@ -170,7 +191,9 @@ pub(crate) fn decode(
             producer.transaction = decode_transaction(reader)?;
         }
         if producer.batches.is_empty() && producer.marker().is_none() {
-            return Err(PayloadError::NoBatches { producer: producer.id });
+            return Err(PayloadError::NoBatches {
+                producer: producer.id,
+            });
         }
         if producers.last().is_some_and(|last| last.id >= producer.id) {
             return Err(PayloadError::Order { what: "producers" });
@@ -185,7 +208,11 @@ fn decode_one(reader: &mut Reader<'_>) -> Result<ProducerState, PayloadError> {
     let count = usize::from(reader.u8()?);
     if count > BATCHES_REMEMBERED {
         let (found, max) = (count as u64, BATCHES_REMEMBERED as u64);
-        return Err(PayloadError::Limit { what: "batches of a producer", found, max });
+        return Err(PayloadError::Limit {
+            what: "batches of a producer",
+            found,
+            max,
+        });
     }
     let mut batches: Vec<RememberedBatch> = Vec::with_capacity(count);
     for _ in 0..count {
@@ -196,26 +223,45 @@ fn decode_one(reader: &mut Reader<'_>) -> Result<ProducerState, PayloadError> {
             base_sequence: reader.u32()?,
             last_sequence: reader.u32()?,
         };
-        if batches.last().is_some_and(|last| last.entry.index >= batch.entry.index) {
-            return Err(PayloadError::Order { what: "batches of a producer" });
+        if batches
+            .last()
+            .is_some_and(|last| last.entry.index >= batch.entry.index)
+        {
+            return Err(PayloadError::Order {
+                what: "batches of a producer",
+            });
         }
         let greatest = batch.base_sequence.max(batch.last_sequence);
         if greatest > SEQUENCE_MAX {
             let (found, max) = (u64::from(greatest), u64::from(SEQUENCE_MAX));
-            return Err(PayloadError::TooHigh { what: "sequence number", found, max });
+            return Err(PayloadError::TooHigh {
+                what: "sequence number",
+                found,
+                max,
+            });
         }
         batches.push(batch);
     }
-    Ok(ProducerState { id, epoch, batches, transaction: None })
+    Ok(ProducerState {
+        id,
+        epoch,
+        batches,
+        transaction: None,
+    })
 }
 
-fn decode_transaction(reader: &mut Reader<'_>) -> Result<Option<Box<TransactionState>>, PayloadError> {
+fn decode_transaction(
+    reader: &mut Reader<'_>,
+) -> Result<Option<Box<TransactionState>>, PayloadError> {
     let (flags, mut state) = (reader.u8()?, TransactionState::default());
     if flags > IS_OPEN | HAS_MARKER {
         return Err(PayloadError::Tag { found: flags });
     }
     if flags & IS_OPEN != 0 {
-        state.open = Some(TransactionStart { index: Index(reader.u64()?), offset: Offset(reader.u64()?) });
+        state.open = Some(TransactionStart {
+            index: Index(reader.u64()?),
+            offset: Offset(reader.u64()?),
+        });
     }
     if flags & HAS_MARKER != 0 {
         state.marker = Some(RememberedMarker {

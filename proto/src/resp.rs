@@ -8,8 +8,13 @@ pub mod slots;
 /// Parses an integer as Redis does: without spaces, a plus sign or leading zeros.
 #[must_use]
 pub fn parse_integer(text: &[u8]) -> Option<i64> {
-    let (sign, digits) = text.strip_prefix(b"-").map_or((1, text), |digits| (-1, digits));
-    if digits.first().is_none_or(|first| *first == b'0' && text.len() > 1) {
+    let (sign, digits) = text
+        .strip_prefix(b"-")
+        .map_or((1, text), |digits| (-1, digits));
+    if digits
+        .first()
+        .is_none_or(|first| *first == b'0' && text.len() > 1)
+    {
         return None;
     }
     digits.iter().try_fold(0_i64, |number, digit| {
@@ -20,7 +25,8 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
 
 /// Appends a line that consists of a type marker and a number.
 fn put_header(into: &mut alloc::vec::Vec<u8>, marker: u8, number: i64) {
-    let (mut line, mut start, mut rest) = (*b"                      \r\n", 22, number.unsigned_abs());
+    let (mut line, mut start, mut rest) =
+        (*b"                      \r\n", 22, number.unsigned_abs());
     loop {
         start -= 1;
         line[start] = b"0123456789"[(rest % 10) as usize];

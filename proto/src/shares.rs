@@ -13,7 +13,10 @@ pub use prost::Message;
 
 impl Failure {
     pub fn new(code: Code, message: impl Into<String>) -> Self {
-        Self { code: code.into(), message: message.into() }
+        Self {
+            code: code.into(),
+            message: message.into(),
+        }
     }
 
     /// Returns the number of the error in Kafka's protocol.
@@ -38,7 +41,12 @@ impl Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{} ({})", self.message, self.code().as_str_name())
+        write!(
+            formatter,
+            "{} ({})",
+            self.message,
+            self.code().as_str_name()
+        )
     }
 }
 
@@ -48,7 +56,11 @@ impl Partition {
     #[must_use]
     pub const fn new(topic: TopicId, index: i32) -> Self {
         let (topic_high, topic_low) = halves(topic);
-        Self { topic_high, topic_low, index }
+        Self {
+            topic_high,
+            topic_low,
+            index,
+        }
     }
 
     #[must_use]
@@ -61,7 +73,12 @@ impl AssignedTopic {
     #[must_use]
     pub const fn new(name: String, id: TopicId, partitions: i32) -> Self {
         let (id_high, id_low) = halves(id);
-        Self { name, id_high, id_low, partitions }
+        Self {
+            name,
+            id_high,
+            id_low,
+            partitions,
+        }
     }
 
     #[must_use]
@@ -73,13 +90,22 @@ impl AssignedTopic {
 impl From<Result<reply::Response, Failure>> for Reply {
     fn from(answer: Result<reply::Response, Failure>) -> Self {
         match answer {
-            Ok(response) => Self { failure: None, response: Some(response) },
-            Err(failure) => Self { failure: Some(failure), response: None },
+            Ok(response) => Self {
+                failure: None,
+                response: Some(response),
+            },
+            Err(failure) => Self {
+                failure: Some(failure),
+                response: None,
+            },
         }
     }
 }
 
-#[expect(clippy::cast_possible_truncation, reason = "the cast selects the low half")]
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "the cast selects the low half"
+)]
 const fn halves(id: TopicId) -> (u64, u64) {
     ((id.0 >> 64) as u64, id.0 as u64)
 }

@@ -66,7 +66,11 @@ impl SnapshotPart {
         };
         let records = get_records(&mut reader)?.into();
         reader.finish()?;
-        Ok(Self { part, is_last, records })
+        Ok(Self {
+            part,
+            is_last,
+            records,
+        })
     }
 
     /// Returns the part's number and whether it is the last one, from the first [`HEAD_BYTES`] of its payload.

@@ -102,8 +102,14 @@ impl AbortedSet {
     #[must_use]
     pub fn of(&self, batch: &crate::batch::BatchHeader) -> Option<AbortedRange> {
         let has_records = batch.attributes.is_transactional() && !batch.attributes.is_control();
-        let key = (batch.producer.filter(|_| has_records)?.id, batch.base_offset);
-        let next = self.0.get(self.0.partition_point(|range| (range.producer, range.marker) < key))?;
+        let key = (
+            batch.producer.filter(|_| has_records)?.id,
+            batch.base_offset,
+        );
+        let next = self.0.get(
+            self.0
+                .partition_point(|range| (range.producer, range.marker) < key),
+        )?;
         (next.producer == key.0 && next.first <= key.1).then_some(*next)
     }
 }

@@ -84,9 +84,21 @@ impl Config {
             self.resend < self.election_timeout_min,
             "the resend interval must be below the minimum election timeout"
         );
-        assert!(!self.resend.is_zero(), "the resend interval must not be zero");
-        assert!(self.in_flight_bytes_max > 0, "the byte window must not be zero");
-        assert!(self.in_flight_messages_max > 0, "the message window must not be zero");
-        assert!(self.uncommitted_entries_max > 0, "the limit on uncommitted entries must not be zero");
+        assert!(
+            !self.resend.is_zero(),
+            "the resend interval must not be zero"
+        );
+        assert!(
+            self.in_flight_bytes_max > 0,
+            "the byte window must not be zero"
+        );
+        assert!(
+            self.in_flight_messages_max > 0,
+            "the message window must not be zero"
+        );
+        assert!(
+            self.uncommitted_entries_max > 0,
+            "the limit on uncommitted entries must not be zero"
+        );
     }
 }

@@ -35,7 +35,10 @@ pub(crate) enum Transfer {
 
 impl Ballot {
     const fn new(transfer: Transfer) -> Self {
-        Self { granted: Vec::new(), transfer }
+        Self {
+            granted: Vec::new(),
+            transfer,
+        }
     }
 
     fn add(&mut self, node: NodeId) {
@@ -91,7 +94,9 @@ impl Raft {
     fn refuse_to_campaign(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         self.arm_election(now);
         self.announce(outputs);
-        outputs.push(Output::Alarm(Alarm::NoTermLeft { term: self.hard_state.term }));
+        outputs.push(Output::Alarm(Alarm::NoTermLeft {
+            term: self.hard_state.term,
+        }));
     }
 
     fn start_pre_vote(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
@@ -109,14 +114,22 @@ impl Raft {
             self.first_wait = (self.first_wait * 2).min(self.config.resend);
         }
         self.announce(outputs);
-        let message = Message::PreVote { term: self.hard_state.term.next(), last: self.log.last() };
+        let message = Message::PreVote {
+            term: self.hard_state.term.next(),
+            last: self.log.last(),
+        };
         self.send_to_voters(&message, outputs);
         self.count_pre_votes(now, outputs);
     }
 
     fn count_pre_votes(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
-        let RoleState::PreCandidate(ballot) = &self.state else { return };
-        let is_majority = self.log.membership().is_majority(|voter| ballot.granted.contains(&voter));
+        let RoleState::PreCandidate(ballot) = &self.state else {
+            return;
+        };
+        let is_majority = self
+            .log
+            .membership()
+            .is_majority(|voter| ballot.granted.contains(&voter));
         if is_majority && self.may_elect(now, self.log.last()) {
             self.campaign(now, Transfer::None, outputs);
         }
@@ -124,14 +137,26 @@ impl Raft {
 
     /// Increments the term and votes for this replica. Vote requests are sent once that is durable
     /// ([`Self::on_saved`]).
-    pub(crate) fn campaign(&mut self, now: Monotonic, transfer: Transfer, outputs: &mut Vec<Output>) {
-        assert!(self.is_voter() && !self.hard_state.joining, "only voters campaign");
+    pub(crate) fn campaign(
+        &mut self,
+        now: Monotonic,
+        transfer: Transfer,
+        outputs: &mut Vec<Output>,
+    ) {
+        assert!(
+            self.is_voter() && !self.hard_state.joining,
+            "only voters campaign"
+        );
         if !self.has_term_left() {
             self.refuse_to_campaign(now, outputs);
             return;
         }
         let (term, voted_for) = (self.hard_state.term.next(), Some(self.config.node));
-        self.hard_state = HardState { term, voted_for, ..self.hard_state };
+        self.hard_state = HardState {
+            term,
+            voted_for,
+            ..self.hard_state
+        };
         self.grant = Grant::None;
         self.leader = None;
         self.term_leader = None;
@@ -153,7 +178,11 @@ impl Raft {
                 // 3. It restarts in term 4 and votes for C in term 5, which then has a second leader.
                 let transfer = ballot.transfer == Transfer::Asked;
                 ballot.add(self.config.node);
-                let message = Message::Vote { term: self.hard_state.term, last: self.log.last(), transfer };
+                let message = Message::Vote {
+                    term: self.hard_state.term,
+                    last: self.log.last(),
+                    transfer,
+                };
                 self.arm_election(now);
                 self.send_to_voters(&message, outputs);
                 self.count_votes(now, outputs);
@@ -165,8 +194,14 @@ impl Raft {
     }
 
     fn count_votes(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
-        let RoleState::Candidate(ballot) = &self.state else { return };
-        if self.log.membership().is_majority(|voter| ballot.granted.contains(&voter)) {
+        let RoleState::Candidate(ballot) = &self.state else {
+            return;
+        };
+        if self
+            .log
+            .membership()
+            .is_majority(|voter| ballot.granted.contains(&voter))
+        {
             self.become_leader(now, outputs);
         }
     }
@@ -174,7 +209,10 @@ impl Raft {
     fn send_vote_grant(&mut self, outputs: &mut Vec<Output>) {
         if let (Grant::Due, Some(to)) = (self.grant, self.hard_state.voted_for) {
             self.grant = Grant::None;
-            let message = Message::VoteReply { term: self.hard_state.term, granted: true };
+            let message = Message::VoteReply {
+                term: self.hard_state.term,
+                granted: true,
+            };
             outputs.push(Output::Send { to, message });
         }
     }
@@ -199,7 +237,11 @@ impl Raft {
             && !self.hard_state.joining
             && self.may_elect(now, last);
         let told = if granted { term } else { self.hard_state.term };
-        let message = Message::PreVoteReply { term: told, granted, leader: believed };
+        let message = Message::PreVoteReply {
+            term: told,
+            granted,
+            leader: believed,
+        };
         outputs.push(Output::Send { to: from, message });
         if believed.is_some() {
             self.challenge_leader(now, from);
@@ -263,7 +305,10 @@ impl Raft {
         if term > self.hard_state.term {
             self.become_follower(now, term, None, outputs);
         }
-        let free = self.hard_state.voted_for.is_none_or(|candidate| candidate == from);
+        let free = self
+            .hard_state
+            .voted_for
+            .is_none_or(|candidate| candidate == from);
         // The candidate's log must hold every entry that we may have helped commit: compare last term, then length.
         if !free || self.term_leader.is_some() || last < self.log.last() {
             self.refuse_vote(from, outputs);
@@ -286,7 +331,10 @@ impl Raft {
     /// Rejects a vote request immediately. A rejection promises nothing, so it need not wait for the term to be
     /// durable.
     fn refuse_vote(&self, to: NodeId, outputs: &mut Vec<Output>) {
-        let message = Message::VoteReply { term: self.hard_state.term, granted: false };
+        let message = Message::VoteReply {
+            term: self.hard_state.term,
+            granted: false,
+        };
         outputs.push(Output::Send { to, message });
     }
 
@@ -323,7 +371,10 @@ impl Raft {
     ) {
         if term > self.hard_state.term && self.membership().contains(from) {
             self.become_follower(now, term, None, outputs);
-        } else if term == self.hard_state.term && self.leader == Some(from) && from != self.config.node {
+        } else if term == self.hard_state.term
+            && self.leader == Some(from)
+            && from != self.config.node
+        {
             self.forget_leader(now, outputs);
         }
     }
@@ -347,8 +398,15 @@ impl Raft {
     /// Forgets the current leader if a candidate's log has an entry of a later term, which proves that a newer leader
     /// existed. A learner needs this, because it runs no election timer and would otherwise reject candidates forever.
     /// That could block all elections if the learner has been promoted to a voter without knowing it.
-    fn forget_superseded_leader(&mut self, now: Monotonic, last: EntryId, outputs: &mut Vec<Output>) {
-        if last.term > self.hard_state.term && self.leader.is_some_and(|leader| leader != self.config.node) {
+    fn forget_superseded_leader(
+        &mut self,
+        now: Monotonic,
+        last: EntryId,
+        outputs: &mut Vec<Output>,
+    ) {
+        if last.term > self.hard_state.term
+            && self.leader.is_some_and(|leader| leader != self.config.node)
+        {
             self.forget_leader(now, outputs);
         }
     }
@@ -356,7 +414,9 @@ impl Raft {
     /// Returns the leader if it is considered alive: it is this replica, its node is up, or it made contact within the
     /// minimum election timeout.
     pub(crate) fn live_leader(&self, now: Monotonic) -> Option<NodeId> {
-        let fresh = self.election.is_none_or(|timer| now < timer.since + self.config.election_timeout_min);
+        let fresh = self
+            .election
+            .is_none_or(|timer| now < timer.since + self.config.election_timeout_min);
         self.leader.filter(|_| fresh)
     }
 
@@ -388,12 +448,22 @@ impl Raft {
         leader: Option<NodeId>,
         outputs: &mut Vec<Output>,
     ) {
-        assert!(term >= self.hard_state.term, "the term must not decrease to {term}");
-        assert!(leader != Some(self.config.node), "a replica cannot follow itself");
+        assert!(
+            term >= self.hard_state.term,
+            "the term must not decrease to {term}"
+        );
+        assert!(
+            leader != Some(self.config.node),
+            "a replica cannot follow itself"
+        );
         let led = matches!(self.state, RoleState::Leader(_)).then_some(self.hard_state.term);
         self.keep_vouched();
         if term > self.hard_state.term {
-            self.hard_state = HardState { term, voted_for: None, ..self.hard_state };
+            self.hard_state = HardState {
+                term,
+                voted_for: None,
+                ..self.hard_state
+            };
             self.grant = Grant::None;
             self.term_leader = None;
         }
@@ -416,20 +486,33 @@ impl Raft {
     /// vote (section 9.2 of Ongaro's thesis). Each therefore draws its timeout from its own slice of the range, with
     /// equally wide gaps between the slices.
     pub(crate) fn arm_staggered_election(&mut self, now: Monotonic, down: NodeId) {
-        let heirs: Vec<NodeId> = self.membership().data_voters().filter(|voter| *voter != down).collect();
+        let heirs: Vec<NodeId> = self
+            .membership()
+            .data_voters()
+            .filter(|voter| *voter != down)
+            .collect();
         let place = heirs.iter().position(|voter| *voter == self.config.node);
-        let (Some(place), None) = (place, self.election) else { return };
+        let (Some(place), None) = (place, self.election) else {
+            return;
+        };
         let count = heirs.len() as u64;
         let turn = (place as u64 + self.config.rotation % count) % count;
         let [turn, count] = [turn, count].map(|few| u32::try_from(few).expect("voters are few"));
-        let part = (self.config.election_timeout_max - self.config.election_timeout_min) / (2 * count - 1);
+        let part =
+            (self.config.election_timeout_max - self.config.election_timeout_min) / (2 * count - 1);
         let from = self.config.election_timeout_min + part * 2 * turn;
-        self.election = Some(ElectionTimer { since: now, deadline: now + self.rng.span(from, from + part) });
+        self.election = Some(ElectionTimer {
+            since: now,
+            deadline: now + self.rng.span(from, from + part),
+        });
     }
 
     /// Clears the known leader and makes sure that a voter's election timer runs.
     pub(crate) fn forget_leader(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
-        assert!(matches!(self.state, RoleState::Follower(_)), "only a follower can forget its leader");
+        assert!(
+            matches!(self.state, RoleState::Follower(_)),
+            "only a follower can forget its leader"
+        );
         self.leader = None;
         // Keep a timer that is already running, for example after an earlier challenge.
         if self.election.is_none() {
@@ -439,8 +522,15 @@ impl Raft {
     }
 
     fn send_to_voters(&self, message: &Message, outputs: &mut Vec<Output>) {
-        for to in self.membership().electors().filter(|voter| *voter != self.config.node) {
-            outputs.push(Output::Send { to, message: message.clone() });
+        for to in self
+            .membership()
+            .electors()
+            .filter(|voter| *voter != self.config.node)
+        {
+            outputs.push(Output::Send {
+                to,
+                message: message.clone(),
+            });
         }
     }
 }
@@ -455,14 +545,30 @@ mod tests {
 
     fn at_the_last_term(pre_vote: PreVote) -> Raft {
         let membership = Membership::of_voters(vec![NodeId(1), NodeId(2), NodeId(3)]);
-        let config = Config { pre_vote, ..Config::new(NodeId(1), membership, 1) };
-        let hard_state = HardState { term: Term(TERM_MAX), voted_for: None, ..HardState::default() };
-        Raft::new(config, Recovered { hard_state, ..Recovered::default() }, Monotonic::ZERO)
+        let config = Config {
+            pre_vote,
+            ..Config::new(NodeId(1), membership, 1)
+        };
+        let hard_state = HardState {
+            term: Term(TERM_MAX),
+            voted_for: None,
+            ..HardState::default()
+        };
+        Raft::new(
+            config,
+            Recovered {
+                hard_state,
+                ..Recovered::default()
+            },
+            Monotonic::ZERO,
+        )
     }
 
     #[test]
     fn no_campaign_starts_above_the_maximum_term() {
-        let alarm = Output::Alarm(Alarm::NoTermLeft { term: Term(TERM_MAX) });
+        let alarm = Output::Alarm(Alarm::NoTermLeft {
+            term: Term(TERM_MAX),
+        });
         for pre_vote in [PreVote::On, PreVote::Off] {
             let mut raft = at_the_last_term(pre_vote);
             for _ in 0..3 {
@@ -490,10 +596,26 @@ mod tests {
             round: crate::types::Round(0),
         };
         let mut outputs = Vec::new();
-        raft.step(now, Input::Message { from: leader, message: append, entries: &[] }, &mut outputs);
+        raft.step(
+            now,
+            Input::Message {
+                from: leader,
+                message: append,
+                entries: &[],
+            },
+            &mut outputs,
+        );
         outputs.clear();
         let message = Message::TimeoutNow { term };
-        raft.step(now, Input::Message { from: leader, message, entries: &[] }, &mut outputs);
+        raft.step(
+            now,
+            Input::Message {
+                from: leader,
+                message,
+                entries: &[],
+            },
+            &mut outputs,
+        );
         assert_eq!(outputs, [Output::Alarm(Alarm::NoTermLeft { term })]);
         assert_eq!((raft.role(), raft.leader()), (Role::Follower, Some(leader)));
     }

@@ -1,7 +1,9 @@
 //! The follower role: accepts the leader's entries and acknowledges them once they are durable.
 
 use crate::raft::{Raft, RoleState};
-use crate::types::{AckWanted, Alarm, AppendResult, Entry, LogStart, Message, Output, Round, Urgency};
+use crate::types::{
+    AckWanted, Alarm, AppendResult, Entry, LogStart, Message, Output, Round, Urgency,
+};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use raftline_proto::ids::{EntryId, Index, Membership, NodeId, Term};
@@ -84,12 +86,26 @@ pub(crate) struct Append<'a> {
 
 impl Raft {
     /// Handles AppendEntries, which carries entries, probes the log, or announces the commit index.
-    pub(crate) fn on_append(&mut self, now: Monotonic, append: &Append<'_>, outputs: &mut Vec<Output>) {
-        if !self.follow_leader(now, append.from, append.term, append.previous.index, outputs) {
+    pub(crate) fn on_append(
+        &mut self,
+        now: Monotonic,
+        append: &Append<'_>,
+        outputs: &mut Vec<Output>,
+    ) {
+        if !self.follow_leader(
+            now,
+            append.from,
+            append.term,
+            append.previous.index,
+            outputs,
+        ) {
             return;
         }
         if let Some(entry) = malformed(append) {
-            outputs.push(Output::Alarm(Alarm::MalformedAppend { from: append.from, entry }));
+            outputs.push(Output::Alarm(Alarm::MalformedAppend {
+                from: append.from,
+                entry,
+            }));
             return;
         }
         if let RoleState::Follower(following) = &mut self.state {
@@ -101,7 +117,10 @@ impl Raft {
         match self.compare(append.previous) {
             Agreement::Holds => self.accept(now, append, outputs),
             Agreement::Fails { hint } => {
-                let result = AppendResult::Rejected { previous: append.previous.index, hint };
+                let result = AppendResult::Rejected {
+                    previous: append.previous.index,
+                    hint,
+                };
                 self.answer(append.from, result, outputs);
             }
             Agreement::Impossible => {
@@ -122,13 +141,22 @@ impl Raft {
     ) -> bool {
         if term < self.hard_state.term {
             // The sender was deposed and does not know yet.
-            let result = AppendResult::Rejected { previous, hint: self.log.last() };
+            let result = AppendResult::Rejected {
+                previous,
+                hint: self.log.last(),
+            };
             self.answer(from, result, outputs);
             return false;
         }
-        let known = self.term_leader.filter(|known| term == self.hard_state.term && *known != from);
+        let known = self
+            .term_leader
+            .filter(|known| term == self.hard_state.term && *known != from);
         if let Some(known) = known {
-            outputs.push(Output::Alarm(Alarm::TwoLeaders { term, known, other: from }));
+            outputs.push(Output::Alarm(Alarm::TwoLeaders {
+                term,
+                known,
+                other: from,
+            }));
             return false;
         }
         if let Some(torn) = &mut self.torn_wait {
@@ -166,7 +194,13 @@ impl Raft {
                 let below = Index(previous.index.get() - 1);
                 let floor = self.log.floor(below, previous.term).unwrap_or(start);
                 let committed = self.log.id_at(self.commit).unwrap_or(start);
-                Agreement::Fails { hint: if floor.index < committed.index { committed } else { floor } }
+                Agreement::Fails {
+                    hint: if floor.index < committed.index {
+                        committed
+                    } else {
+                        floor
+                    },
+                }
             }
         }
     }
@@ -177,10 +211,15 @@ impl Raft {
         // Truncate only on a real conflict. A late or duplicate append carries entries that we already hold, and
         // truncating after them would discard entries acknowledged since.
         let held = |entry: &Entry| entry.id.index <= start || self.log.contains(entry.id);
-        let skip = append.entries.iter().take_while(|entry| held(entry)).count();
+        let skip = append
+            .entries
+            .iter()
+            .take_while(|entry| held(entry))
+            .count();
         let fresh = &append.entries[skip..];
         if let Some(first) = fresh.first() {
-            if first.id.index <= self.log.last().index && !self.truncate(now, append.from, first.id, outputs)
+            if first.id.index <= self.log.last().index
+                && !self.truncate(now, append.from, first.id, outputs)
             {
                 return;
             }
@@ -196,7 +235,10 @@ impl Raft {
                 self.membership_changed(now, outputs);
             }
         }
-        let through = append.entries.last().map_or(append.previous.index, |entry| entry.id.index);
+        let through = append
+            .entries
+            .last()
+            .map_or(append.previous.index, |entry| entry.id.index);
         let RoleState::Follower(following) = &mut self.state else {
             unreachable!("accepting a leader makes this replica a follower")
         };
@@ -207,7 +249,11 @@ impl Raft {
         if append.ack == AckWanted::Memory || following.round > following.round_reported {
             following.answer = Some(Urgency::Now);
         } else if fresh.is_empty() {
-            let urgency = if is_notice { Urgency::Unhurried } else { Urgency::Now };
+            let urgency = if is_notice {
+                Urgency::Unhurried
+            } else {
+                Urgency::Now
+            };
             following.answer = following.answer.max(Some(urgency));
         }
         self.advance_follower_commit(outputs);
@@ -215,9 +261,18 @@ impl Raft {
 
     /// Truncates the log at `first`, which conflicts with our entry. Raises an alarm and returns false if that is
     /// unsafe.
-    fn truncate(&mut self, now: Monotonic, from: NodeId, first: EntryId, outputs: &mut Vec<Output>) -> bool {
+    fn truncate(
+        &mut self,
+        now: Monotonic,
+        from: NodeId,
+        first: EntryId,
+        outputs: &mut Vec<Output>,
+    ) -> bool {
         if first.index <= self.commit {
-            let alarm = Alarm::TruncateCommitted { from: first.index, commit: self.commit };
+            let alarm = Alarm::TruncateCommitted {
+                from: first.index,
+                commit: self.commit,
+            };
             outputs.push(Output::Alarm(alarm));
             return false;
         }
@@ -247,13 +302,19 @@ impl Raft {
     /// must not vanish.
     pub(crate) fn advance_follower_commit(&mut self, outputs: &mut Vec<Output>) {
         let durable = self.log.durable();
-        let RoleState::Follower(following) = &mut self.state else { return };
+        let RoleState::Follower(following) = &mut self.state else {
+            return;
+        };
         if following.verified.min(durable) > following.durable_reported {
             following.answer = Some(Urgency::Now);
         }
         let through = following.leader_commit.min(following.verified).min(durable);
         let holds_all = through == following.leader_commit;
-        if self.log.id_at(through).is_some_and(|id| id.term == self.hard_state.term) {
+        if self
+            .log
+            .id_at(through)
+            .is_some_and(|id| id.term == self.hard_state.term)
+        {
             // Committing an entry of the leader's term commits all earlier ones, so we hold every decision of earlier
             // terms.
             self.hard_state.joining &= following.first_commit > Some(through);
@@ -283,13 +344,22 @@ impl Raft {
         let held = first.index <= self.log.start().previous.index || self.log.contains(first);
         if !held {
             if first.index <= self.commit {
-                let alarm = Alarm::TruncateCommitted { from: first.index, commit: self.commit };
+                let alarm = Alarm::TruncateCommitted {
+                    from: first.index,
+                    commit: self.commit,
+                };
                 outputs.push(Output::Alarm(alarm));
                 return;
             }
-            outputs.push(Output::Reset { start, membership: membership.clone() });
+            outputs.push(Output::Reset {
+                start,
+                membership: membership.clone(),
+            });
             self.vouched.clear();
-            if self.log.reset(start, membership.map(|membership| *membership)) {
+            if self
+                .log
+                .reset(start, membership.map(|membership| *membership))
+            {
                 self.membership_changed(now, outputs);
             }
             // A leader trims only committed entries.
@@ -311,7 +381,13 @@ impl Raft {
     /// matched entries. From earlier terms, the leader names only committed entries. A missing entry therefore means
     /// that the disk lost it. One case is repairable: if startup truncated an invalid end of the log, only the most
     /// recently acknowledged entries are lost, and the leader still has them.
-    pub(crate) fn on_vouched(&self, from: NodeId, term: Term, entry: EntryId, outputs: &mut Vec<Output>) {
+    pub(crate) fn on_vouched(
+        &self,
+        from: NodeId,
+        term: Term,
+        entry: EntryId,
+        outputs: &mut Vec<Output>,
+    ) {
         let is_of_leader = term == self.hard_state.term && self.term_leader == Some(from);
         let held = entry.index <= self.log.start().previous.index || self.log.contains(entry);
         if !is_of_leader || held {
@@ -322,10 +398,18 @@ impl Raft {
             // The acknowledgement came from an earlier replica on this node.
             self.answer(from, AppendResult::Torn { last }, outputs);
         } else if self.torn {
-            outputs.push(Output::Alarm(Alarm::Torn { leader, vouched, last }));
+            outputs.push(Output::Alarm(Alarm::Torn {
+                leader,
+                vouched,
+                last,
+            }));
             self.answer(from, AppendResult::Torn { last }, outputs);
         } else {
-            outputs.push(Output::Alarm(Alarm::Lost { leader, vouched, last }));
+            outputs.push(Output::Alarm(Alarm::Lost {
+                leader,
+                vouched,
+                last,
+            }));
         }
     }
 
@@ -339,8 +423,12 @@ impl Raft {
             return;
         }
         let durable = self.log.durable();
-        let RoleState::Follower(following) = &mut self.state else { return };
-        let (Some(urgency), Some(leader)) = (following.answer, self.leader) else { return };
+        let RoleState::Follower(following) = &mut self.state else {
+            return;
+        };
+        let (Some(urgency), Some(leader)) = (following.answer, self.leader) else {
+            return;
+        };
         following.answer = None;
         let received = following.verified;
         // Durable entries after `verified` may be from an older leader, so the current leader must not count them.
@@ -349,15 +437,29 @@ impl Raft {
         following.round_reported = following.round;
         // Report having joined only once that is durable, because a crash would otherwise undo it.
         let joining = self.saved.joining || self.hard_state.joining;
-        let message = self.reply(AppendResult::Matched { durable, received, commit: self.commit, joining });
+        let message = self.reply(AppendResult::Matched {
+            durable,
+            received,
+            commit: self.commit,
+            joining,
+        });
         outputs.push(match urgency {
-            Urgency::Now => Output::Send { to: leader, message },
-            Urgency::Unhurried => Output::SendUnhurried { to: leader, message },
+            Urgency::Now => Output::Send {
+                to: leader,
+                message,
+            },
+            Urgency::Unhurried => Output::SendUnhurried {
+                to: leader,
+                message,
+            },
         });
     }
 
     fn answer(&self, to: NodeId, result: AppendResult, outputs: &mut Vec<Output>) {
-        outputs.push(Output::Send { to, message: self.reply(result) });
+        outputs.push(Output::Send {
+            to,
+            message: self.reply(result),
+        });
     }
 
     fn reply(&self, result: AppendResult) -> Message {
@@ -365,9 +467,15 @@ impl Raft {
         let round = match (&self.state, result) {
             (RoleState::Follower(following), AppendResult::Matched { .. }) => following.round,
             (RoleState::Follower(_), AppendResult::Rejected { .. } | AppendResult::Torn { .. })
-            | (RoleState::PreCandidate(_) | RoleState::Candidate(_) | RoleState::Leader(_), _) => Round(0),
+            | (RoleState::PreCandidate(_) | RoleState::Candidate(_) | RoleState::Leader(_), _) => {
+                Round(0)
+            }
         };
-        Message::AppendReply { term: self.hard_state.term, result, round }
+        Message::AppendReply {
+            term: self.hard_state.term,
+            result,
+            round,
+        }
     }
 }
 

@@ -7,7 +7,8 @@ use crate::progress::{Phase, ProbeContent, Sent};
 use crate::quorum;
 use crate::raft::{Raft, RoleState};
 use crate::types::{
-    AckWanted, Alarm, AppendResult, Entry, Message, Output, ProposeError, ReplicateOutcome, Replicated, Round,
+    AckWanted, Alarm, AppendResult, Entry, Message, Output, ProposeError, ReplicateOutcome,
+    Replicated, Round,
 };
 use alloc::vec::Vec;
 use raftline_proto::entry::HEADER_BYTES;
@@ -31,12 +32,16 @@ impl Raft {
         outputs: &mut Vec<Output>,
     ) -> Result<EntryId, ProposeError> {
         let RoleState::Leader(leading) = &self.state else {
-            return Err(ProposeError::NotLeader { leader: self.leader });
+            return Err(ProposeError::NotLeader {
+                leader: self.leader,
+            });
         };
         if let Some(hand_over) = leading.hand_over {
             return Err(ProposeError::Transferring { to: hand_over.to });
         }
-        let membership = membership.map(|target| self.next_membership(target)).transpose()?;
+        let membership = membership
+            .map(|target| self.next_membership(target))
+            .transpose()?;
         if !leading.has_capacity(entry_bytes, &self.config) {
             return Err(ProposeError::Busy);
         }
@@ -53,7 +58,9 @@ impl Raft {
     /// Fails if this replica is not the leader.
     pub fn confirm(&mut self, outputs: &mut Vec<Output>) -> Result<Round, ProposeError> {
         let RoleState::Leader(leading) = &mut self.state else {
-            return Err(ProposeError::NotLeader { leader: self.leader });
+            return Err(ProposeError::NotLeader {
+                leader: self.leader,
+            });
         };
         let round = leading.request_confirmation();
         if round <= leading.confirmed {
@@ -70,7 +77,10 @@ impl Raft {
     #[must_use]
     pub fn knows_commit(&self) -> bool {
         matches!(self.state, RoleState::Leader(_))
-            && self.log.id_at(self.commit).is_some_and(|id| id.term == self.hard_state.term)
+            && self
+                .log
+                .id_at(self.commit)
+                .is_some_and(|id| id.term == self.hard_state.term)
     }
 
     /// Returns whether this replica leads and, as far as it knows, a majority of the voters is up and responding.
@@ -81,7 +91,9 @@ impl Raft {
     }
 
     pub(crate) fn advance_confirmed(&mut self, outputs: &mut Vec<Output>) {
-        let RoleState::Leader(leading) = &mut self.state else { return };
+        let RoleState::Leader(leading) = &mut self.state else {
+            return;
+        };
         if let Some(through) = leading.newly_confirmed(self.log.membership(), self.config.node) {
             outputs.push(Output::Confirmed { through });
         }
@@ -95,7 +107,11 @@ impl Raft {
         outputs: &mut Vec<Output>,
     ) -> EntryId {
         let id = EntryId::new(self.hard_state.term, self.log.last().index.next());
-        let entry = Entry { id, entry_bytes, membership };
+        let entry = Entry {
+            id,
+            entry_bytes,
+            membership,
+        };
         let membership_changed = self.log.push(&entry);
         if membership_changed {
             self.forget_vouched();
@@ -112,7 +128,10 @@ impl Raft {
 
     /// Becomes the leader of the current term after winning the election.
     pub(crate) fn become_leader(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
-        assert!(matches!(self.state, RoleState::Candidate(_)), "only a candidate can become the leader");
+        assert!(
+            matches!(self.state, RoleState::Candidate(_)),
+            "only a candidate can become the leader"
+        );
         assert!(self.is_saved(), "the winner's own vote must be durable");
         let own = self.config.node;
         let mut leading = LeaderState::new(self.log.last().index.next(), self.commit);
@@ -135,7 +154,10 @@ impl Raft {
 
     /// Becomes a follower without changing the term.
     pub(crate) fn step_down(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
-        assert!(matches!(self.state, RoleState::Leader(_)), "only a leader steps down");
+        assert!(
+            matches!(self.state, RoleState::Leader(_)),
+            "only a leader steps down"
+        );
         self.keep_vouched();
         self.state = RoleState::Follower(FollowerState::new(self.commit));
         self.leader = None;
@@ -147,8 +169,14 @@ impl Raft {
     /// Remembers the highest committed index that each peer has acknowledged, before this replica stops leading. If it
     /// leads again, a peer that lacks that entry is known to have lost data.
     pub(crate) fn keep_vouched(&mut self) {
-        let RoleState::Leader(leading) = &self.state else { return };
-        for progress in leading.peers().iter().filter(|progress| progress.matched > Index::ZERO) {
+        let RoleState::Leader(leading) = &self.state else {
+            return;
+        };
+        for progress in leading
+            .peers()
+            .iter()
+            .filter(|progress| progress.matched > Index::ZERO)
+        {
             let vouched = self.vouched.entry(progress.node).or_default();
             *vouched = (*vouched).max(progress.matched.min(self.commit));
         }
@@ -164,7 +192,10 @@ impl Raft {
     /// up, so they would not notice otherwise.
     pub(crate) fn broadcast_stepped_down(&self, term: Term, outputs: &mut Vec<Output>) {
         for to in self.others() {
-            outputs.push(Output::Send { to, message: Message::SteppedDown { term } });
+            outputs.push(Output::Send {
+                to,
+                message: Message::SteppedDown { term },
+            });
         }
     }
 
@@ -178,7 +209,9 @@ impl Raft {
 
     /// Runs the leader's expired timers, and steps down if the quorum is lost.
     pub(crate) fn tick_leader(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
-        let RoleState::Leader(leading) = &mut self.state else { return };
+        let RoleState::Leader(leading) = &mut self.state else {
+            return;
+        };
         let quorum = leading.tick(now, self.log.membership(), &self.config);
         if quorum == Quorum::Lost {
             self.step_down(now, outputs);
@@ -201,9 +234,17 @@ impl Raft {
             if self.membership().contains(from) {
                 // An empty replica rejoins in the next term, which has no leader. Campaign now instead of waiting for a
                 // timeout.
-                let is_empty = matches!(result, AppendResult::Rejected { hint: EntryId::ZERO, .. });
-                let goes_on =
-                    is_empty && term == self.hard_state.term.next() && self.knows_commit() && self.is_voter();
+                let is_empty = matches!(
+                    result,
+                    AppendResult::Rejected {
+                        hint: EntryId::ZERO,
+                        ..
+                    }
+                );
+                let goes_on = is_empty
+                    && term == self.hard_state.term.next()
+                    && self.knows_commit()
+                    && self.is_voter();
                 self.become_follower(now, term, None, outputs);
                 if goes_on {
                     self.campaign(now, Transfer::Asked, outputs);
@@ -219,23 +260,41 @@ impl Raft {
             // This replica led the term and stepped down, but the follower missed the announcement. (A rejection proves
             // nothing, because it may answer an append of an older term.)
             if matches!(result, AppendResult::Matched { .. }) {
-                outputs.push(Output::Send { to: from, message: Message::SteppedDown { term } });
+                outputs.push(Output::Send {
+                    to: from,
+                    message: Message::SteppedDown { term },
+                });
             }
             return;
         };
-        let Some(progress) = leading.progress_mut(from) else { return };
+        let Some(progress) = leading.progress_mut(from) else {
+            return;
+        };
         progress.note_reply();
         progress.joined |= matches!(result, AppendResult::Matched { joining: false, .. });
         progress.confirmed = progress.confirmed.max(round);
         self.advance_confirmed(outputs);
-        let RoleState::Leader(leading) = &mut self.state else { return };
-        let Some(progress) = leading.progress_mut(from) else { return };
+        let RoleState::Leader(leading) = &mut self.state else {
+            return;
+        };
+        let Some(progress) = leading.progress_mut(from) else {
+            return;
+        };
         match result {
-            AppendResult::Matched { durable, received, commit, joining: _ } => {
+            AppendResult::Matched {
+                durable,
+                received,
+                commit,
+                joining: _,
+            } => {
                 let last = self.log.last().index;
                 let claimed = received.max(durable);
                 if claimed > last {
-                    outputs.push(Output::Alarm(Alarm::MatchPastEnd { node: from, claimed, last }));
+                    outputs.push(Output::Alarm(Alarm::MatchPastEnd {
+                        node: from,
+                        claimed,
+                        last,
+                    }));
                     return;
                 }
                 let start = self.log.start().previous.index;
@@ -244,11 +303,17 @@ impl Raft {
                 self.advance_leader_commit(outputs);
                 self.advance_transfer(outputs);
             }
-            AppendResult::Rejected { previous, hint } => self.on_rejected(now, from, previous, hint, outputs),
+            AppendResult::Rejected { previous, hint } => {
+                self.on_rejected(now, from, previous, hint, outputs)
+            }
             AppendResult::Torn { last } => {
                 self.vouched.remove(&from);
                 let ours = self.log.last().index;
-                let next = last.index.min(ours).max(self.log.start().previous.index).next();
+                let next = last
+                    .index
+                    .min(ours)
+                    .max(self.log.start().previous.index)
+                    .next();
                 progress.forget(next);
                 progress.rearm(true, ours, self.commit, now, &self.config);
             }
@@ -267,20 +332,33 @@ impl Raft {
     ) {
         let start = self.log.start();
         let term = self.hard_state.term;
-        let RoleState::Leader(leading) = &mut self.state else { return };
-        let Some(progress) = leading.progress_mut(from) else { return };
+        let RoleState::Leader(leading) = &mut self.state else {
+            return;
+        };
+        let Some(progress) = leading.progress_mut(from) else {
+            return;
+        };
         if previous <= progress.matched {
             // The follower acknowledged this entry as durable in this term. Either the rejection is older than that, or
             // its disk lost the entry. Only the follower can determine which.
             if let Some(entry) = self.log.id_at(progress.matched) {
-                outputs.push(Output::Send { to: from, message: Message::Vouched { term, entry } });
+                outputs.push(Output::Send {
+                    to: from,
+                    message: Message::Vouched { term, entry },
+                });
             }
             return;
         }
         // The same applies to a committed entry that it acknowledged during our earlier leadership.
-        let earlier = self.vouched.get(&from).filter(|vouched| hint.index < **vouched);
+        let earlier = self
+            .vouched
+            .get(&from)
+            .filter(|vouched| hint.index < **vouched);
         if let Some(entry) = earlier.and_then(|vouched| self.log.id_at(*vouched)) {
-            outputs.push(Output::Send { to: from, message: Message::Vouched { term, entry } });
+            outputs.push(Output::Send {
+                to: from,
+                message: Message::Vouched { term, entry },
+            });
             return;
         }
         if !progress.is_fresh_rejection(previous) {
@@ -293,15 +371,32 @@ impl Raft {
         match self.log.floor(hint.index.min(below), hint.term) {
             Some(floor) => {
                 let next = floor.index.max(progress.matched).next();
-                progress.probe(next, Phase::Probe { carry: ProbeContent::Entries, sent: Sent::No });
+                progress.probe(
+                    next,
+                    Phase::Probe {
+                        carry: ProbeContent::Entries,
+                        sent: Sent::No,
+                    },
+                );
             }
             None => {
                 // The last matching entry was trimmed from our log. All entries before our start are committed, so the
                 // follower can restart there.
                 let next = start.previous.index.max(progress.matched).next();
-                progress.probe(next, Phase::Probe { carry: ProbeContent::Nothing, sent: Sent::Yes });
+                progress.probe(
+                    next,
+                    Phase::Probe {
+                        carry: ProbeContent::Nothing,
+                        sent: Sent::Yes,
+                    },
+                );
                 let membership = Some(self.log.start_membership().clone().into());
-                let message = Message::Reset { term, start, membership, commit: self.commit };
+                let message = Message::Reset {
+                    term,
+                    start,
+                    membership,
+                    commit: self.commit,
+                };
                 outputs.push(Output::Send { to: from, message });
             }
         }
@@ -312,16 +407,26 @@ impl Raft {
     pub(crate) fn advance_leader_commit(&mut self, outputs: &mut Vec<Output>) {
         let own = self.config.node;
         let membership = self.log.membership();
-        let RoleState::Leader(leading) = &mut self.state else { return };
+        let RoleState::Leader(leading) = &mut self.state else {
+            return;
+        };
         // Like any other voter, the leader counts only its durable entries. Otherwise:
         // 1. It counts its own unsynced entry 7 and B's copy, and acknowledges the write.
         // 2. The leader and B crash.
         // 3. It restarts without entry 7 and is elected with C's vote, so the acknowledged entry is lost.
         let durable = quorum::majority_reached(membership, |voter| {
-            if voter == own { self.log.durable() } else { leading.counted(voter, |peer| peer.matched) }
+            if voter == own {
+                self.log.durable()
+            } else {
+                leading.counted(voter, |peer| peer.matched)
+            }
         });
         let received = quorum::majority_reached(membership, |voter| {
-            if voter == own { self.log.last().index } else { leading.counted(voter, |peer| peer.received) }
+            if voter == own {
+                self.log.last().index
+            } else {
+                leading.counted(voter, |peer| peer.received)
+            }
         });
         // Entries proposed in this batch are not written or sent yet, and the disk may still reject them.
         let received = received.min(leading.held);
@@ -329,14 +434,28 @@ impl Raft {
         // 1. (2, 2) is on S1 and S2. S5 leads term 3 and appends (3, 2).
         // 2. S1 leads term 4 and replicates (2, 2) to S3, which makes a majority.
         // 3. S1 crashes. S5 wins with its higher last term and replaces (2, 2) everywhere.
-        let in_term = |index: Index| self.log.id_at(index).is_some_and(|id| id.term == self.hard_state.term);
+        let in_term = |index: Index| {
+            self.log
+                .id_at(index)
+                .is_some_and(|id| id.term == self.hard_state.term)
+        };
         if in_term(durable) {
             leading.agreed = durable;
         }
         let durable = self.cap_at_data_voters(durable);
-        let RoleState::Leader(leading) = &mut self.state else { return };
-        let commit = if durable > self.commit && in_term(durable) { durable } else { self.commit };
-        let received = if in_term(received) { received.max(commit) } else { commit };
+        let RoleState::Leader(leading) = &mut self.state else {
+            return;
+        };
+        let commit = if durable > self.commit && in_term(durable) {
+            durable
+        } else {
+            self.commit
+        };
+        let received = if in_term(received) {
+            received.max(commit)
+        } else {
+            commit
+        };
         let news = received > leading.received.max(commit);
         leading.received = leading.received.max(received);
         leading.note_committed(commit);
@@ -348,16 +467,27 @@ impl Raft {
 
     /// Records the outcome of an `Output::Replicate`.
     pub(crate) fn on_replicated(&mut self, now: Monotonic, replicated: Replicated) {
-        let Replicated { to, term, from, up_to, bytes, outcome } = replicated;
+        let Replicated {
+            to,
+            term,
+            from,
+            up_to,
+            bytes,
+            outcome,
+        } = replicated;
         if term != self.hard_state.term {
             return;
         }
-        let RoleState::Leader(leading) = &mut self.state else { return };
+        let RoleState::Leader(leading) = &mut self.state else {
+            return;
+        };
         assert!(
             from <= up_to && up_to <= self.log.last().index.next(),
             "the replicated range up to {up_to} is not in the log"
         );
-        let Some(progress) = leading.progress_mut(to) else { return };
+        let Some(progress) = leading.progress_mut(to) else {
+            return;
+        };
         match outcome {
             ReplicateOutcome::Sent => progress.ordered_sent(from, up_to, bytes, now, &self.config),
             ReplicateOutcome::Busy => progress.ordered_busy(now, &self.config),
@@ -370,19 +500,26 @@ impl Raft {
         let (term, ack_wanted) = (self.hard_state.term, self.ack_wanted);
         let witnessed = self.await_data_voters(now, outputs);
         let last = self.log.last().index;
-        let RoleState::Leader(leading) = &mut self.state else { return };
+        let RoleState::Leader(leading) = &mut self.state else {
+            return;
+        };
         leading.held = last;
         let round = leading.mark_round_sent(now);
         for progress in &mut leading.peers {
-            let limit = witnessed.filter(|_| self.log.membership().witnesses.contains(&progress.node));
+            let limit =
+                witnessed.filter(|_| self.log.membership().witnesses.contains(&progress.node));
             let last = limit.map_or(last, |limit| limit.max(Index(progress.next.get() - 1)));
             if self.holds_commit_notices && progress.lacks_only_commit(last) {
                 continue;
             }
-            let Some(order) = progress.order(last, (self.commit, round), &self.config) else { continue };
+            let Some(order) = progress.order(last, (self.commit, round), &self.config) else {
+                continue;
+            };
             let before = Index(order.from.get() - 1);
-            let previous =
-                self.log.id_at(before).expect("the next entry to send is in the log or follows it");
+            let previous = self
+                .log
+                .id_at(before)
+                .expect("the next entry to send is in the log or follows it");
             let ack = match progress.phase {
                 // The reply to a probe starts the pipeline, so it should not wait for an fsync.
                 Phase::Probe { .. } => AckWanted::Memory,
@@ -419,7 +556,11 @@ mod tests {
         let mut raft = Raft::new(config, Recovered::default(), now);
         let mut outputs = Vec::new();
         raft.step(now, Input::Tick, &mut outputs);
-        let hard_state = HardState { term: Term(1), voted_for: Some(NodeId(1)), ..HardState::default() };
+        let hard_state = HardState {
+            term: Term(1),
+            voted_for: Some(NodeId(1)),
+            ..HardState::default()
+        };
         raft.step(now, Input::HardStateDurable { hard_state }, &mut outputs);
         let second = raft.propose(now, 100, None, &mut outputs).expect("leads");
         raft.flush(now, &mut outputs);
@@ -428,6 +569,11 @@ mod tests {
         raft.propose(now, 100, None, &mut outputs).expect("leads");
         raft.step(now, Input::LogDurable { last: second }, &mut outputs);
         assert_eq!((raft.commit(), raft.received()), (Index(2), Index(2)));
-        assert!(!outputs.iter().any(|output| matches!(output, Output::Received { .. })), "{outputs:?}");
+        assert!(
+            !outputs
+                .iter()
+                .any(|output| matches!(output, Output::Received { .. })),
+            "{outputs:?}"
+        );
     }
 }

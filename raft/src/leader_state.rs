@@ -107,12 +107,14 @@ impl LeaderState {
         up: &[NodeId],
     ) {
         self.lease.end();
-        self.peers.retain(|progress| membership.contains(progress.node));
+        self.peers
+            .retain(|progress| membership.contains(progress.node));
         for node in membership.all().filter(|node| *node != own) {
             if self.progress(node).is_none() {
                 let alive = up.binary_search(&node).is_ok();
                 self.peers.reserve_exact(1);
-                self.peers.push(Progress::new(node, alive, log.last().index.next()));
+                self.peers
+                    .push(Progress::new(node, alive, log.last().index.next()));
             }
         }
         self.peers.sort_unstable_by_key(|progress| progress.node);
@@ -122,7 +124,11 @@ impl LeaderState {
     pub(crate) fn deadline(&self) -> Option<Monotonic> {
         let peers = self.peers.iter().filter_map(Progress::deadline);
         let hand_over = self.hand_over.map(|hand_over| hand_over.deadline);
-        peers.chain(hand_over).chain(self.quorum_deadline).chain(self.lag.and_then(|lag| lag.deadline)).min()
+        peers
+            .chain(hand_over)
+            .chain(self.quorum_deadline)
+            .chain(self.lag.and_then(|lag| lag.deadline))
+            .min()
     }
 
     /// Schedules a request to all peers to confirm this leadership, to be sent at the end of the current batch of
@@ -149,7 +155,11 @@ impl LeaderState {
 
     /// Returns the latest leadership confirmation round that a majority has acknowledged, if it is newer than at the
     /// last call.
-    pub(crate) fn newly_confirmed(&mut self, membership: &Membership, own: NodeId) -> Option<Round> {
+    pub(crate) fn newly_confirmed(
+        &mut self,
+        membership: &Membership,
+        own: NodeId,
+    ) -> Option<Round> {
         let (latest, _) = self.round;
         let confirmed = quorum::majority_reached(membership, |voter| match voter == own {
             true => latest,
@@ -201,11 +211,17 @@ impl LeaderState {
     }
 
     /// Starts the timer for stepping down if no majority of the voters is alive, and stops that timer otherwise.
-    pub(crate) fn check_quorum(&mut self, now: Monotonic, membership: &Membership, config: &Config) {
+    pub(crate) fn check_quorum(
+        &mut self,
+        now: Monotonic,
+        membership: &Membership,
+        config: &Config,
+    ) {
         match self.count_alive(now, membership, config) {
             Quorum::Held => self.quorum_deadline = None,
             Quorum::Lost => {
-                self.quorum_deadline.get_or_insert(now + config.election_timeout_max);
+                self.quorum_deadline
+                    .get_or_insert(now + config.election_timeout_max);
             }
         }
     }
@@ -219,17 +235,25 @@ impl LeaderState {
     fn count_alive(&self, now: Monotonic, membership: &Membership, config: &Config) -> Quorum {
         let silence = config.election_timeout_max * limits::SILENCE_TIMEOUTS;
         let answers = |progress: &Progress| progress.alive && !progress.is_silent(now, silence);
-        let held =
-            membership.is_majority(|voter| voter == config.node || self.progress(voter).is_some_and(answers));
+        let held = membership
+            .is_majority(|voter| voter == config.node || self.progress(voter).is_some_and(answers));
         if held { Quorum::Held } else { Quorum::Lost }
     }
 
     /// Runs the expired timers, and returns whether a majority still responds.
-    pub(crate) fn tick(&mut self, now: Monotonic, membership: &Membership, config: &Config) -> Quorum {
+    pub(crate) fn tick(
+        &mut self,
+        now: Monotonic,
+        membership: &Membership,
+        config: &Config,
+    ) -> Quorum {
         for progress in &mut self.peers {
             progress.tick(now, config);
         }
-        if self.hand_over.is_some_and(|hand_over| hand_over.deadline <= now) {
+        if self
+            .hand_over
+            .is_some_and(|hand_over| hand_over.deadline <= now)
+        {
             // The target did not take over, so this replica keeps leading.
             self.hand_over = None;
         }
@@ -246,7 +270,13 @@ impl LeaderState {
     pub(crate) fn trimmed(&mut self, start: Index, now: Monotonic, config: &Config) {
         for progress in &mut self.peers {
             if progress.next <= start {
-                progress.probe(start.next(), Phase::Probe { carry: ProbeContent::Nothing, sent: Sent::No });
+                progress.probe(
+                    start.next(),
+                    Phase::Probe {
+                        carry: ProbeContent::Nothing,
+                        sent: Sent::No,
+                    },
+                );
                 progress.rearm(true, Index::ZERO, Index::ZERO, now, config);
             }
         }
@@ -254,7 +284,8 @@ impl LeaderState {
 
     /// Returns the last index known to be durable on `node`.
     pub(crate) fn matched(&self, node: NodeId) -> Index {
-        self.progress(node).map_or(Index::ZERO, |progress| progress.matched)
+        self.progress(node)
+            .map_or(Index::ZERO, |progress| progress.matched)
     }
 
     /// Returns the progress with which a peer counts toward a majority. The result is zero for a peer that has rejoined
@@ -264,7 +295,10 @@ impl LeaderState {
     /// 2. This leader of term 6 commits an entry with A and B.
     /// 3. D's vote elects C, which lacks the entry.
     pub(crate) fn counted<T: Default>(&self, node: NodeId, reached: impl Fn(&Progress) -> T) -> T {
-        self.progress(node).filter(|progress| progress.joined).map(reached).unwrap_or_default()
+        self.progress(node)
+            .filter(|progress| progress.joined)
+            .map(reached)
+            .unwrap_or_default()
     }
 
     /// Counts an appended entry toward the leader's limits on uncommitted entries and bytes.
@@ -276,7 +310,9 @@ impl LeaderState {
     /// Stops counting the entries through `through` toward the leader's limits on uncommitted entries and bytes.
     pub(crate) fn note_committed(&mut self, through: Index) {
         while self.uncommitted_from <= through {
-            let Some(bytes) = self.uncommitted.pop_front() else { break };
+            let Some(bytes) = self.uncommitted.pop_front() else {
+                break;
+            };
             self.uncommitted_bytes -= bytes;
             self.uncommitted_from += 1;
         }
@@ -318,7 +354,13 @@ mod tests {
         // Node 2 replies in time, so the quorum holds and the deadline is cleared.
         leading.progress_mut(NodeId(2)).unwrap().note_reply();
         assert_eq!(leading.tick(at(2900), &membership, &config), Quorum::Held);
-        assert!(leading.deadline().is_none_or(|deadline| deadline > at(2900)), "{:?}", leading.deadline());
+        assert!(
+            leading
+                .deadline()
+                .is_none_or(|deadline| deadline > at(2900)),
+            "{:?}",
+            leading.deadline()
+        );
         assert_eq!(vec![leading.quorum_deadline], [None]);
     }
 }

@@ -51,7 +51,9 @@ impl Raft {
     /// replicas have the same minimum election timeout, and that each reads its clock after taking its input.
     #[must_use]
     pub fn has_lease(&self, now: Monotonic, drift_percent: u8) -> bool {
-        let RoleState::Leader(leading) = &self.state else { return false };
+        let RoleState::Leader(leading) = &self.state else {
+            return false;
+        };
         let span = self.config.election_timeout_min * 100 / (100 + u32::from(drift_percent));
         let is_running = leading.lease.since.is_some_and(|since| now < since + span);
         is_running && !leading.lease.is_forfeited && self.knows_commit()
@@ -60,6 +62,10 @@ impl Raft {
     /// Returns the latest round of [`Raft::confirm`] that a majority has acknowledged, or `None` on a non-leader.
     #[must_use]
     pub const fn confirmed(&self) -> Option<Round> {
-        if let RoleState::Leader(leading) = &self.state { Some(leading.confirmed) } else { None }
+        if let RoleState::Leader(leading) = &self.state {
+            Some(leading.confirmed)
+        } else {
+            None
+        }
     }
 }

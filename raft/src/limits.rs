@@ -55,7 +55,11 @@ pub const BUSY_RETRY_MAX: Duration = Duration::from_secs(1);
 pub const SILENCE_TIMEOUTS: u32 = 2;
 
 const _: () = assert!(ELECTION_TIMEOUT_MIN.as_micros() < ELECTION_TIMEOUT_MAX.as_micros());
-const _: () = assert!(RESEND.as_micros() < ELECTION_TIMEOUT_MIN.as_micros(), "resend before elections");
-const _: () = assert!(RESEND.as_micros() / (BUSY_RETRY_FRACTION as u128) < BUSY_RETRY_MAX.as_micros());
+const _: () = assert!(
+    RESEND.as_micros() < ELECTION_TIMEOUT_MIN.as_micros(),
+    "resend before elections"
+);
+const _: () =
+    assert!(RESEND.as_micros() / (BUSY_RETRY_FRACTION as u128) < BUSY_RETRY_MAX.as_micros());
 const _: () = assert!(PROBE_BYTES_MAX <= IN_FLIGHT_BYTES_MAX);
 const _: () = assert!(VOTERS_MAX <= REPLICAS_MAX);

@@ -21,7 +21,14 @@ pub(crate) struct LogView {
 impl LogView {
     /// Builds the view from the state found at startup, all of which is durable.
     pub(crate) fn recovered(recovered: Recovered, bootstrap: &Membership) -> Self {
-        let Recovered { start, start_membership, term_starts, last, memberships, .. } = recovered;
+        let Recovered {
+            start,
+            start_membership,
+            term_starts,
+            last,
+            memberships,
+            ..
+        } = recovered;
         let mut log = Self {
             terms: TermMap::recovered(start.previous, term_starts, last),
             start,
@@ -31,7 +38,10 @@ impl LogView {
         check_membership(bootstrap);
         log.begin_with(start, start_membership);
         for (index, membership) in memberships {
-            assert!(index <= last.index, "a membership entry at {index}, past the log's end at {last}");
+            assert!(
+                index <= last.index,
+                "a membership entry at {index}, past the log's end at {last}"
+            );
             log.note_membership(index, membership);
         }
         log
@@ -63,7 +73,11 @@ impl LogView {
 
     /// Returns the membership that preceded the one in force.
     pub(crate) fn membership_before(&self) -> Option<&Membership> {
-        self.memberships.iter().rev().nth(1).map(|(_, membership)| membership)
+        self.memberships
+            .iter()
+            .rev()
+            .nth(1)
+            .map(|(_, membership)| membership)
     }
 
     /// Returns the membership in force once the entry at `index` was appended, or else the oldest known one.
@@ -142,15 +156,24 @@ impl LogView {
     /// Returns the membership in force at the start of the log.
     pub(crate) fn start_membership(&self) -> &Membership {
         let start = self.start.previous.index;
-        let before = self.memberships.iter().take_while(|(index, _)| *index <= start);
-        before.last().map_or_else(|| self.membership(), |(_, membership)| membership)
+        let before = self
+            .memberships
+            .iter()
+            .take_while(|(index, _)| *index <= start);
+        before
+            .last()
+            .map_or_else(|| self.membership(), |(_, membership)| membership)
     }
 
     /// Forgets the entries before `start`, but keeps the membership in force there.
     pub(crate) fn trim(&mut self, start: LogStart) {
         self.terms.trim(start.previous);
         self.start = start;
-        let gone = self.memberships.iter().filter(|(index, _)| *index <= start.previous.index).count();
+        let gone = self
+            .memberships
+            .iter()
+            .filter(|(index, _)| *index <= start.previous.index)
+            .count();
         // The newest trimmed membership is in force at the new start. The bootstrap membership also stays, so that
         // `has_membership_entry` remains true.
         if gone > 2 {
@@ -176,7 +199,10 @@ impl LogView {
     fn note_membership(&mut self, index: Index, membership: Membership) {
         check_membership(&membership);
         let newest = self.memberships[self.memberships.len() - 1].0;
-        assert!(index > newest, "membership entry {index} does not come after {newest}");
+        assert!(
+            index > newest,
+            "membership entry {index} does not come after {newest}"
+        );
         self.memberships.reserve_exact(1);
         self.memberships.push((index, membership));
     }
@@ -192,11 +218,23 @@ fn check_membership(membership: &Membership) {
         membership.voters.len() + membership.learners.len() <= REPLICAS_MAX,
         "too many members: {membership:?}"
     );
-    assert!(membership.voters.is_sorted_by(|a, b| a < b), "voters out of order: {membership:?}");
-    assert!(membership.learners.is_sorted_by(|a, b| a < b), "learners out of order: {membership:?}");
-    assert!(membership.outgoing.is_sorted_by(|a, b| a < b), "old voters out of order: {membership:?}");
     assert!(
-        !membership.learners.iter().any(|node| membership.voters.contains(node)),
+        membership.voters.is_sorted_by(|a, b| a < b),
+        "voters out of order: {membership:?}"
+    );
+    assert!(
+        membership.learners.is_sorted_by(|a, b| a < b),
+        "learners out of order: {membership:?}"
+    );
+    assert!(
+        membership.outgoing.is_sorted_by(|a, b| a < b),
+        "old voters out of order: {membership:?}"
+    );
+    assert!(
+        !membership
+            .learners
+            .iter()
+            .any(|node| membership.voters.contains(node)),
         "a learner is also a voter: {membership:?}"
     );
 }
@@ -209,12 +247,23 @@ mod tests {
 
     fn entry(term: u64, index: u64, voters: &[u32]) -> Entry {
         let membership = Membership::of_voters(voters.iter().copied().map(NodeId).collect());
-        let membership = if voters.is_empty() { None } else { Some(membership) };
-        Entry { id: EntryId::new(Term(term), Index(index)), entry_bytes: 48, membership }
+        let membership = if voters.is_empty() {
+            None
+        } else {
+            Some(membership)
+        };
+        Entry {
+            id: EntryId::new(Term(term), Index(index)),
+            entry_bytes: 48,
+            membership,
+        }
     }
 
     fn log() -> LogView {
-        let mut log = LogView::recovered(Recovered::default(), &Membership::of_voters(vec![NodeId(1)]));
+        let mut log = LogView::recovered(
+            Recovered::default(),
+            &Membership::of_voters(vec![NodeId(1)]),
+        );
         log.push(&entry(1, 1, &[1, 2, 3]));
         log.push(&entry(1, 2, &[]));
         log.push(&entry(2, 3, &[1, 2]));
@@ -236,7 +285,10 @@ mod tests {
     #[test]
     fn trimming_keeps_the_membership() {
         let mut log = log();
-        log.trim(LogStart { previous: EntryId::new(Term(2), Index(3)), ..LogStart::default() });
+        log.trim(LogStart {
+            previous: EntryId::new(Term(2), Index(3)),
+            ..LogStart::default()
+        });
         assert_eq!(log.membership().voters.len(), 2);
         assert!(log.has_membership_entry());
     }

@@ -30,7 +30,12 @@ impl Raft {
     /// A new voter first joins as a learner and is promoted once it has caught up. The group can therefore keep
     /// committing during the change. A former member that lost its state also receives the committed entries before it
     /// may vote again.
-    pub fn pursue(&mut self, now: Monotonic, target: &Membership, outputs: &mut Vec<Output>) -> Pursuit {
+    pub fn pursue(
+        &mut self,
+        now: Monotonic,
+        target: &Membership,
+        outputs: &mut Vec<Output>,
+    ) -> Pursuit {
         if self.settled_membership().is_none() {
             return Pursuit::UnderWay;
         }
@@ -42,7 +47,11 @@ impl Raft {
         if current == target {
             // A departing leader must first transfer leadership. If its replica were deleted, its followers would keep
             // waiting for it, because its node is up.
-            return if target.is_voter(self.config.node) { Pursuit::Settled } else { Pursuit::UnderWay };
+            return if target.is_voter(self.config.node) {
+                Pursuit::Settled
+            } else {
+                Pursuit::UnderWay
+            };
         }
         let is_new = |node: &NodeId| !current.voters.contains(node);
         let newcomers: Vec<NodeId> = target.voters.iter().copied().filter(is_new).collect();
@@ -50,13 +59,21 @@ impl Raft {
         let mut learners: Vec<NodeId> = newcomers.iter().copied().chain(others).collect();
         learners.sort_unstable();
         let (last, within) = (self.log.last().index, self.config.election_timeout_min);
-        let RoleState::Leader(leading) = &mut self.state else { return Pursuit::UnderWay };
+        let RoleState::Leader(leading) = &mut self.state else {
+            return Pursuit::UnderWay;
+        };
         let keeps_up = |node: &NodeId| {
             *node == self.config.node
-                || leading.progress_mut(*node).is_some_and(|progress| progress.keeps_up(now, last, within))
+                || leading
+                    .progress_mut(*node)
+                    .is_some_and(|progress| progress.keeps_up(now, last, within))
         };
         let next = if learners != current.learners {
-            Membership { voters: current.voters.clone(), learners, ..target.clone() }
+            Membership {
+                voters: current.voters.clone(),
+                learners,
+                ..target.clone()
+            }
         } else {
             // Leaving the joint membership needs a majority of the target voters, new or not, so that majority must be
             // ready.
@@ -78,8 +95,17 @@ impl Raft {
     ///
     /// The caller must ensure that no other replica has used the term, and that no replica with a different log is ever
     /// heard from again. Does nothing during a campaign.
-    pub fn recover(&mut self, now: Monotonic, term: Term, membership: Membership, outputs: &mut Vec<Output>) {
-        assert!(membership.electors().eq([self.config.node]), "other voters remain: {membership:?}");
+    pub fn recover(
+        &mut self,
+        now: Monotonic,
+        term: Term,
+        membership: Membership,
+        outputs: &mut Vec<Output>,
+    ) {
+        assert!(
+            membership.electors().eq([self.config.node]),
+            "other voters remain: {membership:?}"
+        );
         if matches!(self.state, RoleState::Candidate(_)) {
             return;
         }
@@ -112,7 +138,10 @@ impl Raft {
     /// Returns the next membership to append on the way to `target`.
     pub(crate) fn next_membership(&self, target: Membership) -> Result<Membership, ProposeError> {
         let current = self.membership();
-        let target = Membership { outgoing: Vec::new(), ..target };
+        let target = Membership {
+            outgoing: Vec::new(),
+            ..target
+        };
         if current.is_joint() {
             return Err(ProposeError::ChangeUnderWay);
         }
@@ -124,7 +153,10 @@ impl Raft {
         if self.log.membership_index() > self.commit || !self.knows_commit() {
             return Err(ProposeError::ChangeUnderWay);
         }
-        Ok(Membership { outgoing: current.voters.clone(), ..target })
+        Ok(Membership {
+            outgoing: current.voters.clone(),
+            ..target
+        })
     }
 
     /// Continues a membership change after the commit index has advanced, if the membership in force is committed.
@@ -141,7 +173,10 @@ impl Raft {
         }
         let membership = self.membership();
         if membership.is_joint() {
-            let settled = Membership { outgoing: Vec::new(), ..membership.clone() };
+            let settled = Membership {
+                outgoing: Vec::new(),
+                ..membership.clone()
+            };
             self.append_own(now, HEADER_BYTES as u64, Some(settled), outputs);
         } else {
             self.transfer_if_not_voter(now, outputs);

@@ -144,7 +144,10 @@ impl Progress {
             joined: false,
             catch_up_mark: None,
             next,
-            phase: Phase::Probe { carry: ProbeContent::Entries, sent: Sent::No },
+            phase: Phase::Probe {
+                carry: ProbeContent::Entries,
+                sent: Sent::No,
+            },
             broken_at: Index::ZERO,
             asked: None,
             notice: EmptyAppend::None,
@@ -222,9 +225,17 @@ impl Progress {
             return None;
         }
         let order = self.next_order(last, (commit, round), config)?;
-        assert!(self.matched < order.from, "{}: entry {} is matched already", self.node, order.from);
+        assert!(
+            self.matched < order.from,
+            "{}: entry {} is matched already",
+            self.node,
+            order.from
+        );
         assert!(order.from <= order.up_to, "an append ends before it begins");
-        assert!(order.up_to <= last.next(), "an append extends past the end of the log");
+        assert!(
+            order.up_to <= last.next(),
+            "an append extends past the end of the log"
+        );
         self.ordered = Some(order);
         self.notice = EmptyAppend::None;
         Some(order)
@@ -237,7 +248,14 @@ impl Progress {
         config: &Config,
     ) -> Option<NextAppend> {
         let next = self.next;
-        let bare = NextAppend { from: next, up_to: next, bytes_max: 0, commit, round, urgency: Urgency::Now };
+        let bare = NextAppend {
+            from: next,
+            up_to: next,
+            bytes_max: 0,
+            commit,
+            round,
+            urgency: Urgency::Now,
+        };
         let notice = match self.notice {
             EmptyAppend::Due => Some(bare),
             EmptyAppend::None => None,
@@ -246,20 +264,44 @@ impl Progress {
             return notice;
         }
         match self.phase {
-            Phase::Probe { sent: Sent::Yes, .. } => notice,
-            Phase::Probe { carry: ProbeContent::Nothing, sent: Sent::No } => Some(bare),
-            Phase::Probe { carry: ProbeContent::Entries, sent: Sent::No } => {
+            Phase::Probe {
+                sent: Sent::Yes, ..
+            } => notice,
+            Phase::Probe {
+                carry: ProbeContent::Nothing,
+                sent: Sent::No,
+            } => Some(bare),
+            Phase::Probe {
+                carry: ProbeContent::Entries,
+                sent: Sent::No,
+            } => {
                 let bytes_max = limits::PROBE_BYTES_MAX.min(config.in_flight_bytes_max);
-                Some(NextAppend { up_to: last.next(), bytes_max, ..bare })
+                Some(NextAppend {
+                    up_to: last.next(),
+                    bytes_max,
+                    ..bare
+                })
             }
             Phase::Stream => {
-                let window = config.in_flight_bytes_max.saturating_sub(self.in_flight_bytes);
-                if next <= last && window > 0 && self.in_flight.len() < config.in_flight_messages_max {
-                    Some(NextAppend { up_to: last.next(), bytes_max: window, ..bare })
+                let window = config
+                    .in_flight_bytes_max
+                    .saturating_sub(self.in_flight_bytes);
+                if next <= last
+                    && window > 0
+                    && self.in_flight.len() < config.in_flight_messages_max
+                {
+                    Some(NextAppend {
+                        up_to: last.next(),
+                        bytes_max: window,
+                        ..bare
+                    })
                 } else if self.sent_round < self.wanted_round {
                     Some(bare)
                 } else if self.sent_commit < commit {
-                    notice.or(Some(NextAppend { urgency: Urgency::Unhurried, ..bare }))
+                    notice.or(Some(NextAppend {
+                        urgency: Urgency::Unhurried,
+                        ..bare
+                    }))
                 } else {
                     notice
                 }
@@ -277,7 +319,9 @@ impl Progress {
         now: Monotonic,
         config: &Config,
     ) {
-        let Some(order) = self.ordered.take() else { return };
+        let Some(order) = self.ordered.take() else {
+            return;
+        };
         if up_to == from && order.up_to > order.from {
             // Entries were ordered but none were sent, because the log could not supply them right now.
             self.wait_busy(now, config);
@@ -292,7 +336,12 @@ impl Progress {
             return;
         }
         match self.phase {
-            Phase::Probe { carry, sent: _ } => self.phase = Phase::Probe { carry, sent: Sent::Yes },
+            Phase::Probe { carry, sent: _ } => {
+                self.phase = Phase::Probe {
+                    carry,
+                    sent: Sent::Yes,
+                }
+            }
             Phase::Stream if up_to > from => {
                 self.in_flight.push_back((up_to, bytes));
                 self.in_flight_bytes += bytes;
@@ -312,13 +361,21 @@ impl Progress {
     /// `Input::Trimmed` with the new log start will follow.
     pub(crate) fn ordered_trimmed(&mut self, now: Monotonic, config: &Config) {
         self.ordered = None;
-        self.probe(self.next, Phase::Probe { carry: ProbeContent::Nothing, sent: Sent::Yes });
+        self.probe(
+            self.next,
+            Phase::Probe {
+                carry: ProbeContent::Nothing,
+                sent: Sent::Yes,
+            },
+        );
         self.resend_at = Some(now + config.resend);
     }
 
     fn wait_busy(&mut self, now: Monotonic, config: &Config) {
         let first = config.resend / limits::BUSY_RETRY_FRACTION;
-        let wait = self.busy_wait.map_or(first, |wait| (wait * 2).min(limits::BUSY_RETRY_MAX));
+        let wait = self
+            .busy_wait
+            .map_or(first, |wait| (wait * 2).min(limits::BUSY_RETRY_MAX));
         self.busy_wait = Some(wait);
         self.busy_until = Some(now + wait);
     }
@@ -381,7 +438,14 @@ impl Progress {
 
     /// Updates the timer after which the leader checks this peer's log again. Restarts it if the peer made progress,
     /// and stops it if the peer has acknowledged everything.
-    pub(crate) fn rearm(&mut self, moved: bool, last: Index, commit: Index, now: Monotonic, config: &Config) {
+    pub(crate) fn rearm(
+        &mut self,
+        moved: bool,
+        last: Index,
+        commit: Index,
+        now: Monotonic,
+        config: &Config,
+    ) {
         if self.is_idle(last, commit) {
             self.in_flight.shrink_to_fit();
             self.errors = 0;
@@ -405,13 +469,19 @@ impl Progress {
             Phase::Probe { .. } => previous.next() == self.next,
             // The peer may have lost entries that it held only in memory.
             Phase::Stream if self.asked == Some(previous) => true,
-            Phase::Stream => previous >= self.broken_at && previous > self.received && previous < self.next,
+            Phase::Stream => {
+                previous >= self.broken_at && previous > self.received && previous < self.next
+            }
         }
     }
 
     /// Forgets the unacknowledged messages to this peer, and restarts replication at the entry `next` in `phase`.
     pub(crate) fn probe(&mut self, next: Index, phase: Phase) {
-        assert!(next > self.matched, "{}: probing below the matched index", self.node);
+        assert!(
+            next > self.matched,
+            "{}: probing below the matched index",
+            self.node
+        );
         if self.phase == Phase::Stream {
             self.broken_at = self.next;
         }
@@ -426,7 +496,13 @@ impl Progress {
     /// Resets the progress of a peer that lost acknowledged entries. The group's commit index does not change.
     pub(crate) fn forget(&mut self, next: Index) {
         (self.matched, self.received, self.commit) = (Index::ZERO, Index::ZERO, Index::ZERO);
-        self.probe(next, Phase::Probe { carry: ProbeContent::Entries, sent: Sent::No });
+        self.probe(
+            next,
+            Phase::Probe {
+                carry: ProbeContent::Entries,
+                sent: Sent::No,
+            },
+        );
     }
 
     /// Asks the peer with an empty append whether it has the entries sent so far, after a resend timeout.
@@ -442,7 +518,13 @@ impl Progress {
                 self.asked = Some(Index(self.next.get() - 1));
             }
             Phase::Probe { .. } => {
-                self.probe(self.next, Phase::Probe { carry: ProbeContent::Nothing, sent: Sent::No });
+                self.probe(
+                    self.next,
+                    Phase::Probe {
+                        carry: ProbeContent::Nothing,
+                        sent: Sent::No,
+                    },
+                );
             }
         }
         self.resend_at = Some(now + config.resend);
@@ -451,8 +533,18 @@ impl Progress {
     /// Makes the leader search again for the last matching entry, after the peer's node restarted, came back or
     /// reconnected. Messages in flight and entries held only in the peer's memory may be lost.
     pub(crate) fn reset(&mut self, now: Monotonic, start: Index, config: &Config) {
-        let next = if self.matched > Index::ZERO { self.matched.next() } else { self.next };
-        self.probe(next.max(start.next()), Phase::Probe { carry: ProbeContent::Nothing, sent: Sent::No });
+        let next = if self.matched > Index::ZERO {
+            self.matched.next()
+        } else {
+            self.next
+        };
+        self.probe(
+            next.max(start.next()),
+            Phase::Probe {
+                carry: ProbeContent::Nothing,
+                sent: Sent::No,
+            },
+        );
         self.received = self.matched;
         self.commit = Index::ZERO;
         self.asked_since = None;
@@ -492,7 +584,11 @@ mod tests {
 
     #[test]
     fn errors_accumulate_until_the_peer_makes_progress() {
-        let config = Config::new(NodeId(1), Membership::of_voters(alloc::vec![NodeId(1), NodeId(2)]), 1);
+        let config = Config::new(
+            NodeId(1),
+            Membership::of_voters(alloc::vec![NodeId(1), NodeId(2)]),
+            1,
+        );
         let mut progress = Progress::new(NodeId(2), true, Index(1));
         progress.reset(Monotonic::ZERO, Index::ZERO, &config);
         for waits in 1..=3 {

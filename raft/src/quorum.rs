@@ -10,7 +10,11 @@ pub(crate) fn majority_reached<T: Copy + Default + Ord>(
     mut reached: impl FnMut(NodeId) -> T,
 ) -> T {
     let incoming = median(&membership.voters, &mut reached);
-    if membership.is_joint() { incoming.min(median(&membership.outgoing, &mut reached)) } else { incoming }
+    if membership.is_joint() {
+        incoming.min(median(&membership.outgoing, &mut reached))
+    } else {
+        incoming
+    }
 }
 
 /// Returns the highest value that a majority of `voters` has reached.
@@ -19,7 +23,10 @@ fn median<T: Copy + Default + Ord>(voters: &[NodeId], reached: &mut impl FnMut(N
     if count == 0 {
         return T::default();
     }
-    assert!(count <= VOTERS_MAX, "the number of voters was validated on input");
+    assert!(
+        count <= VOTERS_MAX,
+        "the number of voters was validated on input"
+    );
     let mut values = [T::default(); VOTERS_MAX];
     for (slot, voter) in values.iter_mut().zip(voters) {
         *slot = reached(*voter);
@@ -43,11 +50,18 @@ mod tests {
 
     fn check_joint(membership: &Membership, reached: &[u64], expected: u64) {
         let index = |node: NodeId| Index(reached[node.get() as usize - 1]);
-        assert_eq!(majority_reached(membership, index), Index(expected), "{reached:?}");
+        assert_eq!(
+            majority_reached(membership, index),
+            Index(expected),
+            "{reached:?}"
+        );
         for bar in 0..12 {
             let holds = membership.is_majority(|node| index(node) >= Index(bar));
             // Cross-check by counting: a majority has reached an index exactly if enough voters are at or above it.
-            assert_eq!(holds, Index(bar) <= majority_reached(membership, index) && !reached.is_empty());
+            assert_eq!(
+                holds,
+                Index(bar) <= majority_reached(membership, index) && !reached.is_empty()
+            );
         }
     }
 

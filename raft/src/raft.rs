@@ -112,20 +112,34 @@ impl Raft {
         // After a crash between the two writes, the log may have a higher term than the hard state. No vote was sent in
         // that term, or it would be in the hard state.
         let returns = left.filter(|_| saved == HardState::default());
-        let begun = returns.map_or(saved, |left| HardState { term: left.next(), joining: true, ..saved });
+        let begun = returns.map_or(saved, |left| HardState {
+            term: left.next(),
+            joining: true,
+            ..saved
+        });
         let hard_state = if log.last().term > begun.term {
-            HardState { term: log.last().term, voted_for: None, ..begun }
+            HardState {
+                term: log.last().term,
+                voted_for: None,
+                ..begun
+            }
         } else {
             begun
         };
         // A leader may commit before its own fsync, so the hint can exceed the durable end of the log.
-        let commit = commit_hint.min(log.last().index).max(log.start().previous.index);
+        let commit = commit_hint
+            .min(log.last().index)
+            .max(log.start().previous.index);
         let brand_new = hard_state == HardState::default() && log.last() == EntryId::ZERO;
         // A restarted replica delays its votes, because it may have supported a leader just before. Otherwise:
         // 1. It confirms the leader, and thereby promises not to vote.
         // 2. It restarts and forgets the promise.
         // 3. It elects another leader while the first still relies on its majority.
-        let grants_from = if brand_new { now } else { now + config.election_timeout_min };
+        let grants_from = if brand_new {
+            now
+        } else {
+            now + config.election_timeout_min
+        };
         let rng = Random::new(config.seed);
         let mut raft = Self {
             state: RoleState::Follower(FollowerState::new(commit)),
@@ -165,34 +179,70 @@ impl Raft {
         match input {
             Input::Tick => self.tick(now, outputs),
             Input::Message { from, .. } if from == self.config.node => {}
-            Input::Message { from, message, entries } => match message {
+            Input::Message {
+                from,
+                message,
+                entries,
+            } => match message {
                 Message::PreVote { term, last } => self.on_pre_vote(now, from, term, last, outputs),
-                Message::PreVoteReply { term, granted, leader: _ } => {
+                Message::PreVoteReply {
+                    term,
+                    granted,
+                    leader: _,
+                } => {
                     self.on_pre_vote_reply(now, from, term, granted, outputs);
                 }
-                Message::Vote { term, last, transfer } => {
+                Message::Vote {
+                    term,
+                    last,
+                    transfer,
+                } => {
                     self.on_vote(now, from, term, last, transfer, outputs);
                 }
                 Message::VoteReply { term, granted } => {
                     self.on_vote_reply(now, from, term, granted, outputs);
                 }
-                Message::Append { term, previous, commit, ack, round } => {
-                    let append =
-                        crate::follower::Append { from, term, previous, commit, ack, round, entries };
+                Message::Append {
+                    term,
+                    previous,
+                    commit,
+                    ack,
+                    round,
+                } => {
+                    let append = crate::follower::Append {
+                        from,
+                        term,
+                        previous,
+                        commit,
+                        ack,
+                        round,
+                        entries,
+                    };
                     self.on_append(now, &append, outputs);
                 }
-                Message::AppendReply { term, result, round } => {
+                Message::AppendReply {
+                    term,
+                    result,
+                    round,
+                } => {
                     self.on_append_reply(now, from, term, result, round, outputs);
                 }
                 Message::TimeoutNow { term } => self.on_timeout_now(now, from, term, outputs),
                 Message::SteppedDown { term } => self.on_stepped_down(now, from, term, outputs),
                 Message::Vouched { term, entry } => self.on_vouched(from, term, entry, outputs),
-                Message::Reset { term, start, membership, commit } => {
+                Message::Reset {
+                    term,
+                    start,
+                    membership,
+                    commit,
+                } => {
                     self.on_reset(now, from, term, (start, membership), commit, outputs);
                 }
             },
             Input::LogDurable { last } => self.on_log_durable(last, outputs),
-            Input::HardStateDurable { hard_state } => self.on_hard_state_durable(now, hard_state, outputs),
+            Input::HardStateDurable { hard_state } => {
+                self.on_hard_state_durable(now, hard_state, outputs)
+            }
             Input::Replicated(replicated) => self.on_replicated(now, replicated),
             Input::AppendFailed { last } => self.on_append_failed(now, last, outputs),
             Input::PeerUp { node } => self.on_peer_up(now, node, PeerChange::Up, outputs),
@@ -205,8 +255,16 @@ impl Raft {
             self.settle_membership(now, outputs);
         }
         self.save_hard_state(outputs);
-        assert!(self.hard_state.term >= term, "the term fell from {term} to {}", self.hard_state.term);
-        assert!(self.commit >= commit, "the commit index fell from {commit} to {}", self.commit);
+        assert!(
+            self.hard_state.term >= term,
+            "the term fell from {term} to {}",
+            self.hard_state.term
+        );
+        assert!(
+            self.commit >= commit,
+            "the commit index fell from {commit} to {}",
+            self.commit
+        );
         self.check();
     }
 
@@ -257,7 +315,10 @@ impl Raft {
 
     /// Returns all members except this replica.
     pub(crate) fn others(&self) -> Vec<NodeId> {
-        self.membership().all().filter(|node| *node != self.config.node).collect()
+        self.membership()
+            .all()
+            .filter(|node| *node != self.config.node)
+            .collect()
     }
 
     /// Returns whether this replica may campaign and lead. That is the case if it is a voter, or was one before a
@@ -267,7 +328,11 @@ impl Raft {
     /// its vote. It denies that vote because their logs are shorter, so only this replica can be elected.
     pub(crate) fn is_voter(&self) -> bool {
         let own = self.config.node;
-        let before = || self.log.membership_before().is_some_and(|before| before.is_voter(own));
+        let before = || {
+            self.log
+                .membership_before()
+                .is_some_and(|before| before.is_voter(own))
+        };
         self.membership().is_voter(own) || (self.log.membership_index() > self.commit && before())
     }
 
@@ -282,8 +347,14 @@ impl Raft {
     /// Restarts the election timer with a random timeout, or clears it if this replica needs none.
     pub(crate) fn arm_election(&mut self, now: Monotonic) {
         self.election = if self.is_voter() || self.must_announce_step_down() {
-            let span = self.rng.span(self.config.election_timeout_min, self.config.election_timeout_max);
-            Some(ElectionTimer { since: now, deadline: now + span })
+            let span = self.rng.span(
+                self.config.election_timeout_min,
+                self.config.election_timeout_max,
+            );
+            Some(ElectionTimer {
+                since: now,
+                deadline: now + span,
+            })
         } else {
             None
         };
@@ -317,7 +388,12 @@ impl Raft {
         outputs.push(Output::MembershipChanged(self.membership().clone()));
         match &mut self.state {
             RoleState::Leader(leading) => {
-                leading.apply_membership(self.log.membership(), self.config.node, &self.log, &self.up);
+                leading.apply_membership(
+                    self.log.membership(),
+                    self.config.node,
+                    &self.log,
+                    &self.up,
+                );
                 leading.check_quorum(now, self.log.membership(), &self.config);
                 // The replies received so far may now form a majority.
                 self.advance_confirmed(outputs);
@@ -346,12 +422,20 @@ impl Raft {
         }
     }
 
-    fn on_hard_state_durable(&mut self, now: Monotonic, hard_state: HardState, outputs: &mut Vec<Output>) {
+    fn on_hard_state_durable(
+        &mut self,
+        now: Monotonic,
+        hard_state: HardState,
+        outputs: &mut Vec<Output>,
+    ) {
         let order = |state: &HardState| (state.term, !state.joining, state.voted_for.is_some());
         if order(&hard_state) <= order(&self.saved) {
             return;
         }
-        assert!(order(&hard_state) <= order(&self.ordered), "{hard_state:?} was never passed to the driver");
+        assert!(
+            order(&hard_state) <= order(&self.ordered),
+            "{hard_state:?} was never passed to the driver"
+        );
         if let RoleState::Follower(following) = &mut self.state
             && self.saved.joining
             && !hard_state.joining
@@ -376,12 +460,18 @@ impl Raft {
     }
 
     fn on_append_failed(&mut self, now: Monotonic, last: EntryId, outputs: &mut Vec<Output>) {
-        assert!(self.log.contains(last), "the log ends at {last}, which was never appended");
+        assert!(
+            self.log.contains(last),
+            "the log ends at {last}, which was never appended"
+        );
         assert!(
             last.index >= self.log.durable(),
             "the log lost entries that were durable: it ends at {last}"
         );
-        assert!(last.index >= self.commit, "the log lost committed entries: it ends at {last}");
+        assert!(
+            last.index >= self.commit,
+            "the log lost committed entries: it ends at {last}"
+        );
         if last == self.log.last() {
             return;
         }
@@ -405,14 +495,24 @@ impl Raft {
         if start.previous.index <= self.log.start().previous.index {
             return;
         }
-        assert!(start.previous.index <= self.commit, "{} is trimmed but not committed", start.previous);
+        assert!(
+            start.previous.index <= self.commit,
+            "{} is trimmed but not committed",
+            start.previous
+        );
         self.log.trim(start);
         if let RoleState::Leader(leading) = &mut self.state {
             leading.trimmed(start.previous.index, now, &self.config);
         }
     }
 
-    fn on_peer_up(&mut self, now: Monotonic, node: NodeId, change: PeerChange, outputs: &mut Vec<Output>) {
+    fn on_peer_up(
+        &mut self,
+        now: Monotonic,
+        node: NodeId,
+        change: PeerChange,
+        outputs: &mut Vec<Output>,
+    ) {
         if node == self.config.node {
             return;
         }
@@ -469,9 +569,21 @@ impl Raft {
 
     /// Asserts the invariants that are cheap enough to check after every step.
     fn check(&self) {
-        assert!(self.commit <= self.log.last().index, "commit {} > {}", self.commit, self.log.last());
-        assert!(self.log.durable() <= self.log.last().index, "durable past the end of the log");
-        assert!(self.hard_state.term >= self.log.last().term, "{} has a future term", self.log.last());
+        assert!(
+            self.commit <= self.log.last().index,
+            "commit {} > {}",
+            self.commit,
+            self.log.last()
+        );
+        assert!(
+            self.log.durable() <= self.log.last().index,
+            "durable past the end of the log"
+        );
+        assert!(
+            self.hard_state.term >= self.log.last().term,
+            "{} has a future term",
+            self.log.last()
+        );
         let leads = self.role() == Role::Leader;
         assert!(
             leads == (self.leader == Some(self.config.node)),
@@ -481,10 +593,16 @@ impl Raft {
         );
         if leads {
             assert!(self.is_saved(), "a leader's hard state must be durable");
-            assert!(self.hard_state.voted_for == Some(self.config.node), "a leader votes for itself");
+            assert!(
+                self.hard_state.voted_for == Some(self.config.node),
+                "a leader votes for itself"
+            );
             assert!(self.election.is_none(), "a leader runs no election timer");
         }
-        debug_assert_eq!(self.announced, (self.role(), self.hard_state.term, self.leader));
+        debug_assert_eq!(
+            self.announced,
+            (self.role(), self.hard_state.term, self.leader)
+        );
     }
 }
 

@@ -24,7 +24,9 @@ impl Random {
 
     /// Returns a random duration in `[from, up_to)`.
     pub(crate) fn span(&mut self, from: Duration, up_to: Duration) -> Duration {
-        let width = u64::try_from(up_to.saturating_sub(from).as_micros()).unwrap_or(u64::MAX).max(1);
+        let width = u64::try_from(up_to.saturating_sub(from).as_micros())
+            .unwrap_or(u64::MAX)
+            .max(1);
         from + Duration::from_micros(self.next() % width)
     }
 }
@@ -41,7 +43,11 @@ mod tests {
             let first = rng.span(from, up_to);
             assert!(from <= first && first < up_to, "seed {seed}: {first:?}");
             assert_ne!(first, rng.span(from, up_to), "seed {seed}");
-            assert_ne!(first, Random::new(seed + 1).span(from, up_to), "seed {seed}");
+            assert_ne!(
+                first,
+                Random::new(seed + 1).span(from, up_to),
+                "seed {seed}"
+            );
         }
     }
 }

@@ -20,7 +20,11 @@ pub(crate) struct TermMap {
 impl TermMap {
     /// Builds the map from recovered state. Panics if that is inconsistent, because storage has already validated it.
     pub(crate) fn recovered(previous: EntryId, starts: Vec<EntryId>, last: EntryId) -> Self {
-        let mut map = Self { previous, starts: Vec::with_capacity(starts.len()), last: previous.index };
+        let mut map = Self {
+            previous,
+            starts: Vec::with_capacity(starts.len()),
+            last: previous.index,
+        };
         for start in starts {
             if !map.starts.is_empty() && start.index > map.last {
                 // A run extends to the start of the next run.
@@ -28,9 +32,16 @@ impl TermMap {
             }
             map.push(start);
         }
-        assert!(last.index >= map.last, "the log ends at {last}, before its last term begins");
+        assert!(
+            last.index >= map.last,
+            "the log ends at {last}, before its last term begins"
+        );
         map.last = last.index;
-        assert!(map.last() == last, "the log's last entry is {last}, its term map says {}", map.last());
+        assert!(
+            map.last() == last,
+            "the log's last entry is {last}, its term map says {}",
+            map.last()
+        );
         map
     }
 
@@ -42,7 +53,10 @@ impl TermMap {
 
     /// Returns the last entry, or `previous` if the log is empty.
     pub(crate) fn last(&self) -> EntryId {
-        let term = self.starts.last().map_or(self.previous.term, |start| start.term);
+        let term = self
+            .starts
+            .last()
+            .map_or(self.previous.term, |start| start.term);
         EntryId::new(term, self.last)
     }
 
@@ -82,8 +96,14 @@ impl TermMap {
     /// Adds the next entry.
     pub(crate) fn push(&mut self, id: EntryId) {
         let last = self.last();
-        assert!(id.index == last.index.next(), "entry {id} does not follow {last}");
-        assert!(id.term >= last.term, "entry {id} is of an older term than {last}");
+        assert!(
+            id.index == last.index.next(),
+            "entry {id} does not follow {last}"
+        );
+        assert!(
+            id.term >= last.term,
+            "entry {id} is of an older term than {last}"
+        );
         if self.starts.is_empty() || id.term > last.term {
             self.starts.reserve_exact(1);
             self.starts.push(id);
@@ -93,7 +113,10 @@ impl TermMap {
 
     /// Removes the entries from `from` onwards.
     pub(crate) fn truncate(&mut self, from: Index) {
-        assert!(from > self.previous.index, "truncation from {from} would pass the log's start");
+        assert!(
+            from > self.previous.index,
+            "truncation from {from} would pass the log's start"
+        );
         let keep = self.starts.partition_point(|start| start.index < from);
         self.starts.truncate(keep);
         if from <= self.last {
@@ -103,11 +126,19 @@ impl TermMap {
 
     /// Removes the entries through `previous`, which must be in the log.
     pub(crate) fn trim(&mut self, previous: EntryId) {
-        assert!(self.contains(previous), "the log is trimmed through {previous}, which it does not hold");
-        let gone = self.starts.partition_point(|start| start.index <= previous.index);
+        assert!(
+            self.contains(previous),
+            "the log is trimmed through {previous}, which it does not hold"
+        );
+        let gone = self
+            .starts
+            .partition_point(|start| start.index <= previous.index);
         let first = previous.index.next();
         // A run that spans the trim point now starts right after it.
-        let begins_later = self.starts.get(gone).is_some_and(|start| start.index == first);
+        let begins_later = self
+            .starts
+            .get(gone)
+            .is_some_and(|start| start.index == first);
         let cut = gone > 0 && !begins_later && first <= self.last;
         self.starts.drain(..gone - usize::from(cut));
         if cut {
@@ -129,7 +160,9 @@ impl TermMap {
     }
 
     fn run_of(&self, index: Index) -> Option<usize> {
-        self.starts.partition_point(|start| start.index <= index).checked_sub(1)
+        self.starts
+            .partition_point(|start| start.index <= index)
+            .checked_sub(1)
     }
 }
 
@@ -143,7 +176,11 @@ mod tests {
 
     impl Plain {
         fn floor(&self, index: Index, term: Term) -> Option<EntryId> {
-            self.0.iter().rev().find(|id| id.index <= index && id.term <= term).copied()
+            self.0
+                .iter()
+                .rev()
+                .find(|id| id.index <= index && id.term <= term)
+                .copied()
         }
     }
 
@@ -156,7 +193,11 @@ mod tests {
             assert_eq!(map.id_at(index), expected, "{note}: index {index}");
             for term in (0..9).map(Term) {
                 if index >= map.previous().index {
-                    assert_eq!(map.floor(index, term), plain.floor(index, term), "{note}: {term}.{index}");
+                    assert_eq!(
+                        map.floor(index, term),
+                        plain.floor(index, term),
+                        "{note}: {term}.{index}"
+                    );
                 }
                 let id = EntryId::new(term, index);
                 assert_eq!(map.contains(id), plain.0.contains(&id), "{note}: {id}");
@@ -170,7 +211,11 @@ mod tests {
         }
         assert_eq!(map.starts, starts, "{note}");
         assert_eq!(map.runs(), starts.len());
-        assert_eq!(&TermMap::recovered(plain.0[0], starts, map.last()), map, "{note}");
+        assert_eq!(
+            &TermMap::recovered(plain.0[0], starts, map.last()),
+            map,
+            "{note}"
+        );
     }
 
     #[test]
@@ -178,7 +223,9 @@ mod tests {
         for seed in 1..60_u64 {
             let mut state = seed;
             let mut draw = |below: u64| {
-                state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+                state = state
+                    .wrapping_mul(6_364_136_223_846_793_005)
+                    .wrapping_add(1_442_695_040_888_963_407);
                 (state >> 33) % below
             };
             let mut map = TermMap::recovered(EntryId::ZERO, Vec::new(), EntryId::ZERO);

@@ -32,7 +32,11 @@ pub(crate) struct TornTailWait {
 
 impl TornTailWait {
     pub(crate) const fn new(since: Monotonic) -> Self {
-        Self { since, ends: BTreeMap::new(), up_since: BTreeMap::new() }
+        Self {
+            since,
+            ends: BTreeMap::new(),
+            up_since: BTreeMap::new(),
+        }
     }
 
     /// Discards the log ends that peers have reported, on contact with a leader. If that leader fails before this
@@ -48,7 +52,9 @@ impl TornTailWait {
         if let Some((_, end)) = heard.filter(|(at, _)| now < *at + SILENT_WAIT) {
             return *end <= last;
         }
-        let silent_since = heard.map(|(at, _)| *at).max(self.up_since.get(&voter).copied());
+        let silent_since = heard
+            .map(|(at, _)| *at)
+            .max(self.up_since.get(&voter).copied());
         match is_up {
             true => now >= self.since.max(silent_since.unwrap_or_default()) + SILENT_WAIT,
             false => now >= self.since + TORN_WAIT,
@@ -74,8 +80,13 @@ impl Raft {
     /// Returns whether this replica may help to elect a candidate whose log ends with `last`. That is restricted only
     /// if startup truncated an invalid end of this replica's log, which may have held acknowledged entries.
     pub(crate) fn may_elect(&self, now: Monotonic, last: EntryId) -> bool {
-        let Some(torn) = &self.torn_wait else { return true };
-        let mut others = self.membership().electors().filter(|voter| *voter != self.config.node);
+        let Some(torn) = &self.torn_wait else {
+            return true;
+        };
+        let mut others = self
+            .membership()
+            .electors()
+            .filter(|voter| *voter != self.config.node);
         others.all(|voter| torn.allows(now, last, voter, self.is_up(voter)))
     }
 }

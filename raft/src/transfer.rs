@@ -30,31 +30,46 @@ impl Raft {
 
     /// Starts a transfer to `to`, or to the most up-to-date voter. Does nothing if this replica is not the leader, a
     /// transfer is in progress, or the target is unsuitable. [`Self::transferring`] shows whether it started.
-    pub(crate) fn on_transfer(&mut self, now: Monotonic, to: Option<NodeId>, outputs: &mut Vec<Output>) {
+    pub(crate) fn on_transfer(
+        &mut self,
+        now: Monotonic,
+        to: Option<NodeId>,
+        outputs: &mut Vec<Output>,
+    ) {
         let membership = self.log.membership();
-        let RoleState::Leader(leading) = &mut self.state else { return };
+        let RoleState::Leader(leading) = &mut self.state else {
+            return;
+        };
         if leading.hand_over.is_some() {
             return;
         }
         // An outgoing voter would have to transfer leadership again.
-        let suits = |node: NodeId, alive: bool| alive && membership.data_voters().any(|voter| voter == node);
+        let suits = |node: NodeId, alive: bool| {
+            alive && membership.data_voters().any(|voter| voter == node)
+        };
         let target = match to {
-            Some(node) => leading.progress(node).filter(|progress| suits(progress.node, progress.alive)),
-            None => {
-                leading.peers().iter().filter(|progress| suits(progress.node, progress.alive)).max_by_key(
-                    |progress| {
-                        (
-                            progress.matched,
-                            progress.received,
-                            u64::from(progress.node.get()) ^ self.config.rotation,
-                        )
-                    },
-                )
-            }
+            Some(node) => leading
+                .progress(node)
+                .filter(|progress| suits(progress.node, progress.alive)),
+            None => leading
+                .peers()
+                .iter()
+                .filter(|progress| suits(progress.node, progress.alive))
+                .max_by_key(|progress| {
+                    (
+                        progress.matched,
+                        progress.received,
+                        u64::from(progress.node.get()) ^ self.config.rotation,
+                    )
+                }),
         };
         if let Some(target) = target.map(|progress| progress.node) {
             let deadline = now + self.config.election_timeout_max;
-            leading.hand_over = Some(LeadershipTransfer { to: target, deadline, asked: false });
+            leading.hand_over = Some(LeadershipTransfer {
+                to: target,
+                deadline,
+                asked: false,
+            });
             self.advance_transfer(outputs);
         }
     }
@@ -62,14 +77,28 @@ impl Raft {
     /// Asks the intended new leader to campaign once all entries are durable on it, so that it can win.
     pub(crate) fn advance_transfer(&mut self, outputs: &mut Vec<Output>) {
         let last = self.log.last().index;
-        let RoleState::Leader(leading) = &mut self.state else { return };
-        let Some(hand_over) = leading.hand_over else { return };
-        let has_all = leading.progress(hand_over.to).is_some_and(|progress| progress.matched == last);
+        let RoleState::Leader(leading) = &mut self.state else {
+            return;
+        };
+        let Some(hand_over) = leading.hand_over else {
+            return;
+        };
+        let has_all = leading
+            .progress(hand_over.to)
+            .is_some_and(|progress| progress.matched == last);
         if has_all && !hand_over.asked {
-            leading.hand_over = Some(LeadershipTransfer { asked: true, ..hand_over });
+            leading.hand_over = Some(LeadershipTransfer {
+                asked: true,
+                ..hand_over
+            });
             leading.lease.forfeit();
-            let message = Message::TimeoutNow { term: self.hard_state.term };
-            outputs.push(Output::Send { to: hand_over.to, message });
+            let message = Message::TimeoutNow {
+                term: self.hard_state.term,
+            };
+            outputs.push(Output::Send {
+                to: hand_over.to,
+                message,
+            });
         }
     }
 

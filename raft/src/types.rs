@@ -449,20 +449,32 @@ impl fmt::Display for Alarm {
                  let the leader overwrite its log from entry {from}, because the log is committed through \
                  entry {commit}"
             ),
-            Self::MatchPastEnd { node, claimed, last } => write!(
+            Self::MatchPastEnd {
+                node,
+                claimed,
+                last,
+            } => write!(
                 formatter,
                 "broker {node} acknowledged entries through index {claimed}, but the leader's log ends at \
                  index {last}. This is a bug in Raftline: keep both brokers' data directories, and report \
                  it with `raftline debug bundle`"
             ),
-            Self::Lost { leader, vouched, last } => write!(
+            Self::Lost {
+                leader,
+                vouched,
+                last,
+            } => write!(
                 formatter,
                 "the disk lost acknowledged entries: this replica acknowledged entry {} of term {} to \
                  broker {leader}, but its log ends at entry {} of term {}. Check the disk for errors, and \
                  that it honours fsync",
                 vouched.index, vouched.term, last.index, last.term
             ),
-            Self::Torn { leader, vouched, last } => write!(
+            Self::Torn {
+                leader,
+                vouched,
+                last,
+            } => write!(
                 formatter,
                 "the disk lost the most recently acknowledged entries: this replica acknowledged entry {} \
                  of term {} to broker {leader}, but its log ended at entry {} of term {}. The missing data \

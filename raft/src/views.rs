@@ -121,7 +121,9 @@ impl Raft {
     pub fn received(&self) -> Index {
         match &self.state {
             RoleState::Leader(leading) => leading.received.max(self.commit),
-            RoleState::Follower(_) | RoleState::PreCandidate(_) | RoleState::Candidate(_) => self.commit,
+            RoleState::Follower(_) | RoleState::PreCandidate(_) | RoleState::Candidate(_) => {
+                self.commit
+            }
         }
     }
 

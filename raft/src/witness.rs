@@ -34,27 +34,59 @@ impl Raft {
     /// Returns the index that may be committed, given that a majority holds `agreed`. In a group with a witness (a
     /// voter without records), an entry commits only once all other voters hold it, so the result may be lower.
     pub(crate) fn cap_at_data_voters(&self, agreed: Index) -> Index {
-        let held = self.held_by_data_voters(self.membership()).map_or(agreed, |held| held.min(agreed));
-        let before = self.log.membership_before().filter(|_| held < self.log.membership_index());
-        before.and_then(|before| self.held_by_data_voters(before)).map_or(held, |before| before.min(held))
+        let held = self
+            .held_by_data_voters(self.membership())
+            .map_or(agreed, |held| held.min(agreed));
+        let before = self
+            .log
+            .membership_before()
+            .filter(|_| held < self.log.membership_index());
+        before
+            .and_then(|before| self.held_by_data_voters(before))
+            .map_or(held, |before| before.min(held))
     }
 
     /// Demotes a voter to a learner if it has delayed commits for too long in a group with a witness (a voter without
     /// records). Returns the last entry that the witness may receive, if there is a limit: the witness must not get
     /// ahead of any other voter.
-    pub(crate) fn await_data_voters(&mut self, now: Monotonic, outputs: &mut Vec<Output>) -> Option<Index> {
-        let (held, last) = (self.held_by_data_voters(self.membership()), self.log.last().index);
-        let RoleState::Leader(leading) = &mut self.state else { return None };
-        leading.lag.take_if(|lag| held.is_none_or(|held| held >= lag.index));
+    pub(crate) fn await_data_voters(
+        &mut self,
+        now: Monotonic,
+        outputs: &mut Vec<Output>,
+    ) -> Option<Index> {
+        let (held, last) = (
+            self.held_by_data_voters(self.membership()),
+            self.log.last().index,
+        );
+        let RoleState::Leader(leading) = &mut self.state else {
+            return None;
+        };
+        leading
+            .lag
+            .take_if(|lag| held.is_none_or(|held| held >= lag.index));
         let held = held.filter(|held| *held < last)?;
         let deadline = Some(now + self.config.election_timeout_max * LAG_TIMEOUTS_MAX);
-        let lag = leading.lag.get_or_insert(Lag { index: last, deadline });
+        let lag = leading.lag.get_or_insert(Lag {
+            index: last,
+            deadline,
+        });
         lag.deadline.take_if(|deadline| *deadline <= now);
-        let (Lag { index, deadline: None }, agreed) = (*lag, leading.agreed) else { return Some(held) };
+        let (
+            Lag {
+                index,
+                deadline: None,
+            },
+            agreed,
+        ) = (*lag, leading.agreed)
+        else {
+            return Some(held);
+        };
         let membership = self.log.membership();
         let lags = |node: &NodeId| *node != self.config.node && leading.matched(*node) < index;
-        let Some(lagging) =
-            membership.data_voters().find(lags).filter(|_| membership.data_voters().count() > 1)
+        let Some(lagging) = membership
+            .data_voters()
+            .find(lags)
+            .filter(|_| membership.data_voters().count() > 1)
         else {
             return Some(held);
         };
@@ -74,16 +106,30 @@ impl Raft {
     /// Returns the last index that all voters with records hold, or `None` if no witness votes or this replica is not
     /// the leader.
     fn held_by_data_voters(&self, membership: &Membership) -> Option<Index> {
-        let RoleState::Leader(leading) = &self.state else { return None };
-        membership.witnesses.iter().find(|node| membership.is_voter(**node))?;
-        let held = |node| if node == self.config.node { self.log.durable() } else { leading.matched(node) };
+        let RoleState::Leader(leading) = &self.state else {
+            return None;
+        };
+        membership
+            .witnesses
+            .iter()
+            .find(|node| membership.is_voter(**node))?;
+        let held = |node| {
+            if node == self.config.node {
+                self.log.durable()
+            } else {
+                leading.matched(node)
+            }
+        };
         membership.data_voters().map(held).min()
     }
 }
 
 /// Returns the next membership on the way to demoting `node` to a learner. A change in progress is completed first.
 fn step_without(current: &Membership, node: NodeId) -> Membership {
-    let mut next = Membership { outgoing: Vec::new(), ..current.clone() };
+    let mut next = Membership {
+        outgoing: Vec::new(),
+        ..current.clone()
+    };
     if !current.is_joint() {
         next.outgoing.clone_from(&current.voters);
         next.voters.retain(|voter| *voter != node);

@@ -22,14 +22,31 @@ pub struct Allocation<D: Disk> {
 /// The space that an allocation job provides.
 pub(crate) enum AllocationWork<D: Disk> {
     /// Extends a segment file ahead of the writes.
-    Grow { file: Arc<D::File>, progress: Arc<FillProgress>, made: AllocationMode },
+    Grow {
+        file: Arc<D::File>,
+        progress: Arc<FillProgress>,
+        made: AllocationMode,
+    },
     /// Creates the next segment's file in advance, containing only zeros.
-    CreateBlank { disk: D, path: PathBuf, blank: BlankFile, made: AllocationMode },
+    CreateBlank {
+        disk: D,
+        path: PathBuf,
+        blank: BlankFile,
+        made: AllocationMode,
+    },
     /// Extends a segment file to `up_to` for entries that are waiting for space. If a background job is preallocating
     /// the same file by writing zeros, that job continues after the new end.
-    Reserve { file: Arc<D::File>, progress: Arc<FillProgress>, up_to: u64 },
+    Reserve {
+        file: Arc<D::File>,
+        progress: Arc<FillProgress>,
+        up_to: u64,
+    },
     /// Extends the next segment's preallocated file, for entries that are waiting for space.
-    GrowBlank { file: Arc<D::File>, blank: BlankFile, bytes: u64 },
+    GrowBlank {
+        file: Arc<D::File>,
+        blank: BlankFile,
+        bytes: u64,
+    },
 }
 
 /// How disk space is preallocated.
@@ -80,7 +97,10 @@ pub(crate) const BLANK_BYTES_MAX: u64 = MESSAGE_BYTES_MAX as u64 + STEP_BYTES_MA
 
 impl<D: Disk> Allocation<D> {
     pub(crate) const fn new(work: AllocationWork<D>) -> Self {
-        Self { work, sync_failed: AtomicBool::new(false) }
+        Self {
+            work,
+            sync_failed: AtomicBool::new(false),
+        }
     }
 
     /// Allocates the space. Zeros at the end of a segment are fsynced, so that the next fsync of entries need not write
@@ -90,21 +110,36 @@ impl<D: Disk> Allocation<D> {
     /// Any I/O error, including `StorageFull`. The space allocated so far remains usable.
     pub fn run(&self) -> io::Result<()> {
         match &self.work {
-            AllocationWork::CreateBlank { disk, path, blank, made } => {
-                create_blank_file(disk, path, blank.bytes, *made).map(drop)
-            }
-            AllocationWork::Grow { file, progress, made: AllocationMode::Reserved } => {
-                progress.fill_chunk(u64::MAX, |from, up_to| file.reserve(from, up_to)).map(drop)
-            }
-            AllocationWork::Grow { file, progress, made: AllocationMode::Filled } => {
+            AllocationWork::CreateBlank {
+                disk,
+                path,
+                blank,
+                made,
+            } => create_blank_file(disk, path, blank.bytes, *made).map(drop),
+            AllocationWork::Grow {
+                file,
+                progress,
+                made: AllocationMode::Reserved,
+            } => progress
+                .fill_chunk(u64::MAX, |from, up_to| file.reserve(from, up_to))
+                .map(drop),
+            AllocationWork::Grow {
+                file,
+                progress,
+                made: AllocationMode::Filled,
+            } => {
                 while progress.fill_chunk(CHUNK_BYTES, |from, up_to| file.allocate(from, up_to))? {
-                    file.sync_data().inspect_err(|_| self.sync_failed.store(true, Ordering::Relaxed))?;
+                    file.sync_data()
+                        .inspect_err(|_| self.sync_failed.store(true, Ordering::Relaxed))?;
                 }
                 Ok(())
             }
-            AllocationWork::Reserve { file, progress, up_to, .. } => {
-                progress.reserve_through(*up_to, |from, up_to| file.reserve(from, up_to))
-            }
+            AllocationWork::Reserve {
+                file,
+                progress,
+                up_to,
+                ..
+            } => progress.reserve_through(*up_to, |from, up_to| file.reserve(from, up_to)),
             AllocationWork::GrowBlank { file, blank, bytes } => file.reserve(blank.bytes, *bytes),
         }
     }
@@ -112,13 +147,22 @@ impl<D: Disk> Allocation<D> {
     /// Returns whether this is slow background work that no write is waiting for.
     #[must_use]
     pub const fn can_wait(&self) -> bool {
-        matches!(&self.work, AllocationWork::Grow { made: AllocationMode::Filled, .. })
+        matches!(
+            &self.work,
+            AllocationWork::Grow {
+                made: AllocationMode::Filled,
+                ..
+            }
+        )
     }
 
     /// Returns whether entries are waiting for this allocation.
     #[must_use]
     pub const fn is_awaited(&self) -> bool {
-        matches!(&self.work, AllocationWork::Reserve { .. } | AllocationWork::GrowBlank { .. })
+        matches!(
+            &self.work,
+            AllocationWork::Reserve { .. } | AllocationWork::GrowBlank { .. }
+        )
     }
 
     /// Returns whether an fsync failed during this preallocation. That failure may also have lost entries in the same
@@ -131,7 +175,11 @@ impl<D: Disk> Allocation<D> {
 
 impl FillProgress {
     pub(crate) fn new(sequence: u64, from: u64, up_to: u64) -> Arc<Self> {
-        let mark = FillMark { filled: from, up_to, stopped: false };
+        let mark = FillMark {
+            filled: from,
+            up_to,
+            stopped: false,
+        };
         Arc::new(Self {
             sequence,
             mark: Mutex::new(mark),
@@ -167,7 +215,11 @@ impl FillProgress {
 
     /// Preallocates the file's next chunk by calling `fill`, under the lock that keeps the log from writing there.
     /// Returns `false` when nothing is left to preallocate.
-    fn fill_chunk(&self, bytes_max: u64, fill: impl FnOnce(u64, u64) -> io::Result<()>) -> io::Result<bool> {
+    fn fill_chunk(
+        &self,
+        bytes_max: u64,
+        fill: impl FnOnce(u64, u64) -> io::Result<()>,
+    ) -> io::Result<bool> {
         let mut mark = self.mark.lock();
         if mark.filled >= mark.up_to || self.abandoned.load(Ordering::Relaxed) {
             return Ok(false);
@@ -224,7 +276,11 @@ pub(crate) fn create_blank_file<D: Disk>(
 /// most [`STEP_BYTES_MAX`] and in whole pages. It exceeds `cap` only if `needed` does.
 pub(crate) fn next_length(allocated: u64, needed: u64, cap: u64) -> u64 {
     let step = allocated.clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
-    let wanted = if allocated == 0 { STEP_BYTES_MIN } else { allocated + step };
+    let wanted = if allocated == 0 {
+        STEP_BYTES_MIN
+    } else {
+        allocated + step
+    };
     whole_pages(wanted.min(cap).max(needed))
 }
 
@@ -244,7 +300,12 @@ mod tests {
             lengths.push(next_length(*lengths.last().unwrap(), 0, 16 << 20));
         }
         let kib: Vec<u64> = lengths.iter().map(|length| length >> 10).collect();
-        assert_eq!(kib, [16, 32, 64, 128, 256, 512, 1024, 2048, 4096, 8192, 12288, 16384]);
+        assert_eq!(
+            kib,
+            [
+                16, 32, 64, 128, 256, 512, 1024, 2048, 4096, 8192, 12288, 16384
+            ]
+        );
         assert_eq!(next_length(0, 64, 4096), 4096);
         assert_eq!(next_length(4096, 70_001, 4096), 73_728);
     }
@@ -254,9 +315,20 @@ mod tests {
         let progress = FillProgress::new(1, 0, 3 * CHUNK_BYTES);
         assert!(progress.fill_chunk(CHUNK_BYTES, |_, _| Ok(())).unwrap());
         assert_eq!(progress.stop(), CHUNK_BYTES);
-        assert!(!progress.fill_chunk(CHUNK_BYTES, |_, _| panic!("filled after the stop")).unwrap());
-        progress.reserve_through(4 * CHUNK_BYTES, |_, _| panic!("reserved space after the stop")).unwrap();
-        assert_eq!((progress.filled(), progress.filled_hint()), (CHUNK_BYTES, CHUNK_BYTES));
+        assert!(
+            !progress
+                .fill_chunk(CHUNK_BYTES, |_, _| panic!("filled after the stop"))
+                .unwrap()
+        );
+        progress
+            .reserve_through(4 * CHUNK_BYTES, |_, _| {
+                panic!("reserved space after the stop")
+            })
+            .unwrap();
+        assert_eq!(
+            (progress.filled(), progress.filled_hint()),
+            (CHUNK_BYTES, CHUNK_BYTES)
+        );
     }
 
     #[test]
@@ -264,7 +336,8 @@ mod tests {
         let progress = FillProgress::new(1, 0, 3 * CHUNK_BYTES);
         let made = std::cell::RefCell::new(Vec::new());
         let make = |from: u64, up_to: u64| {
-            made.borrow_mut().push((from / CHUNK_BYTES, up_to / CHUNK_BYTES));
+            made.borrow_mut()
+                .push((from / CHUNK_BYTES, up_to / CHUNK_BYTES));
             Ok(())
         };
         assert!(progress.fill_chunk(CHUNK_BYTES, make).unwrap());

@@ -20,7 +20,11 @@ impl BytesInMemory {
     pub(crate) fn hold(&self, bytes: Vec<u8>) -> Bytes {
         let count = bytes.len() as u64;
         self.bytes.fetch_add(count, Ordering::Relaxed);
-        Bytes::from_owner(CountedBytes { bytes, count, held: self.clone() })
+        Bytes::from_owner(CountedBytes {
+            bytes,
+            count,
+            held: self.clone(),
+        })
     }
 }
 

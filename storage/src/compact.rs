@@ -139,21 +139,32 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`CompactionError::NotDurable`], [`CompactionError::Running`], or [`CompactionError::Io`] if the active segment
     /// could not be sealed.
-    pub fn compaction(&mut self, rule: CompactionRule) -> Result<Option<Compaction<D>>, CompactionError> {
+    pub fn compaction(
+        &mut self,
+        rule: CompactionRule,
+    ) -> Result<Option<Compaction<D>>, CompactionError> {
         let before = self.clean();
         let is_clean = (rule.through, rule.tombstones_before) <= before;
         if is_clean || rule.through <= self.start.0.index {
             return Ok(None);
         }
         if rule.through > self.durability.last.index {
-            return Err(CompactionError::NotDurable { through: rule.through, durable: self.durability.last });
+            return Err(CompactionError::NotDurable {
+                through: rule.through,
+                durable: self.durability.last,
+            });
         }
         if self.compacting.strong_count() > 0 {
             return Err(CompactionError::Running);
         }
         self.seal(rule.through)
-            .map_err(|error| CompactionError::Io { file: self.files.dir.clone(), source: error.source })?;
-        let Some(last) = self.segment_of(rule.through) else { return Ok(None) };
+            .map_err(|error| CompactionError::Io {
+                file: self.files.dir.clone(),
+                source: error.source,
+            })?;
+        let Some(last) = self.segment_of(rule.through) else {
+            return Ok(None);
+        };
         let files = Arc::new(TempFiles {
             disk: self.files.disk.clone(),
             dir: self.files.dir.clone(),
@@ -162,7 +173,11 @@ impl<D: Disk> Log<D> {
         self.compacting = Arc::downgrade(&files);
         let piece = |segment: &Segment| {
             let membership = self.memberships.before(segment.base_index()).cloned();
-            InputSegment::of(segment, membership, self.files.path(segment.header.sequence))
+            InputSegment::of(
+                segment,
+                membership,
+                self.files.path(segment.header.sequence),
+            )
         };
         Ok(Some(Compaction {
             files,
@@ -179,7 +194,11 @@ impl<D: Disk> Log<D> {
     #[must_use]
     pub fn compaction_extent(&self) -> CompactionExtent {
         let (clean_through, tombstones_before) = self.clean();
-        let mut facts = CompactionExtent { clean_through, tombstones_before, ..CompactionExtent::default() };
+        let mut facts = CompactionExtent {
+            clean_through,
+            tombstones_before,
+            ..CompactionExtent::default()
+        };
         for segment in &self.segments {
             let bytes = segment.end - segment.header.entries_at();
             let clean = if segment.up_to <= clean_through.next() {
@@ -187,14 +206,22 @@ impl<D: Disk> Log<D> {
             } else if segment.base_index() > clean_through {
                 0
             } else {
-                segment.dirty.at.saturating_sub(segment.header.entries_at()).min(bytes)
+                segment
+                    .dirty
+                    .at
+                    .saturating_sub(segment.header.entries_at())
+                    .min(bytes)
             };
             facts.clean_bytes += clean;
             facts.dirty_bytes += bytes - clean;
             if segment.up_to > clean_through.next() && facts.dirty_since.is_none() {
                 let time = segment.dirty.time.map(|(_, time)| time);
                 let is_compacted = segment.header.compacted.is_some();
-                facts.dirty_since = if is_compacted { time } else { segment.index.time_first() };
+                facts.dirty_since = if is_compacted {
+                    time
+                } else {
+                    segment.index.time_first()
+                };
             }
         }
         facts
@@ -202,19 +229,31 @@ impl<D: Disk> Log<D> {
 
     /// Returns the entry through which the log is compacted, and the offset below which its tombstones were removed.
     pub(crate) fn clean(&self) -> (Index, Offset) {
-        let ranges = self.segments.iter().filter_map(|segment| segment.header.compacted);
-        ranges.map(|range| (range.clean_through, range.tombstones_before)).max().unwrap_or_default()
+        let ranges = self
+            .segments
+            .iter()
+            .filter_map(|segment| segment.header.compacted);
+        ranges
+            .map(|range| (range.clean_through, range.tombstones_before))
+            .max()
+            .unwrap_or_default()
     }
 
     /// Starts a new segment if the last one holds entries at or below `through`, because compaction rewrites only
     /// sealed segments.
     fn seal(&mut self, through: Index) -> Result<(), AppendError> {
-        let concerned = self.segments.last().is_some_and(|active| active.base_index() <= through);
+        let concerned = self
+            .segments
+            .last()
+            .is_some_and(|active| active.base_index() <= through);
         if !concerned {
             return Ok(());
         }
         self.open_segment(self.segments.len(), self.last(), self.next_offset())
-            .map_err(|source| AppendError { last: self.last(), source })
+            .map_err(|source| AppendError {
+                last: self.last(),
+                source,
+            })
     }
 }
 
@@ -265,16 +304,29 @@ impl InputSegment {
             is_snapshot: false,
             has_footer: false,
         };
-        Some((OutputSegment { segment, replaced: self.replaced }, self.file))
+        Some((
+            OutputSegment {
+                segment,
+                replaced: self.replaced,
+            },
+            self.file,
+        ))
     }
 
     fn changed(&self) -> CompactionError {
-        CompactionError::Changed { file: self.file.clone() }
+        CompactionError::Changed {
+            file: self.file.clone(),
+        }
     }
 
     fn corrupt(&self, at: u64, reason: Damage) -> CompactionError {
         let file = self.file.clone();
-        CompactionError::Corrupt { file, at, position: self.header.position(at), reason }
+        CompactionError::Corrupt {
+            file,
+            at,
+            position: self.header.position(at),
+            reason,
+        }
     }
 
     /// Returns whether the file covers the entry `index`.
@@ -285,7 +337,11 @@ impl InputSegment {
 
 impl Replaced {
     fn of(segment: &Segment) -> Self {
-        Self { sequence: segment.header.sequence, up_to: segment.up_to, end: segment.end }
+        Self {
+            sequence: segment.header.sequence,
+            up_to: segment.up_to,
+            end: segment.end,
+        }
     }
 }
 

@@ -23,8 +23,10 @@ impl<D: Disk> Log<D> {
         match self.segment_of(from) {
             Some(nth) => {
                 let in_tail = self.point_in_tail(nth, |header| header.id.index <= from);
-                let mut cursor =
-                    self.cursor_from(nth, in_tail.or_else(|| self.segments[nth].index.by_index(from)));
+                let mut cursor = self.cursor_from(
+                    nth,
+                    in_tail.or_else(|| self.segments[nth].index.by_index(from)),
+                );
                 cursor.skip_below = from;
                 cursor
             }
@@ -40,27 +42,41 @@ impl<D: Disk> Log<D> {
         if (last.header.sequence, last.end) != (redo.sequence, redo.end) {
             return None;
         }
-        let first = EntryHeader::decode(bytes).ok().filter(|first| first.id.index <= from)?;
+        let first = EntryHeader::decode(bytes)
+            .ok()
+            .filter(|first| first.id.index <= from)?;
         let (nth, at) = (self.segments.len() - 1, last.end - bytes.len() as u64);
         Some(EntryCursor {
             at,
             index: first.id.index,
             offset: first.base_offset,
             skip_below: from,
-            window: Window { bytes: bytes.clone(), nth, at },
+            window: Window {
+                bytes: bytes.clone(),
+                nth,
+                at,
+            },
             ..self.cursor_from(nth, None)
         })
     }
 
     /// Returns the last place in the tail of segment `nth` at which a cursor can start and whose entry satisfies
     /// `is_early`. Starting there saves a reader of new entries any access to the file.
-    pub(crate) fn point_in_tail(&self, nth: usize, is_early: impl Fn(&EntryHeader) -> bool) -> Option<Point> {
-        let (at, header) = self.tail_of(&self.segments[nth])?.last_chunk_where(is_early)?;
+    pub(crate) fn point_in_tail(
+        &self,
+        nth: usize,
+        is_early: impl Fn(&EntryHeader) -> bool,
+    ) -> Option<Point> {
+        let (at, header) = self
+            .tail_of(&self.segments[nth])?
+            .last_chunk_where(is_early)?;
         Some(Point::of(&header, at))
     }
 
     fn tail_of(&self, segment: &Segment) -> Option<&LogTail<D::File>> {
-        self.tail.as_deref().filter(|tail| tail.sequence == segment.header.sequence)
+        self.tail
+            .as_deref()
+            .filter(|tail| tail.sequence == segment.header.sequence)
     }
 
     /// Returns a cursor in segment `nth`, at the entry that the sparse index element `point` names, or else at the
@@ -75,7 +91,11 @@ impl<D: Disk> Log<D> {
             skip_below: Index::ZERO,
             ahead: WINDOW_BYTES,
             source: Source::Disk,
-            window: Window { bytes: Bytes::new(), nth, at: 0 },
+            window: Window {
+                bytes: Bytes::new(),
+                nth,
+                at: 0,
+            },
         };
         cursor.enter_segment();
         if let Some(point) = point {
@@ -85,18 +105,41 @@ impl<D: Disk> Log<D> {
     }
 
     /// Reads the bytes `[from, up_to)` of a segment's file.
-    fn bytes_of(&self, segment: &Segment, from: u64, up_to: u64, within: Source) -> Result<Bytes, ReadError> {
-        assert!(up_to <= segment.end, "bytes {from}..{up_to} of a segment that ends at {}", segment.end);
+    fn bytes_of(
+        &self,
+        segment: &Segment,
+        from: u64,
+        up_to: u64,
+        within: Source,
+    ) -> Result<Bytes, ReadError> {
+        assert!(
+            up_to <= segment.end,
+            "bytes {from}..{up_to} of a segment that ends at {}",
+            segment.end
+        );
         let file = || self.files.path(segment.header.sequence);
         let read = match (self.files.get(segment.header.sequence), within) {
             (Ok(open), Source::Disk) => open.read(from, up_to).map(Some),
             (Ok(open), Source::Memory) => open.read_in_memory(from, up_to),
             (Err(source), _) if source.kind() == io::ErrorKind::NotFound => Err(source),
-            (Err(source), _) => return Err(ReadError::Io { file: file(), source }),
+            (Err(source), _) => {
+                return Err(ReadError::Io {
+                    file: file(),
+                    source,
+                });
+            }
         };
         let position = segment.position(from);
-        read.map_err(|source| ReadError::Unreadable { file: file(), at: from, position, source })?
-            .ok_or_else(|| ReadError::Io { file: file(), source: io::ErrorKind::WouldBlock.into() })
+        read.map_err(|source| ReadError::Unreadable {
+            file: file(),
+            at: from,
+            position,
+            source,
+        })?
+        .ok_or_else(|| ReadError::Io {
+            file: file(),
+            source: io::ErrorKind::WouldBlock.into(),
+        })
     }
 }
 
@@ -182,7 +225,9 @@ impl FrameLocation {
 
     /// Returns the index after this stored entry, or after the last entry that this placeholder replaces.
     pub(crate) fn up_to(&self) -> Index {
-        self.gap.as_ref().map_or(self.header.id.index.next(), Gap::up_to)
+        self.gap
+            .as_ref()
+            .map_or(self.header.id.index.next(), Gap::up_to)
     }
 }
 
@@ -208,16 +253,18 @@ impl<D: Disk> EntryCursor<'_, D> {
     /// ago.
     pub(crate) fn frame_for_peer(&mut self, step: &FrameLocation) -> Result<&Window, ReadError> {
         match self.log.segments.get(step.nth) {
-            Some(segment) if segment.position(step.at) >= self.log.durability.ticketed => {
-                self.load_window(segment, step.nth, step.at, step.end()).map(|()| &self.window)
-            }
+            Some(segment) if segment.position(step.at) >= self.log.durability.ticketed => self
+                .load_window(segment, step.nth, step.at, step.end())
+                .map(|()| &self.window),
             Some(_) | None => self.frame(step),
         }
     }
 
     /// Verifies the checksum of an entry from [`EntryCursor::next`], and returns a buffer that holds all its bytes.
     pub(crate) fn frame(&mut self, step: &FrameLocation) -> Result<&Window, ReadError> {
-        let Some(segment) = self.log.segments.get(step.nth) else { return Ok(&self.window) };
+        let Some(segment) = self.log.segments.get(step.nth) else {
+            return Ok(&self.window);
+        };
         self.load_window(segment, step.nth, step.at, step.end())?;
         match EntryHeader::verify(self.window.view(step.at, step.end())) {
             Ok(_) => Ok(&self.window),
@@ -227,13 +274,18 @@ impl<D: Disk> EntryCursor<'_, D> {
 
     /// Verifies a stored entry's checksum and returns its payload.
     pub(crate) fn payload(&mut self, step: &FrameLocation) -> Result<Bytes, ReadError> {
-        self.frame(step).map(|window| window.slice(step.payload_at(), step.end()))
+        self.frame(step)
+            .map(|window| window.slice(step.payload_at(), step.end()))
     }
 
     /// Reads the current segment's header and compares it with the copy in memory.
     pub(crate) fn segment_header(&self) -> Result<(), ReadError> {
-        let Some(segment) = self.log.segments.get(self.nth) else { return Ok(()) };
-        let head = self.log.bytes_of(segment, 0, segment.header.entries_at(), self.source)?;
+        let Some(segment) = self.log.segments.get(self.nth) else {
+            return Ok(());
+        };
+        let head = self
+            .log
+            .bytes_of(segment, 0, segment.header.entries_at(), self.source)?;
         match SegmentHeader::decode(&head) {
             Ok(header) if header == segment.header => Ok(()),
             Ok(header) => {
@@ -245,17 +297,35 @@ impl<D: Disk> EntryCursor<'_, D> {
     }
 
     /// Reads these bytes from the segment, unless the current buffer already holds them.
-    fn load_window(&mut self, segment: &Segment, nth: usize, from: u64, up_to: u64) -> Result<(), ReadError> {
+    fn load_window(
+        &mut self,
+        segment: &Segment,
+        nth: usize,
+        from: u64,
+        up_to: u64,
+    ) -> Result<(), ReadError> {
         if self.window.holds(nth, from, up_to) {
             return Ok(());
         }
-        let found =
-            self.log.tail_of(segment).map_or(TailLookup::File { up_to: u64::MAX }, |tail| tail.lookup(from));
+        let found = self
+            .log
+            .tail_of(segment)
+            .map_or(TailLookup::File { up_to: u64::MAX }, |tail| {
+                tail.lookup(from)
+            });
         self.window = match found {
-            TailLookup::Memory(chunk) => Window { bytes: chunk.bytes, nth, at: chunk.at },
+            TailLookup::Memory(chunk) => Window {
+                bytes: chunk.bytes,
+                nth,
+                at: chunk.at,
+            },
             TailLookup::File { up_to: written } => {
                 let end = segment.end.min(written).min(up_to.max(from + self.ahead));
-                Window { bytes: self.log.bytes_of(segment, from, end, self.source)?, nth, at: from }
+                Window {
+                    bytes: self.log.bytes_of(segment, from, end, self.source)?,
+                    nth,
+                    at: from,
+                }
             }
         };
         if !self.window.holds(nth, from, up_to) {
@@ -264,7 +334,11 @@ impl<D: Disk> EntryCursor<'_, D> {
             return Err(self.corrupt(
                 segment,
                 from,
-                EntryError::Truncated { needed: up_to - from, available }.into(),
+                EntryError::Truncated {
+                    needed: up_to - from,
+                    available,
+                }
+                .into(),
             ));
         }
         Ok(())
@@ -272,7 +346,9 @@ impl<D: Disk> EntryCursor<'_, D> {
 
     pub(crate) fn next(&mut self) -> Result<Option<FrameLocation>, ReadError> {
         loop {
-            let Some(segment) = self.log.segments.get(self.nth) else { return Ok(None) };
+            let Some(segment) = self.log.segments.get(self.nth) else {
+                return Ok(None);
+            };
             if self.at >= segment.end {
                 self.nth += 1;
                 self.enter_segment();
@@ -280,7 +356,12 @@ impl<D: Disk> EntryCursor<'_, D> {
             }
             let header = self.read_header(segment)?;
             let gap = self.read_gap(segment, &header)?;
-            let step = FrameLocation { nth: self.nth, at: self.at, header, gap };
+            let step = FrameLocation {
+                nth: self.nth,
+                at: self.at,
+                header,
+                gap,
+            };
             self.at = step.end();
             self.index = step.up_to();
             self.offset = header.next_offset();
@@ -307,7 +388,10 @@ impl<D: Disk> EntryCursor<'_, D> {
     fn read_header(&mut self, segment: &Segment) -> Result<EntryHeader, ReadError> {
         let (at, end) = (self.at, self.at + HEADER_BYTES as u64);
         if end > segment.end {
-            let error = EntryError::Truncated { needed: HEADER_BYTES as u64, available: segment.end - at };
+            let error = EntryError::Truncated {
+                needed: HEADER_BYTES as u64,
+                available: segment.end - at,
+            };
             return Err(self.corrupt(segment, at, error.into()));
         }
         self.load_window(segment, self.nth, at, end)?;
@@ -317,12 +401,21 @@ impl<D: Disk> EntryCursor<'_, D> {
             .map_err(|reason| self.corrupt(segment, at, reason))
     }
 
-    fn read_gap(&mut self, segment: &Segment, header: &EntryHeader) -> Result<Option<Gap>, ReadError> {
+    fn read_gap(
+        &mut self,
+        segment: &Segment,
+        header: &EntryHeader,
+    ) -> Result<Option<Gap>, ReadError> {
         if header.kind != EntryKind::Gap {
             return Ok(None);
         }
         let at = self.at;
-        let payload = self.payload(&FrameLocation { nth: self.nth, at, header: *header, gap: None })?;
+        let payload = self.payload(&FrameLocation {
+            nth: self.nth,
+            at,
+            header: *header,
+            gap: None,
+        })?;
         gap_in(header, &payload).map_err(|error| self.corrupt(segment, at, error.into()))
     }
 
@@ -337,17 +430,29 @@ impl<D: Disk> EntryCursor<'_, D> {
 
     fn check(&self, segment: &Segment, header: &EntryHeader) -> Result<(), Damage> {
         if header.group != self.log.group {
-            return Err(Damage::Group { expected: self.log.group, found: header.group });
+            return Err(Damage::Group {
+                expected: self.log.group,
+                found: header.group,
+            });
         }
         if header.id.index != self.index || self.at + header.entry_bytes() > segment.end {
-            return Err(Damage::Index { expected: self.index, found: header.id.index });
+            return Err(Damage::Index {
+                expected: self.index,
+                found: header.id.index,
+            });
         }
         if header.base_offset != self.offset {
-            return Err(Damage::Offset { expected: self.offset, found: header.base_offset });
+            return Err(Damage::Offset {
+                expected: self.offset,
+                found: header.base_offset,
+            });
         }
         match self.log.term_at(self.index) {
             Some(term) if term == header.id.term => Ok(()),
-            term => Err(Damage::Term { previous: term.unwrap_or_default(), found: header.id.term }),
+            term => Err(Damage::Term {
+                previous: term.unwrap_or_default(),
+                found: header.id.term,
+            }),
         }
     }
 }

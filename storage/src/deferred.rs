@@ -76,11 +76,16 @@ impl<D: Disk> Log<D> {
                 SearchKey::Time(time) => index.by_time(time),
                 SearchKey::Newest => index.time_max().and_then(|time| index.by_time(time)),
                 SearchKey::EndOfTerm(term) => {
-                    let next = self.terms.get(self.terms.partition_point(|start| start.term <= term));
+                    let next = self
+                        .terms
+                        .get(self.terms.partition_point(|start| start.term <= term));
                     next.and_then(|next| index.by_index(next.index))
                 }
             };
-            Segment { index: index.thinned(&[point, index.by_offset(from)]), ..*segment }
+            Segment {
+                index: index.thinned(&[point, index.by_offset(from)]),
+                ..*segment
+            }
         };
         let files = OpenFiles::new(self.files.disk.clone(), self.files.dir.clone());
         let excerpt = self.with_only(files, self.segments.iter().map(thinned).collect());

@@ -32,14 +32,20 @@ pub(crate) fn write(file: &File, parts: &[IoSlice<'_>], mut at: u64) -> io::Resu
     // `O_DIRECT` on the existing descriptor would also apply to concurrent reads. The file's own path may name another
     // file by now.
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-    let direct =
-        match rustix::fs::open(path, OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty()) {
-            Ok(direct) => File::from(direct),
-            Err(Errno::MFILE | Errno::NFILE | Errno::INTR) => return Ok(DirectWrite::NotNow),
-            Err(_) => return Ok(DirectWrite::Unsupported),
-        };
+    let direct = match rustix::fs::open(
+        path,
+        OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC,
+        Mode::empty(),
+    ) {
+        Ok(direct) => File::from(direct),
+        Err(Errno::MFILE | Errno::NFILE | Errno::INTR) => return Ok(DirectWrite::NotNow),
+        Err(_) => return Ok(DirectWrite::Unsupported),
+    };
     let written = BUFFER.with(|buffer| {
-        let mut buffer = buffer.as_ref().ok_or(io::ErrorKind::InvalidInput)?.borrow_mut();
+        let mut buffer = buffer
+            .as_ref()
+            .ok_or(io::ErrorKind::InvalidInput)?
+            .borrow_mut();
         let start = buffer.as_ptr().align_offset(BUFFER_BYTES);
         let (buffer, mut filled) = (&mut buffer[start..start + BUFFER_BYTES], 0);
         for mut part in parts.iter().map(|part| &**part) {

@@ -25,7 +25,8 @@ pub fn is_out_of_descriptors(error: &io::Error) -> bool {
 /// Returns whether the device failed to read or write (`EIO`).
 #[must_use]
 pub fn is_bad_sector(error: &io::Error) -> bool {
-    error.raw_os_error() == Some(libc::EIO) || error.get_ref().is_some_and(|inner| inner.is::<BadSector>())
+    error.raw_os_error() == Some(libc::EIO)
+        || error.get_ref().is_some_and(|inner| inner.is::<BadSector>())
 }
 
 /// An error that stands for `EIO`. It is needed because adding a message to an I/O error drops its OS code, and `EIO`

@@ -31,12 +31,16 @@ impl<D: Disk> Log<D> {
     pub fn begin_sync(&mut self) -> Option<SyncTicket<D>> {
         let (through, unread) = (self.end_position(), self.evictable());
         let durability = &mut self.durability;
-        if durability.files.is_empty() && durability.dirs.is_empty() && self.pending_start.is_none() {
+        if durability.files.is_empty() && durability.dirs.is_empty() && self.pending_start.is_none()
+        {
             return None;
         }
         durability.note_ticket(through);
-        let mut files: Vec<Arc<D::File>> =
-            durability.files.iter().map(|(file, _)| Arc::clone(file)).collect();
+        let mut files: Vec<Arc<D::File>> = durability
+            .files
+            .iter()
+            .map(|(file, _)| Arc::clone(file))
+            .collect();
         if let Some(PendingStart { file, .. }) = &self.pending_start
             && !files.iter().any(|other| Arc::ptr_eq(other, file))
         {
@@ -44,18 +48,35 @@ impl<D: Disk> Log<D> {
         }
         // The redo bytes must start at the confirmed position, because the previous ticket may have been dropped.
         let is_all = |redo: &Appends| {
-            (redo.base_position + redo.at, redo.base_position + redo.end) == (durability.through, through)
+            (redo.base_position + redo.at, redo.base_position + redo.end)
+                == (durability.through, through)
         };
-        let is_one_append = files.len() == 1 && durability.dirs.is_empty() && self.pending_start.is_none();
+        let is_one_append =
+            files.len() == 1 && durability.dirs.is_empty() && self.pending_start.is_none();
         Some(SyncTicket {
-            redo: durability.redo.take().filter(|redo| is_one_append && is_all(redo)),
+            redo: durability
+                .redo
+                .take()
+                .filter(|redo| is_one_append && is_all(redo)),
             disk: self.files.disk.clone(),
             files,
             tail: self.tail.clone(),
             evictable: unread,
-            _holds: durability.dirs.iter().map(|(_, _, hold)| Arc::clone(hold)).collect(),
-            dirs: durability.dirs.iter().map(|(dir, ..)| dir.clone()).collect(),
-            through: SyncPoint { position: through, ticket: durability.tickets, is_for_journal: false },
+            _holds: durability
+                .dirs
+                .iter()
+                .map(|(_, _, hold)| Arc::clone(hold))
+                .collect(),
+            dirs: durability
+                .dirs
+                .iter()
+                .map(|(dir, ..)| dir.clone())
+                .collect(),
+            through: SyncPoint {
+                position: through,
+                ticket: durability.tickets,
+                is_for_journal: false,
+            },
         })
     }
 
@@ -64,22 +85,39 @@ impl<D: Disk> Log<D> {
     /// leader.
     fn evictable(&self) -> Option<Evictable<D>> {
         let (active, (file, _)) = (self.segments.last()?, self.durability.files.last()?);
-        let steps_before = self.durability.ticketed.since(active.header.base_position) / CACHED_BYTES;
-        let is_due = self.is_following && steps_before > 1 && active.end / CACHED_BYTES > steps_before;
-        is_due.then(|| Evictable { file: Arc::clone(file), up_to: (steps_before - 1) * CACHED_BYTES })
+        let steps_before =
+            self.durability.ticketed.since(active.header.base_position) / CACHED_BYTES;
+        let is_due =
+            self.is_following && steps_before > 1 && active.end / CACHED_BYTES > steps_before;
+        is_due.then(|| Evictable {
+            file: Arc::clone(file),
+            up_to: (steps_before - 1) * CACHED_BYTES,
+        })
     }
 
     /// Records that the fsyncs from [`Log::begin_sync`] succeeded, and returns the last durable entry of the current
     /// log. Also deletes the segment files that a truncation or trim made obsolete, which had to stay until that change
     /// was durable.
-    pub fn durable_through(&mut self, SyncPoint { position, ticket, is_for_journal }: SyncPoint) -> EntryId {
+    pub fn durable_through(
+        &mut self,
+        SyncPoint {
+            position,
+            ticket,
+            is_for_journal,
+        }: SyncPoint,
+    ) -> EntryId {
         let written = self.written_position();
-        assert!(position <= written, "a sync through {position}, but nothing was written above {written}");
+        assert!(
+            position <= written,
+            "a sync through {position}, but nothing was written above {written}"
+        );
         let durability = &mut self.durability;
         durability.through = durability.through.max(position);
         durability.is_for_journal = is_for_journal;
         durability.files.retain(|(_, through)| *through > position);
-        durability.dirs.retain(|(_, through, _)| *through > position);
+        durability
+            .dirs
+            .retain(|(_, through, _)| *through > position);
         while let Some((end, id)) = durability.marks.front().copied()
             && end <= position
         {
@@ -89,9 +127,14 @@ impl<D: Disk> Log<D> {
         durability.dirs.shrink_to_fit();
         // If a dead segment cannot be removed now, retry at the next confirmation or startup.
         let files = &self.files;
-        durability.dead.retain(|(sequence, after)| *after > position || files.remove(*sequence).is_err());
+        durability
+            .dead
+            .retain(|(sequence, after)| *after > position || files.remove(*sequence).is_err());
         let last = durability.last;
-        if let Some(beginning) = self.pending_start.take_if(|beginning| beginning.after < ticket) {
+        if let Some(beginning) = self
+            .pending_start
+            .take_if(|beginning| beginning.after < ticket)
+        {
             self.complete_trim(beginning.sequence);
         }
         last
@@ -118,14 +161,20 @@ impl<D: Disk> Durability<D> {
     /// use the journal.
     pub(crate) fn note_appended(&mut self, header: &SegmentHeader, at: u64, copy: Option<Bytes>) {
         match (&mut self.redo, copy) {
-            (Some(redo), Some(copy)) if (redo.sequence, redo.end) == (header.sequence, at) => redo.push(copy),
+            (Some(redo), Some(copy)) if (redo.sequence, redo.end) == (header.sequence, at) => {
+                redo.push(copy)
+            }
             (redo, copy) => *redo = copy.map(|copy| Box::new(Appends::new(header, at, copy))),
         }
     }
 
     /// Records that `file` needs an fsync for the log to be durable through `up_to`.
     pub(crate) fn note_written(&mut self, file: &Arc<D::File>, up_to: Position) {
-        match self.files.iter_mut().find(|(held, _)| Arc::ptr_eq(held, file)) {
+        match self
+            .files
+            .iter_mut()
+            .find(|(held, _)| Arc::ptr_eq(held, file))
+        {
             Some((_, through)) => *through = up_to,
             None => self.files.push((Arc::clone(file), up_to)),
         }
@@ -143,14 +192,21 @@ impl<D: Disk> Durability<D> {
 
     /// Forgets the entries after `last`, which ends at position `end`.
     pub(crate) fn truncate(&mut self, last: EntryId, end: Position) {
-        while self.marks.back().is_some_and(|(_, id)| id.index > last.index) {
+        while self
+            .marks
+            .back()
+            .is_some_and(|(_, id)| id.index > last.index)
+        {
             self.marks.pop_back();
         }
         if self.last.index > last.index {
             self.last = last;
         }
         // The truncation may fall between two marks. An fsync that reaches the end of `last` makes it durable.
-        let marked = self.marks.back().map_or(self.last.index, |(_, id)| id.index);
+        let marked = self
+            .marks
+            .back()
+            .map_or(self.last.index, |(_, id)| id.index);
         if marked < last.index {
             self.marks.push_back((end, last));
         }

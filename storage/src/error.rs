@@ -291,7 +291,13 @@ mod tests {
         let (file, position) = (PathBuf::from("/d/1.segment"), Position(64));
         for said in ["/d/1.segment: too short", "too short"] {
             let (file, source) = (file.clone(), io::Error::other(said));
-            let shown = ReadError::Unreadable { file, at: 64, position, source }.to_string();
+            let shown = ReadError::Unreadable {
+                file,
+                at: 64,
+                position,
+                source,
+            }
+            .to_string();
             assert_eq!(shown, "cannot read /d/1.segment at byte 64: too short");
         }
     }

@@ -57,7 +57,12 @@ impl<D: Disk> OpenFiles<D> {
 
     /// Returns the file of segment `sequence`, opening it if necessary.
     pub(crate) fn get(&self, sequence: u64) -> io::Result<Arc<D::File>> {
-        if let Some((_, file)) = self.pinned.lock().as_ref().filter(|(pinned, _)| *pinned == sequence) {
+        if let Some((_, file)) = self
+            .pinned
+            .lock()
+            .as_ref()
+            .filter(|(pinned, _)| *pinned == sequence)
+        {
             return Ok(Arc::clone(file));
         }
         let mut open = self.open.lock();
@@ -98,7 +103,11 @@ impl<D: Disk> OpenFiles<D> {
 
     /// Takes the queued paths, which the caller must remove.
     pub(crate) fn take_removed(&self) -> Vec<PathBuf> {
-        self.removed.lock().as_mut().map(std::mem::take).unwrap_or_default()
+        self.removed
+            .lock()
+            .as_mut()
+            .map(std::mem::take)
+            .unwrap_or_default()
     }
 
     /// Takes the unlinked files, which the caller must close.

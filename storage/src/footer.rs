@@ -41,14 +41,26 @@ impl<D: Disk> Log<D> {
             let (segment, next) = (&pair[0], &pair[1]);
             // Until the next segment is durable, a power cut may make this one the active segment again.
             let is_final = segment.up_to <= committed.next() && next.header.base_position < durable;
-            !segment.has_footer && segment.end >= bytes_min && is_final && !segment.ends_before_its_range()
+            !segment.has_footer
+                && segment.end >= bytes_min
+                && is_final
+                && !segment.ends_before_its_range()
         };
         let nth = self.segments.windows(2).position(wants)?;
         self.segments[nth].has_footer = true;
         let Segment { header, end, .. } = self.segments[nth];
-        let drafted = self.drafts.take(&self.segments[nth]).map(|(from, outline)| {
-            (from, Box::new(Scanned { summary: outline, ..self.as_scanned(&self.segments[nth]) }))
-        });
+        let drafted = self
+            .drafts
+            .take(&self.segments[nth])
+            .map(|(from, outline)| {
+                (
+                    from,
+                    Box::new(Scanned {
+                        summary: outline,
+                        ..self.as_scanned(&self.segments[nth])
+                    }),
+                )
+            });
         Some(FooterJob {
             disk: self.files.disk.clone(),
             path: self.files.path(header.sequence),
@@ -61,11 +73,34 @@ impl<D: Disk> Log<D> {
     /// Returns the facts about an uncompacted segment that its footer stores so that startup need not scan it. Omits
     /// the entries from which a replica rebuilds its state.
     fn as_scanned(&self, segment: &Segment) -> Scanned {
-        let (&Segment { header, up_to, end, next_offset, .. }, base) = (segment, segment.base_index());
+        let (
+            &Segment {
+                header,
+                up_to,
+                end,
+                next_offset,
+                ..
+            },
+            base,
+        ) = (segment, segment.base_index());
         let first = self.term_at(base).map(|term| EntryId::new(term, base));
-        let later = self.terms.iter().copied().filter(|start| base < start.index && start.index < up_to);
-        let (terms, index) = (first.into_iter().chain(later).collect(), segment.index.clone());
-        Scanned { up_to, end, next_offset, terms, index, ..Scanned::empty(header, None) }
+        let later = self
+            .terms
+            .iter()
+            .copied()
+            .filter(|start| base < start.index && start.index < up_to);
+        let (terms, index) = (
+            first.into_iter().chain(later).collect(),
+            segment.index.clone(),
+        );
+        Scanned {
+            up_to,
+            end,
+            next_offset,
+            terms,
+            index,
+            ..Scanned::empty(header, None)
+        }
     }
 
     /// Takes the stored summary of the segment that starts at `from`: the few entries from which a replica rebuilds its
@@ -73,14 +108,21 @@ impl<D: Disk> Log<D> {
     /// have a summary. Each is returned once, in log order.
     pub fn take_summary(&mut self, from: Index) -> Option<SegmentSummary> {
         let (first, _) = self.summaries.front()?.first()?;
-        if first.id.index == from { self.summaries.pop_front() } else { None }
+        if first.id.index == from {
+            self.summaries.pop_front()
+        } else {
+            None
+        }
     }
 
     /// Returns the first index of the next segment whose summary the caller has not taken yet. A summary holds the few
     /// entries from which a replica rebuilds its state.
     #[must_use]
     pub fn next_summary(&self) -> Option<Index> {
-        self.summaries.front()?.first().map(|(first, _)| first.id.index)
+        self.summaries
+            .front()?
+            .first()
+            .map(|(first, _)| first.id.index)
     }
 }
 
@@ -94,7 +136,8 @@ impl<D: Disk> FooterJob<D> {
         let file = self.disk.open(&self.path)?;
         let undrafted = self.drafted.as_ref().map_or(self.end, |(from, _)| *from);
         let mut reader = Reader::new(&*file, undrafted);
-        let found = SegmentHeader::decode(reader.bytes(0, self.header.entries_at())?.unwrap_or(&[]));
+        let found =
+            SegmentHeader::decode(reader.bytes(0, self.header.entries_at())?.unwrap_or(&[]));
         if found.map(identity) != Ok(identity(self.header)) {
             return Ok(());
         }
@@ -104,8 +147,17 @@ impl<D: Disk> FooterJob<D> {
             return Ok(());
         }
         let scanned = self.drafted.map_or(scanned, |(_, known)| *known);
-        scanned.summary.iter().for_each(|(header, payload)| outliner.note_entry(*header, [payload, &[]]));
-        append(&*file, &Scanned { summary: outliner.finish(), ..scanned })
+        scanned
+            .summary
+            .iter()
+            .for_each(|(header, payload)| outliner.note_entry(*header, [payload, &[]]));
+        append(
+            &*file,
+            &Scanned {
+                summary: outliner.finish(),
+                ..scanned
+            },
+        )
     }
 }
 
@@ -132,7 +184,10 @@ pub(crate) fn read<F: DiskFile>(
     len: u64,
     header: SegmentHeader,
 ) -> io::Result<Option<(u64, Scanned)>> {
-    let Some(trailer_at) = len.checked_sub(TRAILER_BYTES).filter(|_| may_have_one(len, header)) else {
+    let Some(trailer_at) = len
+        .checked_sub(TRAILER_BYTES)
+        .filter(|_| may_have_one(len, header))
+    else {
         return Ok(None);
     };
     let mut trailer = [0; 16];
@@ -146,26 +201,39 @@ pub(crate) fn read<F: DiskFile>(
     file.read_at(&mut body, at)?;
     let is_sound = crc32(&body) == u32_at(&trailer, 8);
     let scanned = is_sound.then(|| decode(&body, header)).flatten();
-    Ok(scanned.filter(|scanned| scanned.end <= at).map(|scanned| (at, scanned)))
+    Ok(scanned
+        .filter(|scanned| scanned.end <= at)
+        .map(|scanned| (at, scanned)))
 }
 
 /// Returns whether a segment file of `len` bytes is long enough to end in a footer. A footer must lie beyond the space
 /// for entries, because a producer could otherwise craft a record that looks like one. That space ends at a page
 /// boundary or, in a compacted segment, where the header says.
 fn may_have_one(len: u64, header: SegmentHeader) -> bool {
-    header.compacted.map_or(len != whole_pages(len), |range| len > range.end)
+    header
+        .compacted
+        .map_or(len != whole_pages(len), |range| len > range.end)
 }
 
 /// Encodes a segment header for comparison with the one in a footer. Clears `start`, the only field that can change
 /// after the footer was written.
 pub(crate) fn identity(header: SegmentHeader) -> Vec<u8> {
-    SegmentHeader { start: SegmentStart::Continues, ..header }.encode()
+    SegmentHeader {
+        start: SegmentStart::Continues,
+        ..header
+    }
+    .encode()
 }
 
 /// Encodes the footer's body and trailer.
 pub(crate) fn encode(scanned: &Scanned) -> Vec<u8> {
     let mut writer = Writer::after(identity(scanned.header));
-    for field in [scanned.up_to.0, scanned.end, scanned.next_offset.0, scanned.dirty.at] {
+    for field in [
+        scanned.up_to.0,
+        scanned.end,
+        scanned.next_offset.0,
+        scanned.dirty.at,
+    ] {
         writer.u64(field);
     }
     put_timed(&mut writer, scanned.dirty.time);
@@ -178,7 +246,13 @@ pub(crate) fn encode(scanned: &Scanned) -> Vec<u8> {
     for (header, payload) in &scanned.summary {
         // Encode it as an entry with the kept part of the payload, followed by the real payload size.
         let payload_bytes = u32::try_from(payload.len()).unwrap_or(u32::MAX);
-        writer.bytes(&EntryHeader { payload_bytes, ..*header }.encode(&[payload]));
+        writer.bytes(
+            &EntryHeader {
+                payload_bytes,
+                ..*header
+            }
+            .encode(&[payload]),
+        );
         writer.bytes(payload);
         writer.u32(header.payload_bytes);
     }
@@ -201,7 +275,10 @@ fn decode(body: &[u8], header: SegmentHeader) -> Option<Scanned> {
     scanned.dirty.time = get_timed(&mut reader).ok()?;
     scanned.index = SparseIndex::decode(&mut reader).ok()?;
     for _ in 0..reader.u64().ok()? {
-        scanned.terms.push(EntryId::new(Term(reader.u64().ok()?), Index(reader.u64().ok()?)));
+        scanned.terms.push(EntryId::new(
+            Term(reader.u64().ok()?),
+            Index(reader.u64().ok()?),
+        ));
     }
     while !reader.is_empty() {
         let mut entry = EntryHeader::decode(reader.bytes(HEADER_BYTES).ok()?).ok()?;

@@ -24,7 +24,12 @@ pub(crate) struct Point {
 impl Point {
     /// Returns a starting place that is not part of an index: the entry `header` at file offset `at`.
     pub(crate) const fn of(header: &EntryHeader, at: u64) -> Self {
-        Self { index: header.id.index, offset: header.base_offset, at, time_max: None }
+        Self {
+            index: header.id.index,
+            offset: header.base_offset,
+            at,
+            time_max: None,
+        }
     }
 }
 
@@ -47,11 +52,21 @@ impl SparseIndex {
         if self.time_first.is_none() {
             self.time_first = time_max.map(|time| (header.id.index, time));
         }
-        if self.points.last().is_none_or(|last| at - last.at >= POINT_EVERY_BYTES) {
+        if self
+            .points
+            .last()
+            .is_none_or(|last| at - last.at >= POINT_EVERY_BYTES)
+        {
             let offset = header.base_offset;
             // An idle log's segment has only one point, so do not over-allocate.
-            self.points.reserve_exact(usize::from(self.points.is_empty()));
-            self.points.push(Point { index: header.id.index, offset, at, time_max: running });
+            self.points
+                .reserve_exact(usize::from(self.points.is_empty()));
+            self.points.push(Point {
+                index: header.id.index,
+                offset,
+                at,
+                time_max: running,
+            });
         }
         if let Some(last) = self.points.last_mut() {
             last.time_max = running.max(time_max);
@@ -85,34 +100,50 @@ impl SparseIndex {
 
     /// Returns the index point from which reading forward reaches the first entry with a timestamp of `time` or later.
     pub(crate) fn by_time(&self, time: Timestamp) -> Option<Point> {
-        let at = self.points.partition_point(|point| point.time_max < Some(time));
+        let at = self
+            .points
+            .partition_point(|point| point.time_max < Some(time));
         self.points.get(at).copied()
     }
 
     /// Returns a copy of the sparse index that has only its first element and those in `kept`. A search with the copy
     /// finds the same entries, but may read more of the segment to reach them.
     pub(crate) fn thinned(&self, kept: &[Option<Point>]) -> Self {
-        let mut points: Vec<Point> = kept.iter().flatten().chain(self.points.first()).copied().collect();
+        let mut points: Vec<Point> = kept
+            .iter()
+            .flatten()
+            .chain(self.points.first())
+            .copied()
+            .collect();
         points.sort_unstable_by_key(|point| point.at);
         points.dedup();
         // A point's timestamp covers all entries up to the next remaining point.
         let mut time_max = self.time_max();
         for point in points.iter_mut().rev() {
             point.time_max = time_max;
-            time_max = self.last_where(|before| before.at < point.at).and_then(|before| before.time_max);
+            time_max = self
+                .last_where(|before| before.at < point.at)
+                .and_then(|before| before.time_max);
         }
-        Self { points, time_first: self.time_first }
+        Self {
+            points,
+            time_first: self.time_first,
+        }
     }
 
     /// Prepares the sparse index for truncating the segment at the entry `from`: removes the last point at or before
     /// that entry and all later points. Returns the first removed point. The caller must read the entries from there up
     /// to `from`, and add them to the index again.
     pub(crate) fn truncate(&mut self, from: Index) -> Option<Point> {
-        let keep = self.points.partition_point(|point| point.index <= from).saturating_sub(1);
+        let keep = self
+            .points
+            .partition_point(|point| point.index <= from)
+            .saturating_sub(1);
         let point = self.points.get(keep).copied();
         self.points.truncate(keep);
-        self.time_first =
-            self.time_first.filter(|(index, _)| point.as_ref().is_some_and(|point| *index < point.index));
+        self.time_first = self
+            .time_first
+            .filter(|(index, _)| point.as_ref().is_some_and(|point| *index < point.index));
         point
     }
 
@@ -120,8 +151,16 @@ impl SparseIndex {
     pub(crate) fn encode(&self, writer: &mut Writer) {
         put_timed(writer, self.time_first);
         writer.u64(self.points.len() as u64);
-        for Point { index, offset, at, time_max } in &self.points {
-            [index.0, offset.0, *at].into_iter().for_each(|field| writer.u64(field));
+        for Point {
+            index,
+            offset,
+            at,
+            time_max,
+        } in &self.points
+        {
+            [index.0, offset.0, *at]
+                .into_iter()
+                .for_each(|field| writer.u64(field));
             put_time(writer, *time_max);
         }
     }
@@ -130,9 +169,17 @@ impl SparseIndex {
         let (time_first, count) = (get_timed(reader)?, reader.u64()?);
         let point = |_| {
             let (index, offset, at) = (Index(reader.u64()?), Offset(reader.u64()?), reader.u64()?);
-            Ok(Point { index, offset, at, time_max: get_time(reader)? })
+            Ok(Point {
+                index,
+                offset,
+                at,
+                time_max: get_time(reader)?,
+            })
         };
-        Ok(Self { points: (0..count).map(point).collect::<Result<_, CursorError>>()?, time_first })
+        Ok(Self {
+            points: (0..count).map(point).collect::<Result<_, CursorError>>()?,
+            time_first,
+        })
     }
 
     fn last_where(&self, holds: impl Fn(&Point) -> bool) -> Option<Point> {
@@ -157,7 +204,9 @@ pub(crate) fn put_timed(writer: &mut Writer, timed: Option<(Index, Timestamp)>) 
     put_time(writer, timed.map(|(_, time)| time));
 }
 
-pub(crate) fn get_timed(reader: &mut Reader<'_>) -> Result<Option<(Index, Timestamp)>, CursorError> {
+pub(crate) fn get_timed(
+    reader: &mut Reader<'_>,
+) -> Result<Option<(Index, Timestamp)>, CursorError> {
     let index = Index(reader.u64()?);
     Ok(get_time(reader)?.map(|time| (index, time)))
 }
@@ -168,11 +217,18 @@ pub(crate) fn batch_time_max(kind: EntryKind, payload: [&[u8]; 2]) -> Option<Tim
     if kind != EntryKind::Data || payload[0].len() + payload[1].len() < BATCH_HEADER_BYTES {
         return None;
     }
-    let byte = |at: usize| payload[0].get(at).copied().unwrap_or_else(|| payload[1][at - payload[0].len()]);
+    let byte = |at: usize| {
+        payload[0]
+            .get(at)
+            .copied()
+            .unwrap_or_else(|| payload[1][at - payload[0].len()])
+    };
     if (RECORD_COUNT_AT..BATCH_HEADER_BYTES).all(|at| byte(at) == 0) {
         return None;
     }
-    Some(Timestamp(i64::from_be_bytes(std::array::from_fn(|nth| byte(MAX_TIMESTAMP_AT + nth)))))
+    Some(Timestamp(i64::from_be_bytes(std::array::from_fn(|nth| {
+        byte(MAX_TIMESTAMP_AT + nth)
+    }))))
 }
 
 const MAX_TIMESTAMP_AT: usize = 35;
@@ -259,7 +315,11 @@ mod tests {
     fn batch_timestamp_is_read_across_payload_parts() {
         let mut batch = vec![0; 61];
         batch[35..43].copy_from_slice(&0x0102_0304_0506_0708_i64.to_be_bytes());
-        assert_eq!(batch_time_max(EntryKind::Data, [&batch, &[]]), None, "it has no records");
+        assert_eq!(
+            batch_time_max(EntryKind::Data, [&batch, &[]]),
+            None,
+            "it has no records"
+        );
         batch[60] = 1;
         for cut in 0..=61 {
             let (head, tail) = batch.split_at(cut);

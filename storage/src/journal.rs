@@ -155,12 +155,17 @@ impl<D: Disk> Lap<D> {
             return false;
         }
         let held = self.files.get_mut(&redo.group).into_iter().flatten();
-        match held.rev().find(|held| Arc::ptr_eq(&held.file, &segment.file)) {
+        match held
+            .rev()
+            .find(|held| Arc::ptr_eq(&held.file, &segment.file))
+        {
             // A log replaces its tail only when that is empty.
             Some(held) => held.tail.clone_from(&segment.tail),
             None if self.file_count >= files_max => return false,
             None => {
-                self.files.get_or_insert_with(redo.group, || Vec::with_capacity(1)).push(segment.clone());
+                self.files
+                    .get_or_insert_with(redo.group, || Vec::with_capacity(1))
+                    .push(segment.clone());
                 self.file_count += 1;
             }
         }
@@ -226,7 +231,10 @@ impl<D: Disk> SharedJournal<D> {
             self.end_lap();
         }
         let JournalFile::Open(file) = &self.file else {
-            if matches!(self.file, JournalFile::Absent) && tickets.len() >= ROUND_LOGS_MIN && may_make() {
+            if matches!(self.file, JournalFile::Absent)
+                && tickets.len() >= ROUND_LOGS_MIN
+                && may_make()
+            {
                 self.file = JournalFile::Wanted;
             }
             return None;
@@ -235,7 +243,9 @@ impl<D: Disk> SharedJournal<D> {
         if small.len() >= ROUND_LOGS_MIN {
             // Also mark the tickets that will not fit. Otherwise their logs would start zero-filling just when the disk
             // is behind with a checkpoint.
-            small.iter_mut().for_each(|ticket| ticket.through.is_for_journal = true);
+            small
+                .iter_mut()
+                .for_each(|ticket| ticket.through.is_for_journal = true);
         }
         if matches!(self.growth, Growth::Draining | Growth::Creating) {
             return None;
@@ -243,15 +253,31 @@ impl<D: Disk> SharedJournal<D> {
         // An open lap also accepts a single log, because an fsync of that log's file would have to write all its
         // journaled bytes.
         let half = self.laps.iter().position(Lap::is_open).or_else(|| {
-            let empty = self.laps.iter().position(|lap| lap.stage == LapStage::Empty);
+            let empty = self
+                .laps
+                .iter()
+                .position(|lap| lap.stage == LapStage::Empty);
             empty.filter(|_| small.len() >= ROUND_LOGS_MIN)
         })?;
         let lap = &mut self.laps[half];
-        let (mut write, mut is_full) =
-            (JournalWrite::new(Arc::clone(file), lap.header, lap.end, Arc::clone(&self.has_hole)), false);
+        let (mut write, mut is_full) = (
+            JournalWrite::new(
+                Arc::clone(file),
+                lap.header,
+                lap.end,
+                Arc::clone(&self.has_hole),
+            ),
+            false,
+        );
         for ticket in small {
-            let segment = UnsyncedFile { file: Arc::clone(&ticket.files[0]), tail: ticket.tail.clone() };
-            match ticket.redo.take_if(|redo| lap.take(redo, &segment, self.limits.files)) {
+            let segment = UnsyncedFile {
+                file: Arc::clone(&ticket.files[0]),
+                tail: ticket.tail.clone(),
+            };
+            match ticket
+                .redo
+                .take_if(|redo| lap.take(redo, &segment, self.limits.files))
+            {
                 Some(redo) => {
                     write.push(*redo, segment);
                     ticket.files.clear();
@@ -265,8 +291,8 @@ impl<D: Disk> SharedJournal<D> {
         if self.growth == Growth::NotNeeded && lap.is_too_small(&self.limits) {
             (self.growth, is_full) = (Growth::Draining, true);
         }
-        lap.is_urgent =
-            is_full && !matches!(lap.stage, LapStage::Open(until) if until <= now + self.limits.age * 2 / 3);
+        lap.is_urgent = is_full
+            && !matches!(lap.stage, LapStage::Open(until) if until <= now + self.limits.age * 2 / 3);
         lap.stage = match lap.stage {
             _ if lap.end == 0 => LapStage::Empty,
             _ if is_full => LapStage::Ended,
@@ -281,7 +307,11 @@ impl<D: Disk> SharedJournal<D> {
     /// 1. A replica is deleted and recreated, with a segment of the same name and header.
     /// 2. Replay writes the old replica's entries over the new one's.
     pub fn release(&mut self, group: GroupId) -> bool {
-        if self.laps.iter().any(|lap| lap.is_open() && lap.files.contains_key(&group)) {
+        if self
+            .laps
+            .iter()
+            .any(|lap| lap.is_open() && lap.files.contains_key(&group))
+        {
             self.end_lap();
         }
         !self.laps.iter().any(|lap| lap.files.contains_key(&group))
@@ -291,7 +321,10 @@ impl<D: Disk> SharedJournal<D> {
     /// whose appends it holds are fsynced and released now. Used when their file descriptors are needed or the process
     /// is stopping.
     pub fn end_lap(&mut self) {
-        self.laps.iter_mut().filter(|lap| lap.is_open()).for_each(|lap| lap.stage = LapStage::Ended);
+        self.laps
+            .iter_mut()
+            .filter(|lap| lap.is_open())
+            .for_each(|lap| lap.stage = LapStage::Ended);
     }
 
     /// Returns when [`SharedJournal::tick`] must be called next.
@@ -308,7 +341,8 @@ impl<D: Disk> SharedJournal<D> {
     /// of the segments that they belong to. Also allows failed jobs to be retried.
     pub fn tick(&mut self, now: Monotonic) {
         for lap in &mut self.laps {
-            if matches!(lap.stage, LapStage::Open(until) | LapStage::Refused(until) if until <= now) {
+            if matches!(lap.stage, LapStage::Open(until) | LapStage::Refused(until) if until <= now)
+            {
                 lap.stage = LapStage::Ended;
             }
         }
@@ -323,23 +357,34 @@ impl<D: Disk> SharedJournal<D> {
         let bytes = if matches!(self.file, JournalFile::Wanted) {
             self.file = JournalFile::Creating;
             self.limits.bytes
-        } else if self.growth == Growth::Draining && self.laps.iter().all(|lap| lap.stage == LapStage::Empty)
+        } else if self.growth == Growth::Draining
+            && self.laps.iter().all(|lap| lap.stage == LapStage::Empty)
         {
             self.growth = Growth::Creating;
             self.limits.large_bytes
         } else {
             return self.next_checkpoint();
         };
-        let task =
-            JournalTask::Create { dir: self.dir.clone(), headers: LapHeader::first(bytes, self.owner) };
-        Some(JournalJob { disk: self.disk.clone(), task })
+        let task = JournalTask::Create {
+            dir: self.dir.clone(),
+            headers: LapHeader::first(bytes, self.owner),
+        };
+        Some(JournalJob {
+            disk: self.disk.clone(),
+            task,
+        })
     }
 
     /// Returns the next job that frees journal space by fsyncing the segments whose appends that space holds. Unlike
     /// [`SharedJournal::next_job`], it never returns a job that creates the journal file.
     pub fn next_checkpoint(&mut self) -> Option<JournalJob<D>> {
-        let JournalFile::Open(file) = &self.file else { return None };
-        let lap = self.laps.iter_mut().find(|lap| lap.stage == LapStage::Ended)?;
+        let JournalFile::Open(file) = &self.file else {
+            return None;
+        };
+        let lap = self
+            .laps
+            .iter_mut()
+            .find(|lap| lap.stage == LapStage::Ended)?;
         lap.stage = LapStage::InCheckpoint;
         let mut segments = Vec::with_capacity(lap.file_count);
         lap.files.for_each_mut(|files| segments.append(files));
@@ -349,7 +394,10 @@ impl<D: Disk> SharedJournal<D> {
             next: lap.header.renewed(),
             is_urgent: lap.is_urgent,
         };
-        Some(JournalJob { disk: self.disk.clone(), task })
+        Some(JournalJob {
+            disk: self.disk.clone(),
+            task,
+        })
     }
 
     /// Applies the result of a job that finished at about `now`.

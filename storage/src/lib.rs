@@ -78,8 +78,8 @@ pub use segment_summary::SegmentSummary;
 pub use sim::SimDisk;
 pub use snapshot_repair::{SnapshotRepair, repair_with_snapshot};
 pub use state::{
-    FloorsFile, GROUPS_UNKNOWN, GroupState, LazyWrites, STATE_REBUILD_ADVICE, StateError, StateFile,
-    StateReplacement, StateTicket,
+    FloorsFile, GROUPS_UNKNOWN, GroupState, LazyWrites, STATE_REBUILD_ADVICE, StateError,
+    StateFile, StateReplacement, StateTicket,
 };
 pub use strays::quarantine_strays;
 pub use sync::{SyncPart, SyncPoint, SyncSet, SyncTicket};

@@ -25,12 +25,18 @@ impl SegmentListing {
         let of_group = |name: String| {
             let group = GroupId(name.parse().ok()?);
             let files = disk.list(&groups_dir.join(name)).ok()?;
-            let mut sequences: Vec<u64> = files.iter().filter_map(|file| sequence_of(file)).collect();
+            let mut sequences: Vec<u64> =
+                files.iter().filter_map(|file| sequence_of(file)).collect();
             sequences.sort_unstable();
             Some((group, sequences))
         };
         Self {
-            sequences: disk.list(groups_dir).unwrap_or_default().into_iter().filter_map(of_group).collect(),
+            sequences: disk
+                .list(groups_dir)
+                .unwrap_or_default()
+                .into_iter()
+                .filter_map(of_group)
+                .collect(),
         }
     }
 
@@ -49,13 +55,22 @@ impl<D: Disk> Log<D> {
     /// [`ReadError::Unreadable`] for the first missing file.
     pub fn check_listed(&self, group: GroupId, listing: &SegmentListing) -> Result<(), ReadError> {
         let listed = listing.sequences.get(&group).map_or(&[][..], Vec::as_slice);
-        for segment in self.segments.iter().filter(|it| listed.binary_search(&it.header.sequence).is_err()) {
+        for segment in self
+            .segments
+            .iter()
+            .filter(|it| listed.binary_search(&it.header.sequence).is_err())
+        {
             let file = self.files.path(segment.header.sequence);
             if let Err(source) = self.files.disk.open(&file)
                 && source.kind() == io::ErrorKind::NotFound
             {
                 let at = segment.header.entries_at();
-                return Err(ReadError::Unreadable { file, at, position: segment.position(at), source });
+                return Err(ReadError::Unreadable {
+                    file,
+                    at,
+                    position: segment.position(at),
+                    source,
+                });
             }
         }
         Ok(())

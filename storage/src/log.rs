@@ -130,23 +130,42 @@ impl<D: Disk> Log<D> {
         options: LogOptions,
         floor: Position,
     ) -> Result<Self, OpenError> {
-        let footers = Footers { below: floor, except: None };
+        let footers = Footers {
+            below: floor,
+            except: None,
+        };
         let (mut log, dead) = Self::scan(disk, dir, group, options, floor, footers)?;
-        log.resync_above_floor(floor).map_err(|source| OpenError::Io { file: dir.to_path_buf(), source })?;
+        log.resync_above_floor(floor)
+            .map_err(|source| OpenError::Io {
+                file: dir.to_path_buf(),
+                source,
+            })?;
         let names = match log.files.disk.list(dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            names => names.map_err(|source| OpenError::Io { file: dir.to_path_buf(), source })?,
+            names => names.map_err(|source| OpenError::Io {
+                file: dir.to_path_buf(),
+                source,
+            })?,
         };
-        log.recovery.has_staged = names.iter().any(|name| crate::ship::first_of(name).is_some());
-        compact::remove_leftovers(&log.files, &names)
-            .map_err(|source| OpenError::Io { file: dir.to_path_buf(), source })?;
+        log.recovery.has_staged = names
+            .iter()
+            .any(|name| crate::ship::first_of(name).is_some());
+        compact::remove_leftovers(&log.files, &names).map_err(|source| OpenError::Io {
+            file: dir.to_path_buf(),
+            source,
+        })?;
         if !dead.is_empty() {
-            log.resync_start().map_err(|source| OpenError::Io { file: dir.to_path_buf(), source })?;
+            log.resync_start().map_err(|source| OpenError::Io {
+                file: dir.to_path_buf(),
+                source,
+            })?;
         }
         // Remove dead segments only now that their replacements are durable.
         for sequence in &dead {
             let file = log.files.path(*sequence);
-            log.files.remove(*sequence).map_err(|source| OpenError::Io { file, source })?;
+            log.files
+                .remove(*sequence)
+                .map_err(|source| OpenError::Io { file, source })?;
         }
         if !dead.is_empty() {
             // Make the removal durable before any append. Otherwise a dead segment could rejoin the log:
@@ -156,7 +175,10 @@ impl<D: Disk> Log<D> {
             log.files
                 .disk
                 .sync_dir(dir)
-                .map_err(|source| OpenError::Io { file: dir.to_path_buf(), source })?;
+                .map_err(|source| OpenError::Io {
+                    file: dir.to_path_buf(),
+                    source,
+                })?;
         }
         log.files.close();
         Ok(log)
@@ -167,8 +189,16 @@ impl<D: Disk> Log<D> {
     ///
     /// # Errors
     /// As [`Log::open`].
-    pub fn inspect(disk: D, dir: &Path, group: GroupId, floor: Position) -> Result<Self, OpenError> {
-        let options = LogOptions { segment_bytes: u64::MAX, segment_ms: i64::MAX };
+    pub fn inspect(
+        disk: D,
+        dir: &Path,
+        group: GroupId,
+        floor: Position,
+    ) -> Result<Self, OpenError> {
+        let options = LogOptions {
+            segment_bytes: u64::MAX,
+            segment_ms: i64::MAX,
+        };
         let (mut log, _) = Self::scan(disk, dir, group, options, floor, Footers::NONE)?;
         log.read_only = true;
         Ok(log)
@@ -178,7 +208,16 @@ impl<D: Disk> Log<D> {
     /// more than opening would, and changes nothing.
     #[must_use]
     pub fn ends_below(disk: &D, dir: &Path, group: GroupId, floor: Position) -> bool {
-        let found = recover::recover(disk, dir, group, floor, Footers { below: floor, except: None });
+        let found = recover::recover(
+            disk,
+            dir,
+            group,
+            floor,
+            Footers {
+                below: floor,
+                except: None,
+            },
+        );
         matches!(found, Err(OpenError::Corrupt { .. }))
     }
 
@@ -194,7 +233,9 @@ impl<D: Disk> Log<D> {
         let start = recovered
             .segments
             .first()
-            .map_or((EntryId::ZERO, Offset::ZERO), |first| (first.header.previous, first.header.base_offset));
+            .map_or((EntryId::ZERO, Offset::ZERO), |first| {
+                (first.header.previous, first.header.base_offset)
+            });
         let mut log = Self {
             sealed: !recovered.tail_is_zero,
             next_sequence: recovered.next_sequence,
@@ -203,7 +244,13 @@ impl<D: Disk> Log<D> {
             summaries: recovered.summaries,
             blank: recovered.blank,
             recovery: recovered.report,
-            ..Self::of(group, options, OpenFiles::new(disk, dir.to_path_buf()), start, recovered.segments)
+            ..Self::of(
+                group,
+                options,
+                OpenFiles::new(disk, dir.to_path_buf()),
+                start,
+                recovered.segments,
+            )
         };
         log.durability.last = log.last();
         log.durability.through = log.end_position();
@@ -214,7 +261,12 @@ impl<D: Disk> Log<D> {
     /// Returns a read-only view of this log that has only the given segments.
     pub(crate) fn with_only(&self, files: OpenFiles<D>, segments: Vec<Segment>) -> Self {
         let log = Self::of(self.group, self.options, files, self.start, segments);
-        Self { terms: self.terms.clone(), tail: self.tail.clone(), read_only: true, ..log }
+        Self {
+            terms: self.terms.clone(),
+            tail: self.tail.clone(),
+            read_only: true,
+            ..log
+        }
     }
 
     fn of(
@@ -276,8 +328,9 @@ impl<D: Disk> Log<D> {
         }
         // A compacted segment was fsynced before its rename, but the rename may not be durable. It must be, before the
         // replaced files are removed and before a later output is installed.
-        let unsettled =
-            |segment: &&Segment| segment.end_position() > floor && segment.header.compacted.is_none();
+        let unsettled = |segment: &&Segment| {
+            segment.end_position() > floor && segment.header.compacted.is_none()
+        };
         for segment in self.segments.iter().filter(unsettled) {
             let file = self.files.get(segment.header.sequence)?;
             let from = floor.since(segment.header.base_position);
@@ -285,7 +338,9 @@ impl<D: Disk> Log<D> {
             let mut at = from;
             while at < segment.end {
                 let count = (segment.end - at).min(RESYNC_BYTES);
-                let bytes = reader.bytes(at, count)?.ok_or(io::ErrorKind::UnexpectedEof)?;
+                let bytes = reader
+                    .bytes(at, count)?
+                    .ok_or(io::ErrorKind::UnexpectedEof)?;
                 file.write_at(&[IoSlice::new(bytes)], at)?;
                 at += count;
             }
@@ -293,8 +348,14 @@ impl<D: Disk> Log<D> {
             file.sync_data()?;
         }
         let dir = self.files.dir.clone();
-        let depth = if floor == Position::ZERO { NEW_LOG_DIRS } else { 1 };
-        dir.ancestors().take(depth).try_for_each(|dir| self.files.disk.sync_dir(dir))
+        let depth = if floor == Position::ZERO {
+            NEW_LOG_DIRS
+        } else {
+            1
+        };
+        dir.ancestors()
+            .take(depth)
+            .try_for_each(|dir| self.files.disk.sync_dir(dir))
     }
 
     /// Fsyncs the header flag that marks the first segment as the start of the log, because the flag may exist only in
@@ -303,7 +364,9 @@ impl<D: Disk> Log<D> {
     /// 2. The next startup trusts the flag and removes the earlier segments.
     /// 3. A power cut clears the flag, so the segment continues after entries that no longer exist.
     fn resync_start(&mut self) -> io::Result<()> {
-        let Some(header) = self.segments.first().map(|first| first.header) else { return Ok(()) };
+        let Some(header) = self.segments.first().map(|first| first.header) else {
+            return Ok(());
+        };
         if header.start != SegmentStart::Begins {
             return Ok(());
         }
@@ -321,7 +384,10 @@ impl<D: Disk> Log<D> {
     /// Takes the report of what was found when the log was opened, to free its memory. Afterwards [`Log::recovery`]
     /// lists no segments.
     pub fn take_recovery(&mut self) -> Recovery {
-        Recovery { segments: std::mem::take(&mut self.recovery.segments), ..self.recovery }
+        Recovery {
+            segments: std::mem::take(&mut self.recovery.segments),
+            ..self.recovery
+        }
     }
 
     /// Returns the group that owns the log.
@@ -345,14 +411,19 @@ impl<D: Disk> Log<D> {
     /// Returns the last written entry, or the entry before the start if there is none. Buffered entries do not count.
     #[must_use]
     pub fn last(&self) -> EntryId {
-        let index = self.segments.last().map_or(self.start.0.index, |last| Index(last.up_to.0 - 1));
+        let index = self
+            .segments
+            .last()
+            .map_or(self.start.0.index, |last| Index(last.up_to.0 - 1));
         self.id_of(index).unwrap_or(self.start.0)
     }
 
     /// Returns the offset after the last written record.
     #[must_use]
     pub fn next_offset(&self) -> Offset {
-        self.segments.last().map_or(self.start.1, |last| last.next_offset)
+        self.segments
+            .last()
+            .map_or(self.start.1, |last| last.next_offset)
     }
 
     /// Returns the first entry of each term in the log, in ascending order.
@@ -382,7 +453,9 @@ impl<D: Disk> Log<D> {
             return None;
         }
         let count = self.terms.partition_point(|start| start.index <= index);
-        count.checked_sub(1).map(|nth| EntryId::new(self.terms[nth].term, index))
+        count
+            .checked_sub(1)
+            .map(|nth| EntryId::new(self.terms[nth].term, index))
     }
 
     /// Returns the size of all entries and segment headers.
@@ -394,9 +467,19 @@ impl<D: Disk> Log<D> {
     /// Returns the size of the entries after `index`, overestimated by up to 16 KiB.
     #[must_use]
     pub fn bytes_after(&self, index: Index) -> u64 {
-        let later = self.segments.iter().rev().take_while(|segment| segment.up_to > index.next());
+        let later = self
+            .segments
+            .iter()
+            .rev()
+            .take_while(|segment| segment.up_to > index.next());
         later
-            .map(|segment| segment.end - segment.index.by_index(index.next()).map_or(0, |point| point.at))
+            .map(|segment| {
+                segment.end
+                    - segment
+                        .index
+                        .by_index(index.next())
+                        .map_or(0, |point| point.at)
+            })
             .sum()
     }
 
@@ -483,32 +566,69 @@ impl<D: Disk> Log<D> {
         for header in headers {
             self.assert_follows(header);
             let bytes = usize::try_from(header.entry_bytes()).unwrap_or(usize::MAX);
-            assert!(bytes <= rest.len(), "the frames end within entry {}", header.id);
-            self.write_buffer.push_encoded(*header, rest.split_to(bytes));
+            assert!(
+                bytes <= rest.len(),
+                "the frames end within entry {}",
+                header.id
+            );
+            self.write_buffer
+                .push_encoded(*header, rest.split_to(bytes));
         }
         assert!(rest.is_empty(), "{} bytes after the last entry", rest.len());
     }
 
     fn assert_follows(&self, header: &EntryHeader) {
-        let (last, offset) = self.write_buffer.end().unwrap_or((self.last(), self.next_offset()));
-        assert!(!self.read_only, "the log of group {} was opened for reading only", self.group);
+        let (last, offset) = self
+            .write_buffer
+            .end()
+            .unwrap_or((self.last(), self.next_offset()));
+        assert!(
+            !self.read_only,
+            "the log of group {} was opened for reading only",
+            self.group
+        );
         assert_eq!(header.group, self.group, "an entry of another group");
-        assert_eq!(header.id.index, last.index.next(), "entry {} after entry {last}", header.id);
-        assert_eq!(header.base_offset, offset, "entry {} has an unexpected base offset", header.id);
-        assert!(header.id.term >= last.term, "entry {} after entry {last}: the term falls", header.id);
+        assert_eq!(
+            header.id.index,
+            last.index.next(),
+            "entry {} after entry {last}",
+            header.id
+        );
+        assert_eq!(
+            header.base_offset, offset,
+            "entry {} has an unexpected base offset",
+            header.id
+        );
+        assert!(
+            header.id.term >= last.term,
+            "entry {} after entry {last}: the term falls",
+            header.id
+        );
     }
 
     /// Returns the byte position after the last entry. While a truncation waits for disk space to create its new
     /// segment, this is still the position after the truncated entries.
     pub(crate) fn end_position(&self) -> Position {
-        let owed = self.pending_segment.as_ref().map_or(Position::ZERO, |owed| owed.end);
-        self.segments.last().map_or(Position::ZERO, Segment::end_position).max(owed)
+        let owed = self
+            .pending_segment
+            .as_ref()
+            .map_or(Position::ZERO, |owed| owed.end);
+        self.segments
+            .last()
+            .map_or(Position::ZERO, Segment::end_position)
+            .max(owed)
     }
 
     /// Returns the byte position after everything ever written to the log, including truncated entries.
     pub(crate) fn written_position(&self) -> Position {
-        let owed = self.pending_segment.as_ref().map_or(Position::ZERO, |owed| owed.written);
-        self.segments.last().map_or(Position::ZERO, Segment::written_position).max(owed)
+        let owed = self
+            .pending_segment
+            .as_ref()
+            .map_or(Position::ZERO, |owed| owed.written);
+        self.segments
+            .last()
+            .map_or(Position::ZERO, Segment::written_position)
+            .max(owed)
     }
 }
 

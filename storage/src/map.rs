@@ -62,7 +62,10 @@ impl Map {
     pub(crate) fn new(file: &File, len: u64) -> io::Result<Arc<Self>> {
         let len = usize::try_from(len).map_err(io::Error::other)?;
         let raw = MmapOptions::new().len(len).map_raw_read_only(file)?;
-        Ok(Arc::new(Self { guarded: SigbusGuard::new(raw.as_ptr(), raw.len())?, raw }))
+        Ok(Arc::new(Self {
+            guarded: SigbusGuard::new(raw.as_ptr(), raw.len())?,
+            raw,
+        }))
     }
 
     /// Returns the mapped length in bytes.
@@ -73,7 +76,11 @@ impl Map {
     /// Returns the bytes `[from, up_to)` if they are all resident and the map has never lost a page. The result keeps
     /// the map alive. The caller must ensure that these bytes never change.
     pub(crate) fn resident(self: &Arc<Self>, from: usize, up_to: usize) -> Option<Bytes> {
-        assert!(from <= up_to && up_to <= self.raw.len(), "{from}..{up_to} of a map of {}", self.raw.len());
+        assert!(
+            from <= up_to && up_to <= self.raw.len(),
+            "{from}..{up_to} of a map of {}",
+            self.raw.len()
+        );
         if !self.guarded.is_whole() {
             return None;
         }
@@ -85,10 +92,20 @@ impl Map {
         // SAFETY: the range begins at a page of the map, ends within its last page, and `states` has a byte for each of its
         // pages. The call reads no memory of the range.
         let asked = unsafe {
-            libc::mincore(self.raw.as_mut_ptr().add(first).cast(), up_to - first, states.as_mut_ptr())
+            libc::mincore(
+                self.raw.as_mut_ptr().add(first).cast(),
+                up_to - first,
+                states.as_mut_ptr(),
+            )
         };
         let all = asked == 0 && states.iter().all(|state| state & 1 == 1);
-        all.then(|| Bytes::from_owner(Slice { map: Arc::clone(self), from, len: up_to - from }))
+        all.then(|| {
+            Bytes::from_owner(Slice {
+                map: Arc::clone(self),
+                from,
+                len: up_to - from,
+            })
+        })
     }
 }
 
@@ -140,13 +157,20 @@ const ROW: usize = 256;
 impl Row {
     const fn new() -> Self {
         let next = AtomicPtr::new(null_mut());
-        Self { places: [const { MapSlot::free() }; ROW], next }
+        Self {
+            places: [const { MapSlot::free() }; ROW],
+            next,
+        }
     }
 }
 
 impl MapSlot {
     const fn free() -> Self {
-        Self { from: AtomicUsize::new(0), up_to: AtomicUsize::new(0), lost: AtomicU64::new(0) }
+        Self {
+            from: AtomicUsize::new(0),
+            up_to: AtomicUsize::new(0),
+            lost: AtomicU64::new(0),
+        }
     }
 }
 
@@ -175,11 +199,14 @@ impl SigbusGuard {
         let (places, last) = free.get_or_insert_with(|| (FIRST.places.iter().collect(), &FIRST));
         if places.is_empty() {
             let row: &'static Row = Box::leak(Box::new(Row::new()));
-            last.next.store((&raw const *row).cast_mut(), Ordering::Release);
+            last.next
+                .store((&raw const *row).cast_mut(), Ordering::Release);
             places.extend(&row.places);
             *last = row;
         }
-        let Some(place) = places.pop() else { return Err(io::ErrorKind::OutOfMemory.into()) };
+        let Some(place) = places.pop() else {
+            return Err(io::ErrorKind::OutOfMemory.into());
+        };
         place.lost.store(0, Ordering::Relaxed);
         place.from.store(from.addr(), Ordering::Release);
         place.up_to.store(from.addr() + len, Ordering::Release);
@@ -208,7 +235,8 @@ fn handle_signal() -> io::Result<()> {
     let before = BEFORE.get_or_init(|| {
         let handler: extern "C" fn(c_int, *mut libc::siginfo_t, *mut libc::c_void) = on_signal;
         // SAFETY: all zeros is a valid `sigaction`: no handler, no flags, an empty mask.
-        let (mut action, mut before): (libc::sigaction, libc::sigaction) = unsafe { std::mem::zeroed() };
+        let (mut action, mut before): (libc::sigaction, libc::sigaction) =
+            unsafe { std::mem::zeroed() };
         action.sa_sigaction = handler as usize;
         action.sa_flags = libc::SA_SIGINFO | libc::SA_ONSTACK;
         // SAFETY: the handler has the signature that SA_SIGINFO requires, and is async-signal-safe.
@@ -230,7 +258,9 @@ extern "C" fn on_signal(_: c_int, info: *mut libc::siginfo_t, _: *mut libc::c_vo
     // SAFETY: the kernel gives a valid `info` to a handler that was set with SA_SIGINFO.
     let address = unsafe { (*info).si_addr() }.addr();
     // Installation has not finished. The instruction is retried and raises the signal again.
-    let Some(Some((before, page))) = BEFORE.get() else { return };
+    let Some(Some((before, page))) = BEFORE.get() else {
+        return;
+    };
     if let Some(place) = slot_of(address) {
         let flags = MapFlags::PRIVATE | MapFlags::FIXED;
         let first = std::ptr::with_exposed_provenance_mut(address / page * page);
@@ -273,8 +303,12 @@ mod tests {
 
     fn file_of_ones() -> std::fs::File {
         let file = tempfile::tempfile().unwrap();
-        std::os::unix::fs::FileExt::write_all_at(&file, &vec![1; PAGES * rustix::param::page_size()], 0)
-            .unwrap();
+        std::os::unix::fs::FileExt::write_all_at(
+            &file,
+            &vec![1; PAGES * rustix::param::page_size()],
+            0,
+        )
+        .unwrap();
         file
     }
 
@@ -282,7 +316,9 @@ mod tests {
     fn mapped_bytes_become_zeros_when_the_file_is_shortened() {
         let page = rustix::param::page_size();
         let file = file_of_ones();
-        let maps: Vec<_> = (0..2 * ROW).map(|_| Map::new(&file, (PAGES * page) as u64).unwrap()).collect();
+        let maps: Vec<_> = (0..2 * ROW)
+            .map(|_| Map::new(&file, (PAGES * page) as u64).unwrap())
+            .collect();
         for map in [&maps[0], &maps[2 * ROW - 1]] {
             let before = pages_lost();
             let bytes = map.resident(0, PAGES * page).expect("it was just written");
@@ -290,12 +326,19 @@ mod tests {
             assert!(bytes[..2 * page].iter().all(|byte| *byte == 1));
             assert!(bytes[2 * page..].iter().all(|byte| *byte == 0));
             assert!(pages_lost() >= before + PAGES as u64 - 2);
-            assert!(map.resident(0, page).is_none(), "the file is to be read instead");
+            assert!(
+                map.resident(0, page).is_none(),
+                "the file is to be read instead"
+            );
             file.set_len(0).unwrap();
             std::os::unix::fs::FileExt::write_all_at(&file, &vec![1; PAGES * page], 0).unwrap();
         }
         drop(maps);
-        let places = FREE.lock().as_ref().map(|(places, _)| places.len()).unwrap();
+        let places = FREE
+            .lock()
+            .as_ref()
+            .map(|(places, _)| places.len())
+            .unwrap();
         assert!(places >= 2 * ROW, "places are used again: {places}");
     }
 
@@ -306,14 +349,19 @@ mod tests {
             let page = rustix::param::page_size();
             let file = file_of_ones();
             let _ours = Map::new(&file, page as u64).unwrap();
-            let foreign = MmapOptions::new().len(PAGES * page).map_raw_read_only(&file).unwrap();
+            let foreign = MmapOptions::new()
+                .len(PAGES * page)
+                .map_raw_read_only(&file)
+                .unwrap();
             file.set_len(0).unwrap();
             // SAFETY: the byte is mapped. The test relies on the read raising SIGBUS.
             std::process::exit(i32::from(unsafe { foreign.as_ptr().read_volatile() }));
         }
         let name = "map::tests::sigbus_outside_our_maps_still_ends_the_process";
-        let child =
-            Command::new(std::env::current_exe().unwrap()).args(["--exact", name]).env(CHILD, "1").output();
+        let child = Command::new(std::env::current_exe().unwrap())
+            .args(["--exact", name])
+            .env(CHILD, "1")
+            .output();
         let status = child.unwrap().status;
         assert_eq!(status.signal(), Some(libc::SIGBUS), "{status}");
     }

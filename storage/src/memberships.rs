@@ -16,7 +16,10 @@ pub(crate) struct Memberships {
 impl Memberships {
     /// Creates the state of a log without entries.
     pub(crate) fn starting_with(start: Option<Bytes>) -> Self {
-        Self { start, entries: Vec::new() }
+        Self {
+            start,
+            entries: Vec::new(),
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -30,7 +33,10 @@ impl Memberships {
     /// Returns the membership in force before the entry `index`.
     pub(crate) fn before(&self, index: Index) -> Option<&Bytes> {
         let count = self.entries.partition_point(|(at, _)| *at < index);
-        count.checked_sub(1).map(|nth| &self.entries[nth].1).or(self.start.as_ref())
+        count
+            .checked_sub(1)
+            .map(|nth| &self.entries[nth].1)
+            .or(self.start.as_ref())
     }
 
     /// Adds a membership entry. Skips entry 1, which only repeats the initial membership. Segment headers then need to
@@ -44,13 +50,15 @@ impl Memberships {
 
     /// Removes the entries from `from` onwards.
     pub(crate) fn truncate(&mut self, from: Index) {
-        self.entries.truncate(self.entries.partition_point(|(at, _)| *at < from));
+        self.entries
+            .truncate(self.entries.partition_point(|(at, _)| *at < from));
     }
 
     /// Removes the entries before `first`, and keeps the membership in force there.
     pub(crate) fn begin_with(&mut self, first: Index) {
         self.start = self.before(first).cloned();
-        self.entries.drain(..self.entries.partition_point(|(at, _)| *at < first));
+        self.entries
+            .drain(..self.entries.partition_point(|(at, _)| *at < first));
     }
 }
 
@@ -72,7 +80,10 @@ mod tests {
             [None, named("a"), named("a"), named("b")]
         );
         memberships.begin_with(Index(8));
-        assert_eq!([8, 9, 10].map(|at| before(&memberships, at)), [named("b"), named("b"), named("c")]);
+        assert_eq!(
+            [8, 9, 10].map(|at| before(&memberships, at)),
+            [named("b"), named("b"), named("c")]
+        );
         memberships.truncate(Index(9));
         assert_eq!(before(&memberships, 10), named("b"));
         assert_eq!(memberships, Memberships::starting_with(named("b")));

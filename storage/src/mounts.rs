@@ -36,9 +36,16 @@ fn mount_id(dir: &Path) -> io::Result<String> {
 
 fn is_dedicated_in(table: &str, id: &str, dir: &Path) -> bool {
     let mounts: Vec<Mount<'_>> = table.lines().filter_map(Mount::parse).collect();
-    let Some(own) = mounts.iter().find(|mount| mount.id == id) else { return false };
-    let holds_the_system = mounts.iter().any(|mount| mount.device == own.device && mount.point == "/");
-    let is_near = dir.ancestors().take(2).any(|path| own.point == escaped(path));
+    let Some(own) = mounts.iter().find(|mount| mount.id == id) else {
+        return false;
+    };
+    let holds_the_system = mounts
+        .iter()
+        .any(|mount| mount.device == own.device && mount.point == "/");
+    let is_near = dir
+        .ancestors()
+        .take(2)
+        .any(|path| own.point == escaped(path));
     TRUSTED.contains(&own.filesystem) && own.root == "/" && is_near && !holds_the_system
 }
 
@@ -55,17 +62,27 @@ struct Mount<'a> {
 impl<'a> Mount<'a> {
     fn parse(line: &'a str) -> Option<Self> {
         let (place, source) = line.split_once(" - ")?;
-        let [id, _parent, device, root, point, ..] = place.split(' ').collect::<Vec<_>>()[..] else {
+        let [id, _parent, device, root, point, ..] = place.split(' ').collect::<Vec<_>>()[..]
+        else {
             return None;
         };
-        Some(Self { id, device, root, point, filesystem: source.split(' ').next()? })
+        Some(Self {
+            id,
+            device,
+            root,
+            point,
+            filesystem: source.split(' ').next()?,
+        })
     }
 }
 
 /// Spells a path as the mount table does.
 fn escaped(path: &Path) -> String {
     let text = path.to_string_lossy();
-    text.replace('\\', r"\134").replace(' ', r"\040").replace('\t', r"\011").replace('\n', r"\012")
+    text.replace('\\', r"\134")
+        .replace(' ', r"\040")
+        .replace('\t', r"\011")
+        .replace('\n', r"\012")
 }
 
 const TRUSTED: [&str; 3] = ["ext4", "xfs", "btrfs"];
@@ -100,13 +117,20 @@ mod tests {
             ("28", "/share", false),
             ("99", "/data", false),
         ] {
-            assert_eq!(is_dedicated_in(TABLE, id, Path::new(dir)), expected, "{dir}");
+            assert_eq!(
+                is_dedicated_in(TABLE, id, Path::new(dir)),
+                expected,
+                "{dir}"
+            );
         }
     }
 
     #[test]
     fn a_mount_point_of_another_file_system_is_not_dedicated() {
-        assert_ne!(mount_id(Path::new("/proc")).unwrap(), mount_id(Path::new("/")).unwrap());
+        assert_ne!(
+            mount_id(Path::new("/proc")).unwrap(),
+            mount_id(Path::new("/")).unwrap()
+        );
         assert!(!is_dedicated(Path::new("/proc")));
     }
 }

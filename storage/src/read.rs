@@ -72,7 +72,12 @@ impl<D: Disk> Log<D> {
     ///
     /// # Errors
     /// [`ReadError::Trimmed`] if the log starts after `from`, or another error if the first entry cannot be read.
-    pub fn read_entries(&self, from: Index, up_to: Index, bytes_max: u64) -> Result<EntriesRead, ReadError> {
+    pub fn read_entries(
+        &self,
+        from: Index,
+        up_to: Index,
+        bytes_max: u64,
+    ) -> Result<EntriesRead, ReadError> {
         self.read_entries_for(Receiver::Trusts, Source::Disk, from, up_to, bytes_max)
     }
 
@@ -81,7 +86,12 @@ impl<D: Disk> Log<D> {
     ///
     /// # Errors
     /// As [`Log::read_entries`].
-    pub fn read_for_peer(&self, from: Index, up_to: Index, bytes_max: u64) -> Result<EntriesRead, ReadError> {
+    pub fn read_for_peer(
+        &self,
+        from: Index,
+        up_to: Index,
+        bytes_max: u64,
+    ) -> Result<EntriesRead, ReadError> {
         self.read_entries_for(Receiver::Checks, Source::Disk, from, up_to, bytes_max)
     }
 
@@ -94,9 +104,17 @@ impl<D: Disk> Log<D> {
         up_to: Index,
         bytes_max: u64,
     ) -> Option<Result<EntriesRead, ReadError>> {
-        let source = if from > self.durability.last.index { Source::Disk } else { Source::Memory };
+        let source = if from > self.durability.last.index {
+            Source::Disk
+        } else {
+            Source::Memory
+        };
         match self.read_entries_for(receiver, source, from, up_to, bytes_max) {
-            Err(error) | Ok(EntriesRead { failed: Some(error), .. }) if would_wait(&error) => None,
+            Err(error)
+            | Ok(EntriesRead {
+                failed: Some(error),
+                ..
+            }) if would_wait(&error) => None,
             read => Some(read),
         }
     }
@@ -112,7 +130,10 @@ impl<D: Disk> Log<D> {
         if from <= self.start.0.index {
             return Err(self.trimmed());
         }
-        let mut read = EntriesRead { up_to: from, ..EntriesRead::default() };
+        let mut read = EntriesRead {
+            up_to: from,
+            ..EntriesRead::default()
+        };
         match self.read_entries_into(receiver, source, &mut read, up_to, bytes_max) {
             Err(error) if read.bytes == 0 => Err(error),
             done => {
@@ -159,11 +180,19 @@ impl<D: Disk> Log<D> {
                 Err(error) => break Err(error),
             };
             match &mut part {
-                Some(Part { window: held, up_to: end, .. }) if held.is(window) && *end == step.at => {
+                Some(Part {
+                    window: held,
+                    up_to: end,
+                    ..
+                }) if held.is(window) && *end == step.at => {
                     *end = step.end();
                 }
                 _ => {
-                    let next = Part { window: window.clone(), from: step.at, up_to: step.end() };
+                    let next = Part {
+                        window: window.clone(),
+                        from: step.at,
+                        up_to: step.end(),
+                    };
                     push_part(read, part.replace(next));
                 }
             }
@@ -185,13 +214,19 @@ impl<D: Disk> Log<D> {
         up_to: Offset,
         bytes_max: u64,
     ) -> Result<BatchesRead, ReadError> {
-        let Some((nth, point)) = self.locate_offset(from)? else { return Ok(BatchesRead::default()) };
-        self.cursor_from(nth, point).read_batches((from, up_to), bytes_max)
+        let Some((nth, point)) = self.locate_offset(from)? else {
+            return Ok(BatchesRead::default());
+        };
+        self.cursor_from(nth, point)
+            .read_batches((from, up_to), bytes_max)
     }
 
     /// Returns the segment and the sparse index point from which reading forward reaches the record `offset`, or `None`
     /// if the log has no segment.
-    pub(crate) fn locate_offset(&self, offset: Offset) -> Result<Option<(usize, Option<Point>)>, ReadError> {
+    pub(crate) fn locate_offset(
+        &self,
+        offset: Offset,
+    ) -> Result<Option<(usize, Option<Point>)>, ReadError> {
         if offset < self.start.1 {
             return Err(self.trimmed());
         }
@@ -266,9 +301,15 @@ impl<D: Disk> Log<D> {
     ///
     /// # Errors
     /// Fails if the log cannot be read.
-    pub fn end_of_term(&self, term: Term, up_to: Offset) -> Result<Option<(Term, Offset)>, ReadError> {
+    pub fn end_of_term(
+        &self,
+        term: Term,
+        up_to: Offset,
+    ) -> Result<Option<(Term, Offset)>, ReadError> {
         let count = self.terms.partition_point(|start| start.term <= term);
-        let Some(found) = count.checked_sub(1).map(|nth| self.terms[nth].term) else { return Ok(None) };
+        let Some(found) = count.checked_sub(1).map(|nth| self.terms[nth].term) else {
+            return Ok(None);
+        };
         let end = match self.terms.get(count) {
             None => self.next_offset(),
             Some(next) => match self.cursor_from_index(next.index).next()? {
@@ -281,27 +322,46 @@ impl<D: Disk> Log<D> {
 
     /// Iterates over the header and payload of each entry from `from`, or from the start if that is later. Stops after
     /// an error.
-    pub fn replay(&self, from: Index) -> impl Iterator<Item = Result<(EntryHeader, Bytes), ReadError>> + '_ {
+    pub fn replay(
+        &self,
+        from: Index,
+    ) -> impl Iterator<Item = Result<(EntryHeader, Bytes), ReadError>> + '_ {
         let first = from.max(self.start.0.index.next());
-        let mut replay = Replay { cursor: self.cursor_from_index(first), gap: None, from: first };
+        let mut replay = Replay {
+            cursor: self.cursor_from_index(first),
+            gap: None,
+            from: first,
+        };
         let mut ended = false;
         std::iter::from_fn(move || {
-            let next = if ended { None } else { replay.next().transpose() };
+            let next = if ended {
+                None
+            } else {
+                replay.next().transpose()
+            };
             ended = !matches!(next, Some(Ok(_)));
             next
         })
     }
 
     fn trimmed(&self) -> ReadError {
-        ReadError::Trimmed { previous: self.start.0, offset: self.start.1 }
+        ReadError::Trimmed {
+            previous: self.start.0,
+            offset: self.start.1,
+        }
     }
 
     /// Returns the last segment that starts at or before `offset`. If that segment holds no records, the record at
     /// `offset` is in a later one.
     fn segment_of_offset(&self, offset: Offset) -> Option<usize> {
         let first = self.segments.first()?;
-        let count = self.segments.partition_point(|segment| segment.header.base_offset <= offset);
-        debug_assert!(first.header.base_offset <= offset, "the caller has checked against the start");
+        let count = self
+            .segments
+            .partition_point(|segment| segment.header.base_offset <= offset);
+        debug_assert!(
+            first.header.base_offset <= offset,
+            "the caller has checked against the start"
+        );
         count.checked_sub(1)
     }
 }
@@ -334,7 +394,9 @@ impl<D: Disk> EntryCursor<'_, D> {
         while let Some(step) = self.next_below(up_to)? {
             let header = step.header;
             let bytes = u64::from(header.payload_bytes);
-            if read.bytes > 0 && (read.bytes + bytes > bytes_max || passed_over > PASSED_OVER_BYTES_MAX) {
+            if read.bytes > 0
+                && (read.bytes + bytes > bytes_max || passed_over > PASSED_OVER_BYTES_MAX)
+            {
                 break;
             }
             // Verify skipped entries too, because a corrupt record count would hide records.
@@ -365,11 +427,17 @@ struct Replay<'a, D: Disk> {
 impl<D: Disk> Replay<'_, D> {
     fn next(&mut self) -> Result<Option<(EntryHeader, Bytes)>, ReadError> {
         loop {
-            if let Some(header) = self.gap.as_ref().and_then(|gap| gap.entries(self.from).next()) {
+            if let Some(header) = self
+                .gap
+                .as_ref()
+                .and_then(|gap| gap.entries(self.from).next())
+            {
                 self.from = header.id.index.next();
                 return Ok(Some((header, Bytes::new())));
             }
-            let Some(step) = self.cursor.next()? else { return Ok(None) };
+            let Some(step) = self.cursor.next()? else {
+                return Ok(None);
+            };
             if step.gap.is_none() {
                 self.gap = None;
                 return Ok(Some((step.header, self.cursor.payload(&step)?)));
@@ -380,7 +448,12 @@ impl<D: Disk> Replay<'_, D> {
 }
 
 fn push_part(read: &mut EntriesRead, part: Option<Part>) {
-    if let Some(Part { window, from, up_to }) = part {
+    if let Some(Part {
+        window,
+        from,
+        up_to,
+    }) = part
+    {
         read.parts.push(window.slice(from, up_to));
     }
 }
@@ -405,9 +478,18 @@ fn push_gap(read: &mut EntriesRead, gap: &Gap, up_to: Index, bytes_max: u64) {
 
 /// Returns a batch's first record at or after `timestamp`. Falls back to the batch's first offset if the records are
 /// unreadable, because a slightly early result is harmless.
-fn first_record_at(header: &EntryHeader, batch: &Bytes, timestamp: Timestamp) -> (Offset, Timestamp) {
+fn first_record_at(
+    header: &EntryHeader,
+    batch: &Bytes,
+    timestamp: Timestamp,
+) -> (Offset, Timestamp) {
     let first = (header.base_offset, timestamp);
-    let Ok(view) = BatchView::open(batch) else { return first };
-    let found = view.records().map_while(Result::ok).find(|record| record.timestamp >= timestamp);
+    let Ok(view) = BatchView::open(batch) else {
+        return first;
+    };
+    let found = view
+        .records()
+        .map_while(Result::ok)
+        .find(|record| record.timestamp >= timestamp);
     found.map_or(first, |record| (record.offset, record.timestamp))
 }

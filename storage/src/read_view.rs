@@ -51,23 +51,42 @@ impl<D: Disk> Log<D> {
     ///
     /// # Errors
     /// As [`Log::read_batches`].
-    pub fn begin_read(&self, from: Offset, up_to: Offset, bytes_max: u64) -> Result<BegunRead<D>, ReadError> {
+    pub fn begin_read(
+        &self,
+        from: Offset,
+        up_to: Offset,
+        bytes_max: u64,
+    ) -> Result<BegunRead<D>, ReadError> {
         let Some((nth, point)) = self.locate_offset(from)? else {
             return Ok(BegunRead::Done(BatchesRead::default()));
         };
         self.has_consumers.store(true, Ordering::Relaxed);
         let last = self.segments.len() - 1;
         let first = &self.segments[nth];
-        let ahead =
-            self.segments[last].end_position().since(first.position(point.map_or(0, |point| point.at)));
+        let ahead = self.segments[last]
+            .end_position()
+            .since(first.position(point.map_or(0, |point| point.at)));
         if ahead.min(bytes_max) <= INLINE_READ_BYTES_MAX {
-            match self.cursor_from(nth, point).within(Source::Memory).read_batches((from, up_to), bytes_max) {
-                Err(error) | Ok(BatchesRead { failed: Some(error), .. }) if would_wait(&error) => {}
+            match self
+                .cursor_from(nth, point)
+                .within(Source::Memory)
+                .read_batches((from, up_to), bytes_max)
+            {
+                Err(error)
+                | Ok(BatchesRead {
+                    failed: Some(error),
+                    ..
+                }) if would_wait(&error) => {}
                 read => return read.map(BegunRead::Done),
             }
         }
         let log = self.read_view_from(nth, bytes_max.saturating_add(PASSED_OVER_BYTES_MAX));
-        Ok(BegunRead::Deferred(Box::new(ReadView { log, point, offsets: (from, up_to), bytes_max })))
+        Ok(BegunRead::Deferred(Box::new(ReadView {
+            log,
+            point,
+            offsets: (from, up_to),
+            bytes_max,
+        })))
     }
 
     /// Returns a read-only log of segment `nth` and the segments that hold the next `bytes`, without their indexes.
@@ -85,7 +104,10 @@ impl<D: Disk> Log<D> {
             lacks = lacks.saturating_sub(segment.end);
             is_wanted
         });
-        let unindexed = |segment: &Segment| Segment { index: SparseIndex::default(), ..*segment };
+        let unindexed = |segment: &Segment| Segment {
+            index: SparseIndex::default(),
+            ..*segment
+        };
         self.with_only(files, wanted.map(unindexed).collect())
     }
 }

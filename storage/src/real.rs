@@ -90,7 +90,11 @@ impl Disk for RealDisk {
         let mut names = Vec::new();
         for entry in std::fs::read_dir(dir).map_err(|error| named(dir, &error))? {
             // A name that is not UTF-8 is not one of ours.
-            if let Ok(name) = entry.map_err(|error| named(dir, &error))?.file_name().into_string() {
+            if let Ok(name) = entry
+                .map_err(|error| named(dir, &error))?
+                .file_name()
+                .into_string()
+            {
                 names.push(name);
             }
         }
@@ -99,7 +103,10 @@ impl Disk for RealDisk {
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<RealFile>> {
-        self.open_with(path, OpenOptions::new().read(true).write(true).create_new(true))
+        self.open_with(
+            path,
+            OpenOptions::new().read(true).write(true).create_new(true),
+        )
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<RealFile>> {
@@ -132,7 +139,9 @@ impl Disk for RealDisk {
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let held = self.dirs.lock().get(dir).and_then(Weak::upgrade);
         let directory = held.map_or_else(|| File::open(dir).map(Arc::new), Ok);
-        directory.and_then(|directory| directory.sync_all()).map_err(|error| named(dir, &error))
+        directory
+            .and_then(|directory| directory.sync_all())
+            .map_err(|error| named(dir, &error))
     }
 
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
@@ -144,12 +153,15 @@ impl Disk for RealDisk {
         let directory = self.own_filesystem.as_ref()?;
         let mut failed = self.syncfs_failed.lock();
         if *failed {
-            return Some(Err(io::Error::other("an earlier sync of the file system failed")));
+            return Some(Err(io::Error::other(
+                "an earlier sync of the file system failed",
+            )));
         }
         // Without a journal, ext4 writes inodes and extents after the flush in `syncfs`. The directory fsync flushes
         // again.
-        let synced =
-            rustix::fs::syncfs(directory).map_err(io::Error::from).and_then(|()| directory.sync_all());
+        let synced = rustix::fs::syncfs(directory)
+            .map_err(io::Error::from)
+            .and_then(|()| directory.sync_all());
         Some(synced.inspect_err(|_| *failed = true))
     }
 
@@ -207,7 +219,8 @@ impl RealFile {
             }
             *map = Some(Map::new(&self.file, len).map_err(|error| self.named(&error))?);
         }
-        let (Some(map), Ok(first), Ok(end)) = (map.as_ref(), usize::try_from(from), usize::try_from(up_to))
+        let (Some(map), Ok(first), Ok(end)) =
+            (map.as_ref(), usize::try_from(from), usize::try_from(up_to))
         else {
             return Ok(None);
         };
@@ -241,7 +254,9 @@ impl RealFile {
         while at < up_to {
             let step = (up_to - at).min(ZEROS.len() as u64);
             let zeros = usize::try_from(step).map_or(&ZEROS[..], |step| &ZEROS[..step]);
-            self.file.write_all_at(zeros, at).map_err(|error| self.named(&error))?;
+            self.file
+                .write_all_at(zeros, at)
+                .map_err(|error| self.named(&error))?;
             at += step;
         }
         Ok(())
@@ -271,21 +286,34 @@ impl DiskFile for RealFile {
     const BLOCK_BYTES: u64 = direct::BLOCK_BYTES as u64;
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.file.metadata().map_err(|error| self.named(&error))?.len())
+        Ok(self
+            .file
+            .metadata()
+            .map_err(|error| self.named(&error))?
+            .len())
     }
 
     fn birth(&self) -> io::Result<u64> {
         let facts = self.file.metadata().map_err(|error| self.named(&error))?;
-        let since = facts.created().ok().and_then(|born| born.duration_since(UNIX_EPOCH).ok());
+        let since = facts
+            .created()
+            .ok()
+            .and_then(|born| born.duration_since(UNIX_EPOCH).ok());
         // Inode numbers are reused, but not with the same birth time.
-        let born = since.map_or(0, |since| since.as_secs() << 30 | u64::from(since.subsec_nanos()));
+        let born = since.map_or(0, |since| {
+            since.as_secs() << 30 | u64::from(since.subsec_nanos())
+        });
         Ok(facts.ino().rotate_left(32) ^ born)
     }
 
     fn write_at(&self, parts: &[IoSlice<'_>], mut at: u64) -> io::Result<()> {
-        self.assert_not_sliced(at, at + parts.iter().map(|part| part.len() as u64).sum::<u64>());
+        self.assert_not_sliced(
+            at,
+            at + parts.iter().map(|part| part.len() as u64).sum::<u64>(),
+        );
         for parts in parts.chunks(PARTS_MAX) {
-            self.write_some(parts, at).map_err(|error| self.named(&error))?;
+            self.write_some(parts, at)
+                .map_err(|error| self.named(&error))?;
             at += parts.iter().map(|part| part.len() as u64).sum::<u64>();
         }
         Ok(())
@@ -298,12 +326,15 @@ impl DiskFile for RealFile {
         let end = at + parts.iter().map(|part| part.len() as u64).sum::<u64>();
         self.assert_not_sliced(new_from, end.next_multiple_of(Self::BLOCK_BYTES));
         let outcome = direct::write(&self.file, parts, at).map_err(|error| self.named(&error))?;
-        self.lacks_direct_io.store(outcome == DirectWrite::Unsupported, Ordering::Relaxed);
+        self.lacks_direct_io
+            .store(outcome == DirectWrite::Unsupported, Ordering::Relaxed);
         Ok(outcome == DirectWrite::Done)
     }
 
     fn read_at(&self, into: &mut [u8], at: u64) -> io::Result<()> {
-        self.file.read_exact_at(into, at).map_err(|error| self.named(&error))
+        self.file
+            .read_exact_at(into, at)
+            .map_err(|error| self.named(&error))
     }
 
     fn allocate(&self, from: u64, up_to: u64) -> io::Result<()> {
@@ -328,7 +359,9 @@ impl DiskFile for RealFile {
                 Some(libc::ENOSYS | libc::EPERM | libc::EINVAL | libc::EOPNOTSUPP)
             )
         };
-        let Some(_one_at_a_time) = self.syncing.try_lock() else { return };
+        let Some(_one_at_a_time) = self.syncing.try_lock() else {
+            return;
+        };
         if begin_write_back(&self.file).is_err_and(is_harm) {
             self.sync_failed.store(true, Ordering::Release);
         }
@@ -372,8 +405,10 @@ impl DiskFile for RealFile {
             let at = from + bytes.len() as u64;
             match rustix::io::pread(&self.file, spare_capacity(&mut bytes), at) {
                 Ok(0) => {
-                    let error =
-                        format!("the file has only {} bytes, but at least {up_to} were written", self.len()?);
+                    let error = format!(
+                        "the file has only {} bytes, but at least {up_to} were written",
+                        self.len()?
+                    );
                     return Err(self.named(&io::Error::new(io::ErrorKind::UnexpectedEof, error)));
                 }
                 Ok(_) | Err(rustix::io::Errno::INTR) => {}
@@ -420,12 +455,17 @@ static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
 
 /// Returns whether `syncfs` reports write-back errors, which it does since Linux 5.8.
 fn syncfs_reports_errors() -> bool {
-    let release = rustix::system::uname().release().to_string_lossy().into_owned();
+    let release = rustix::system::uname()
+        .release()
+        .to_string_lossy()
+        .into_owned();
     is_since_5_8(&release)
 }
 
 fn is_since_5_8(release: &str) -> bool {
-    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(|number| number.parse::<u32>().ok());
+    let mut numbers = release
+        .split(|c: char| !c.is_ascii_digit())
+        .map(|number| number.parse::<u32>().ok());
     match (numbers.next().flatten(), numbers.next().flatten()) {
         (Some(major), Some(minor)) => (major, minor) >= (5, 8),
         _ => false,
@@ -434,11 +474,22 @@ fn is_since_5_8(release: &str) -> bool {
 
 /// Prefixes the error with the path. Keeps its kind, except that `EMFILE` and `ENFILE` share one kind.
 fn named(path: &Path, error: &io::Error) -> io::Error {
-    let none_left = [rustix::io::Errno::MFILE, rustix::io::Errno::NFILE].map(rustix::io::Errno::raw_os_error);
-    let is_short = error.raw_os_error().is_some_and(|code| none_left.contains(&code));
-    let kind = if is_short { OUT_OF_DESCRIPTORS } else { error.kind() };
+    let none_left =
+        [rustix::io::Errno::MFILE, rustix::io::Errno::NFILE].map(rustix::io::Errno::raw_os_error);
+    let is_short = error
+        .raw_os_error()
+        .is_some_and(|code| none_left.contains(&code));
+    let kind = if is_short {
+        OUT_OF_DESCRIPTORS
+    } else {
+        error.kind()
+    };
     let text = format!("{}: {error}", path.display());
-    if is_bad_sector(error) { io::Error::new(kind, BadSector(text)) } else { io::Error::new(kind, text) }
+    if is_bad_sector(error) {
+        io::Error::new(kind, BadSector(text))
+    } else {
+        io::Error::new(kind, text)
+    }
 }
 
 #[cfg(test)]
@@ -447,7 +498,10 @@ mod tests {
 
     #[test]
     fn bad_sector_is_still_recognised_after_adding_the_path() {
-        for (errno, is_bad) in [(rustix::io::Errno::IO, true), (rustix::io::Errno::ACCESS, false)] {
+        for (errno, is_bad) in [
+            (rustix::io::Errno::IO, true),
+            (rustix::io::Errno::ACCESS, false),
+        ] {
             let error = named(Path::new("1.segment"), &errno.into());
             assert_eq!(is_bad_sector(&error), is_bad);
             assert!(error.to_string().starts_with("1.segment: "), "{error}");
@@ -458,7 +512,10 @@ mod tests {
     fn slow_readers_of_cold_bytes_hold_a_bounded_amount_of_copies() {
         let directory = tempfile::tempdir().unwrap();
         let disk = RealDisk::new(directory.path()).unwrap();
-        let (file, written) = (disk.create(&directory.path().join("cold")).unwrap(), vec![7; 1 << 20]);
+        let (file, written) = (
+            disk.create(&directory.path().join("cold")).unwrap(),
+            vec![7; 1 << 20],
+        );
         file.write_at(&[IoSlice::new(&written)], 0).unwrap();
         file.sync_data().unwrap();
         let read_cold = |_| {
@@ -466,7 +523,11 @@ mod tests {
             file.read(0, 1 << 20).unwrap()
         };
         let held: Vec<_> = (0..(COPIED_BYTES_MAX >> 20) + 8).map(read_cold).collect();
-        assert!(disk.bytes_held() <= COPIED_BYTES_MAX, "{}", disk.bytes_held());
+        assert!(
+            disk.bytes_held() <= COPIED_BYTES_MAX,
+            "{}",
+            disk.bytes_held()
+        );
         assert!(held.iter().all(|bytes| *bytes == written));
     }
 

@@ -15,8 +15,8 @@ mod scan;
 pub(crate) use chain::chain;
 pub(crate) use damaged::{RedundantDamage, find_damaged};
 pub(crate) use scan::{
-    ExpectedEntry, Footers, Frame, Reader, Scan, Scanned, gap_in, next_entry, scan_all, scan_entries,
-    truncate,
+    ExpectedEntry, Footers, Frame, Reader, Scan, Scanned, gap_in, next_entry, scan_all,
+    scan_entries, truncate,
 };
 
 use crate::allocate::BlankFile;
@@ -113,14 +113,20 @@ pub(crate) fn recover<D: Disk>(
     let damaged_behind = behind.into_iter().any(is_damaged);
     for (nth, scan) in scans.into_iter().enumerate() {
         let path = dir.join(file_name(scan.sequence));
-        recovered.report.segments.push(report_of(&scan, &path, live.contains(&nth)));
+        recovered
+            .report
+            .segments
+            .push(report_of(&scan, &path, live.contains(&nth)));
         match scan.state {
             Ok(scanned) if live.contains(&nth) => {
                 push_live(disk, &path, scanned, scan.len, &mut recovered)
                     .map_err(|source| OpenError::Io { file: path, source })?;
             }
             Err(_) if scan.is_blank => {
-                recovered.blank = Some(BlankFile { sequence: scan.sequence, bytes: scan.len });
+                recovered.blank = Some(BlankFile {
+                    sequence: scan.sequence,
+                    bytes: scan.len,
+                });
             }
             Ok(_) | Err(_) => recovered.dead.push(scan.sequence),
         }
@@ -132,7 +138,10 @@ pub(crate) fn recover<D: Disk>(
 /// Returns the highest segment number that a file uses, which for a compacted file includes the numbers of all segments
 /// that it replaced. A new segment needs a higher number, or recovery would discard it as already replaced.
 fn last_sequence(scan: &Scan) -> u64 {
-    scan.state.as_ref().map_or(scan.sequence, |scanned| scanned.header.last_sequence()).max(scan.sequence)
+    scan.state
+        .as_ref()
+        .map_or(scan.sequence, |scanned| scanned.header.last_sequence())
+        .max(scan.sequence)
 }
 
 fn report_of(scan: &Scan, path: &Path, live: bool) -> SegmentReport {
@@ -172,14 +181,20 @@ fn push_live<D: Disk>(
         recovered.memberships.push(index, payload);
     }
     for start in scanned.terms {
-        if recovered.terms.last().is_none_or(|last| last.term != start.term) {
+        if recovered
+            .terms
+            .last()
+            .is_none_or(|last| last.term != start.term)
+        {
             recovered.terms.push(start);
         }
     }
     // A compacted segment is never appended to, because its header records where its entries end.
     let is_compacted = scanned.header.compacted.is_some();
     recovered.tail_is_zero = scanned.tail_used == 0 && !is_compacted && !scanned.has_footer;
-    recovered.summaries.extend(Some(scanned.summary).filter(|outline| !outline.is_empty()));
+    recovered
+        .summaries
+        .extend(Some(scanned.summary).filter(|outline| !outline.is_empty()));
     recovered.report.bytes_cut = scanned.tail_used;
     recovered.segments.push(Segment {
         header: scanned.header,
@@ -187,7 +202,11 @@ fn push_live<D: Disk>(
         end: scanned.end,
         next_offset: scanned.next_offset,
         // If any data follows the last entry, the whole file counts as written.
-        written: if scanned.tail_used == 0 { scanned.end } else { len },
+        written: if scanned.tail_used == 0 {
+            scanned.end
+        } else {
+            len
+        },
         allocated: len,
         index: scanned.index,
         dirty: scanned.dirty,
@@ -198,5 +217,10 @@ fn push_live<D: Disk>(
 }
 
 fn newer(path: &Path, what: &'static str, found: u16, known: u16) -> OpenError {
-    OpenError::NewerVersion { file: path.to_path_buf(), what, found, known }
+    OpenError::NewerVersion {
+        file: path.to_path_buf(),
+        what,
+        found,
+        known,
+    }
 }

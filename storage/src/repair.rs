@@ -68,12 +68,35 @@ impl<D: Disk> Repair<D> {
         suspect: Option<&Path>,
     ) -> Result<Option<Self>, OpenError> {
         let except = suspect.and_then(|file| sequence_of(file.file_name()?.to_str()?));
-        let scans = scan_all(&disk, dir, group, Footers { below: floor, except })?;
-        let Some(&nth) = chain(&scans).last() else { return Ok(None) };
-        let Scan { state: Ok(last), len, .. } = &scans[nth] else { return Ok(None) };
-        let later: Vec<SegmentHeader> =
-            scans[nth + 1..].iter().filter_map(|scan| Some(scan.state.as_ref().ok()?.header)).collect();
-        if later.iter().chain([&last.header]).any(|header| header.compacted.is_some()) {
+        let scans = scan_all(
+            &disk,
+            dir,
+            group,
+            Footers {
+                below: floor,
+                except,
+            },
+        )?;
+        let Some(&nth) = chain(&scans).last() else {
+            return Ok(None);
+        };
+        let Scan {
+            state: Ok(last),
+            len,
+            ..
+        } = &scans[nth]
+        else {
+            return Ok(None);
+        };
+        let later: Vec<SegmentHeader> = scans[nth + 1..]
+            .iter()
+            .filter_map(|scan| Some(scan.state.as_ref().ok()?.header))
+            .collect();
+        if later
+            .iter()
+            .chain([&last.header])
+            .any(|header| header.compacted.is_some())
+        {
             return Ok(None);
         }
         let path = dir.join(last.header.file_name());
@@ -90,8 +113,13 @@ impl<D: Disk> Repair<D> {
         len: u64,
         next: Option<&SegmentHeader>,
     ) -> io::Result<Option<Self>> {
-        let Scanned { header, up_to, end, .. } = *sound;
-        let term = sound.terms.last().map_or(header.previous.term, |start| start.term);
+        let Scanned {
+            header, up_to, end, ..
+        } = *sound;
+        let term = sound
+            .terms
+            .last()
+            .map_or(header.previous.term, |start| start.term);
         let previous = EntryId::new(term, up_to.previous().unwrap_or_default());
         let file = disk.open(path)?;
         let len = footer::read(&*file, len, header)?.map_or(len, |(footer_at, _)| footer_at);
@@ -101,30 +129,34 @@ impl<D: Disk> Repair<D> {
                 && entry.id.index >= up_to
                 && next.is_none_or(|next| entry.id.index <= next.previous.index)
         };
-        let (last, hole_end, headers_bytes, kept_up_to) =
-            match (find_frame(&mut Reader::new(&*file, len), end, is_later)?, next) {
-                (Some((at, entry)), _) => (entry.id, at + entry.entry_bytes(), 0, len),
-                (None, Some(next))
-                    if next.previous.index >= up_to && next.base_position > header.position(end) =>
-                {
-                    let lost_files = next.sequence - header.sequence - 1;
-                    if lost_files > 0 && sound.is_snapshot {
-                        return Ok(None);
-                    }
-                    (
-                        next.previous,
-                        next.base_position.since(header.base_position),
-                        lost_files * next.entries_at(),
-                        0,
-                    )
+        let (last, hole_end, headers_bytes, kept_up_to) = match (
+            find_frame(&mut Reader::new(&*file, len), end, is_later)?,
+            next,
+        ) {
+            (Some((at, entry)), _) => (entry.id, at + entry.entry_bytes(), 0, len),
+            (None, Some(next))
+                if next.previous.index >= up_to && next.base_position > header.position(end) =>
+            {
+                let lost_files = next.sequence - header.sequence - 1;
+                if lost_files > 0 && sound.is_snapshot {
+                    return Ok(None);
                 }
-                (None, _) => return Ok(None),
-            };
+                (
+                    next.previous,
+                    next.base_position.since(header.base_position),
+                    lost_files * next.entries_at(),
+                    0,
+                )
+            }
+            (None, _) => return Ok(None),
+        };
         let lost = next
             .filter(|_| headers_bytes > 0)
             .into_iter()
             .flat_map(|next| header.sequence + 1..next.sequence);
-        let superseded = lost.map(|sequence| path.with_file_name(file_name(sequence))).collect();
+        let superseded = lost
+            .map(|sequence| path.with_file_name(file_name(sequence)))
+            .collect();
         let (path, lacks) = (path.to_path_buf(), EntryRange { previous, last });
         Ok(Some(Self {
             disk,
@@ -152,18 +184,26 @@ impl<D: Disk> Repair<D> {
     /// After [`InstallError::Io`], the log is unchanged and the call may be retried. After
     /// [`InstallError::SyncFailed`], stop the process.
     pub fn patch(&mut self, entries: &[u8]) -> Result<Patched, InstallError> {
-        let Some(last) = self.check(entries) else { return Ok(Patched::Missing(self.missing)) };
+        let Some(last) = self.check(entries) else {
+            return Ok(Patched::Missing(self.missing));
+        };
         let aside = temporary_path(&self.path);
-        let failed = |source| InstallError::Io { file: aside.clone(), source };
+        let failed = |source| InstallError::Io {
+            file: aside.clone(),
+            source,
+        };
         if self.at == self.hole.start {
             self.copy_intact_parts(&aside).map_err(failed)?;
         }
         let file = self.disk.open(&aside).map_err(failed)?;
-        file.write_at(&[IoSlice::new(entries)], self.at).map_err(failed)?;
+        file.write_at(&[IoSlice::new(entries)], self.at)
+            .map_err(failed)?;
         if last == self.missing.last {
             // A file that was corrupt only in the page cache would truncate the log after a power cut. Opening the log
             // removes any that remain.
-            self.superseded.iter().for_each(|lost| drop(self.disk.remove(lost)));
+            self.superseded
+                .iter()
+                .for_each(|lost| drop(self.disk.remove(lost)));
             return swap_in(&self.disk, &*file, &self.path).map(|()| Patched::Complete);
         }
         (self.missing.previous, self.at) = (last, self.at + entries.len() as u64);
@@ -175,7 +215,8 @@ impl<D: Disk> Repair<D> {
         let room_left = (self.hole.end - self.at).checked_sub(entries.len() as u64)?;
         let (mut rest, mut last) = (entries, self.missing.previous);
         while !rest.is_empty() {
-            let entry_bytes = usize::try_from(EntryHeader::decode(rest).ok()?.entry_bytes()).ok()?;
+            let entry_bytes =
+                usize::try_from(EntryHeader::decode(rest).ok()?.entry_bytes()).ok()?;
             let (entry, after) = rest.split_at_checked(entry_bytes)?;
             let header = EntryHeader::verify(entry).ok()?;
             let follows = header.group == self.group
@@ -188,14 +229,18 @@ impl<D: Disk> Repair<D> {
             }
             (rest, last) = (after, header.id);
         }
-        let fills = room_left <= self.headers_bytes && room_left.is_multiple_of(SEGMENT_HEADER_BYTES);
+        let fills =
+            room_left <= self.headers_bytes && room_left.is_multiple_of(SEGMENT_HEADER_BYTES);
         (last.index < self.missing.last.index || last == self.missing.last && fills).then_some(last)
     }
 
     /// Copies the intact bytes before and after the corrupt range into the replacement file. Omits the footer, so that
     /// the next startup scans the whole file for further corruption.
     fn copy_intact_parts(&self, aside: &Path) -> io::Result<()> {
-        let (damaged, copy) = (self.disk.open(&self.path)?, create_replacing(&self.disk, aside)?);
+        let (damaged, copy) = (
+            self.disk.open(&self.path)?,
+            create_replacing(&self.disk, aside)?,
+        );
         copy.reserve(0, whole_pages(self.hole.end.max(self.kept_up_to)))?;
         for Range { start: mut at, end } in [0..self.hole.start, self.hole.end..self.kept_up_to] {
             let mut reader = Reader::new(&*damaged, end);
@@ -220,18 +265,31 @@ pub fn salvage<D: Disk>(
     range: EntryRange,
     bytes_max: u64,
 ) -> io::Result<Option<Bytes>> {
-    for name in disk.list(dir)?.iter().rev().filter(|name| sequence_of(name).is_some()) {
+    for name in disk
+        .list(dir)?
+        .iter()
+        .rev()
+        .filter(|name| sequence_of(name).is_some())
+    {
         let file = disk.open(&dir.join(name))?;
         let len = file.len()?;
         let header = SegmentHeader::decode(&file.read(0, len.min(HEAD_BYTES_MAX))?);
-        let Some(header) = header.ok().filter(|header| header.previous.index <= range.previous.index) else {
+        let Some(header) = header
+            .ok()
+            .filter(|header| header.previous.index <= range.previous.index)
+        else {
             continue;
         };
         let mut reader = Reader::new(&*file, len);
         let is_first = |entry: &EntryHeader| entry.id.index == range.previous.index.next();
-        let Some((from, _)) = find_frame(&mut reader, header.entries_at(), is_first)? else { break };
+        let Some((from, _)) = find_frame(&mut reader, header.entries_at(), is_first)? else {
+            break;
+        };
         // One file holds only one history. The requester verifies the entries in between.
-        let Some((at, last)) = find_frame(&mut reader, from, |entry| entry.id == range.last)? else { break };
+        let Some((at, last)) = find_frame(&mut reader, from, |entry| entry.id == range.last)?
+        else {
+            break;
+        };
         let bytes = at + last.entry_bytes() - from;
         return Ok(if bytes <= bytes_max {
             reader.bytes(from, bytes)?.map(Bytes::copy_from_slice)
@@ -247,7 +305,12 @@ pub fn salvage<D: Disk>(
 ///
 /// # Errors
 /// As [`Repair::patch`], except that the old log may already be removed.
-pub fn discard<D: Disk>(disk: &D, dir: &Path, group: GroupId, floor: Position) -> Result<(), InstallError> {
+pub fn discard<D: Disk>(
+    disk: &D,
+    dir: &Path,
+    group: GroupId,
+    floor: Position,
+) -> Result<(), InstallError> {
     let begin = || {
         disk.create_dir_all(dir)?;
         let held = dir
@@ -255,8 +318,14 @@ pub fn discard<D: Disk>(disk: &D, dir: &Path, group: GroupId, floor: Position) -
             .take(NEW_LOG_DIRS)
             .map(|dir| disk.hold_dir(dir))
             .collect::<io::Result<Vec<_>>>()?;
-        let sequences: Vec<u64> = disk.list(dir)?.iter().filter_map(|name| sequence_of(name)).collect();
-        sequences.iter().try_for_each(|sequence| disk.remove(&dir.join(file_name(*sequence))))?;
+        let sequences: Vec<u64> = disk
+            .list(dir)?
+            .iter()
+            .filter_map(|name| sequence_of(name))
+            .collect();
+        sequences
+            .iter()
+            .try_for_each(|sequence| disk.remove(&dir.join(file_name(*sequence))))?;
         let header = SegmentHeader {
             group,
             sequence: sequences.last().map_or(1, |last| last + 1),
@@ -274,15 +343,20 @@ pub fn discard<D: Disk>(disk: &D, dir: &Path, group: GroupId, floor: Position) -
         file.write_at(&[IoSlice::new(&header.encode())], 0)?;
         Ok((file, path, held))
     };
-    let (file, path, _held) =
-        begin().map_err(|source| InstallError::Io { file: dir.to_path_buf(), source })?;
+    let (file, path, _held) = begin().map_err(|source| InstallError::Io {
+        file: dir.to_path_buf(),
+        source,
+    })?;
     // The parent directories may be new too. Fsync them first, because a startup that finds the segment assumes they
     // are durable.
     dir.ancestors()
         .take(NEW_LOG_DIRS)
         .skip(1)
         .try_for_each(|above| disk.sync_dir(above))
-        .map_err(|source| InstallError::SyncFailed { file: path.clone(), source })?;
+        .map_err(|source| InstallError::SyncFailed {
+            file: path.clone(),
+            source,
+        })?;
     swap_in(disk, &*file, &path)
 }
 
@@ -324,8 +398,14 @@ pub(crate) fn temporary_path(path: &Path) -> PathBuf {
 
 /// Durably renames a file that was written under its [`temporary_path`] path into place.
 fn swap_in<D: Disk>(disk: &D, file: &D::File, path: &Path) -> Result<(), InstallError> {
-    let failed = |source| InstallError::Io { file: path.to_path_buf(), source };
-    let not_synced = |source| InstallError::SyncFailed { file: path.to_path_buf(), source };
+    let failed = |source| InstallError::Io {
+        file: path.to_path_buf(),
+        source,
+    };
+    let not_synced = |source| InstallError::SyncFailed {
+        file: path.to_path_buf(),
+        source,
+    };
     let dir = path.parent().unwrap_or(path);
     let _held = disk.hold_dir(dir).map_err(failed)?;
     file.sync_data().map_err(not_synced)?;

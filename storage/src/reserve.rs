@@ -1,7 +1,9 @@
 //! Reserves disk space before entries are accepted. Allocation may block on the file system's journal, which the
 //! writing thread must avoid because it serves other logs too.
 
-use crate::allocate::{Allocation, AllocationMode, AllocationWork, FillProgress, next_length, whole_pages};
+use crate::allocate::{
+    Allocation, AllocationMode, AllocationWork, FillProgress, next_length, whole_pages,
+};
 use crate::disk::Disk;
 use crate::log::{Log, LogOptions};
 use crate::roll::exceeds_segment_ms;
@@ -26,7 +28,12 @@ impl SpaceDemand {
     #[must_use]
     pub fn batch(bytes: u32, time_max: Timestamp) -> Self {
         let bytes = HEADER_BYTES as u64 + u64::from(bytes);
-        Self { bytes, largest: bytes, times: Some((time_max, time_max)), may_start_segment: false }
+        Self {
+            bytes,
+            largest: bytes,
+            times: Some((time_max, time_max)),
+            may_start_segment: false,
+        }
     }
 
     /// Returns the disk space needs of an existing entry.
@@ -103,12 +110,16 @@ impl<D: Disk> Log<D> {
         if self.pending_segment.is_some() {
             return SpaceStatus::Unknown;
         }
-        let Some(lacking) = self.shortfall(demand) else { return SpaceStatus::Available };
+        let Some(lacking) = self.shortfall(demand) else {
+            return SpaceStatus::Available;
+        };
         if lacking != Shortfall::ActiveTooShort && self.creating_blank {
             return SpaceStatus::Allocating;
         }
         self.begin_allocation(lacking, demand)
-            .map_or(SpaceStatus::Unknown, |work| SpaceStatus::NeedsAllocation(Allocation::new(work)))
+            .map_or(SpaceStatus::Unknown, |work| {
+                SpaceStatus::NeedsAllocation(Allocation::new(work))
+            })
     }
 
     /// Returns whether all entries in `demand` fit into disk space that the log has already preallocated.
@@ -119,18 +130,31 @@ impl<D: Disk> Log<D> {
 
     /// Returns whether the entries need at most one new segment. Only one segment file is preallocated in advance.
     fn needs_one_file_at_most(&self, demand: SpaceDemand) -> bool {
-        let LogOptions { segment_bytes, segment_ms } = self.options;
-        let is_spread =
-            demand.times.is_some_and(|(first, last)| exceeds_segment_ms(Some(first), Some(last), segment_ms));
-        let fits_one =
-            !is_spread && !demand.may_start_segment && self.next_entries_at() + demand.bytes <= segment_bytes;
+        let LogOptions {
+            segment_bytes,
+            segment_ms,
+        } = self.options;
+        let is_spread = demand
+            .times
+            .is_some_and(|(first, last)| exceeds_segment_ms(Some(first), Some(last), segment_ms));
+        let fits_one = !is_spread
+            && !demand.may_start_segment
+            && self.next_entries_at() + demand.bytes <= segment_bytes;
         fits_one || !self.may_roll(demand)
     }
 
-    fn begin_allocation(&mut self, lacking: Shortfall, demand: SpaceDemand) -> Option<AllocationWork<D>> {
+    fn begin_allocation(
+        &mut self,
+        lacking: Shortfall,
+        demand: SpaceDemand,
+    ) -> Option<AllocationWork<D>> {
         let segment_bytes = self.options.segment_bytes;
         let step = self.first_step();
-        let in_next_file = whole_pages(demand.needs(self.next_entries_at(), true, segment_bytes).max(step));
+        let in_next_file = whole_pages(
+            demand
+                .needs(self.next_entries_at(), true, segment_bytes)
+                .max(step),
+        );
         Some(match lacking {
             Shortfall::ActiveTooShort => {
                 let active = self.segments.last()?;
@@ -140,13 +164,21 @@ impl<D: Disk> Log<D> {
                 let file = self.files.get(sequence).ok()?;
                 let idle = || FillProgress::new(sequence, allocated, allocated);
                 let progress = Arc::clone(self.filling.get_or_insert_with(idle));
-                AllocationWork::Reserve { file, progress, up_to }
+                AllocationWork::Reserve {
+                    file,
+                    progress,
+                    up_to,
+                }
             }
             Shortfall::BlankTooShort => {
                 let file = self.files.get(self.blank?.sequence).ok()?;
                 let blank = self.blank.take()?;
                 self.creating_blank = true;
-                AllocationWork::GrowBlank { file, blank, bytes: in_next_file }
+                AllocationWork::GrowBlank {
+                    file,
+                    blank,
+                    bytes: in_next_file,
+                }
             }
             Shortfall::NoBlankFile => self.begin_blank(in_next_file, AllocationMode::Reserved),
         })
@@ -157,15 +189,22 @@ impl<D: Disk> Log<D> {
     fn shortfall(&self, demand: SpaceDemand) -> Option<Shortfall> {
         let segment_bytes = self.options.segment_bytes;
         if let Some(active) = self.segments.last().filter(|_| !self.sealed) {
-            let filled = self.filling.as_ref().map_or(0, |progress| progress.filled_hint());
-            if demand.needs(active.end, active.is_empty(), segment_bytes) > active.allocated.max(filled) {
+            let filled = self
+                .filling
+                .as_ref()
+                .map_or(0, |progress| progress.filled_hint());
+            if demand.needs(active.end, active.is_empty(), segment_bytes)
+                > active.allocated.max(filled)
+            {
                 return Some(Shortfall::ActiveTooShort);
             }
         }
         match self.blank {
             _ if !self.may_roll(demand) => None,
             None => Some(Shortfall::NoBlankFile),
-            Some(blank) if blank.bytes < demand.needs(self.next_entries_at(), true, segment_bytes) => {
+            Some(blank)
+                if blank.bytes < demand.needs(self.next_entries_at(), true, segment_bytes) =>
+            {
                 Some(Shortfall::BlankTooShort)
             }
             Some(_) => None,
@@ -174,11 +213,19 @@ impl<D: Disk> Log<D> {
 
     /// Returns whether some of the entries may go into a new segment.
     fn may_roll(&self, demand: SpaceDemand) -> bool {
-        let Some(active) = self.segments.last().filter(|_| !self.sealed) else { return true };
+        let Some(active) = self.segments.last().filter(|_| !self.sealed) else {
+            return true;
+        };
         let is_late = demand.times.is_some_and(|(first, last)| {
-            exceeds_segment_ms(active.index.time_first().or(Some(first)), Some(last), self.options.segment_ms)
+            exceeds_segment_ms(
+                active.index.time_first().or(Some(first)),
+                Some(last),
+                self.options.segment_ms,
+            )
         });
-        is_late || demand.may_start_segment || active.end + demand.bytes > self.options.segment_bytes
+        is_late
+            || demand.may_start_segment
+            || active.end + demand.bytes > self.options.segment_bytes
     }
 }
 

@@ -1,15 +1,16 @@
 //! Provides space for entries by rolling to a new segment or growing the active one.
 
 use crate::allocate::{
-    Allocation, AllocationMode, AllocationWork, BlankFile, FillProgress, STEP_BYTES_MAX, create_blank_file,
-    next_length, whole_pages,
+    Allocation, AllocationMode, AllocationWork, BlankFile, FillProgress, STEP_BYTES_MAX,
+    create_blank_file, next_length, whole_pages,
 };
 use crate::disk::{Disk, DiskFile};
 use crate::files::OpenFiles;
 use crate::index::SparseIndex;
 use crate::log::{Log, LogOptions};
 use crate::segment::{
-    Dirty, MEMBERSHIP_BYTES, SEGMENT_HEADER_BYTES, Segment, SegmentHeader, SegmentStart, encode_membership,
+    Dirty, MEMBERSHIP_BYTES, SEGMENT_HEADER_BYTES, Segment, SegmentHeader, SegmentStart,
+    encode_membership,
 };
 use crate::write_buffer::EntryPlace;
 use raftline_proto::ids::{EntryId, Offset};
@@ -27,18 +28,33 @@ impl<D: Disk> Log<D> {
         time_max: Option<Timestamp>,
         place: EntryPlace,
     ) -> io::Result<()> {
-        let LogOptions { segment_bytes, segment_ms } = self.options;
+        let LogOptions {
+            segment_bytes,
+            segment_ms,
+        } = self.options;
         let fits = self.segments.last().is_some_and(|active| {
             let too_late = exceeds_segment_ms(active.index.time_first(), time_max, segment_ms);
-            let placed = place.allows(active.header.base_offset, active.next_offset, active.is_snapshot);
-            !self.sealed && (active.is_empty() || active.end + bytes <= segment_bytes && !too_late && placed)
+            let placed = place.allows(
+                active.header.base_offset,
+                active.next_offset,
+                active.is_snapshot,
+            );
+            !self.sealed
+                && (active.is_empty() || active.end + bytes <= segment_bytes && !too_late && placed)
         });
         if fits {
             return Ok(());
         }
         // Replace an empty sealed segment, which is useless.
-        let used = self.segments.last().is_some_and(|active| !active.is_empty());
-        let keep = if used { self.segments.len() } else { self.segments.len().saturating_sub(1) };
+        let used = self
+            .segments
+            .last()
+            .is_some_and(|active| !active.is_empty());
+        let keep = if used {
+            self.segments.len()
+        } else {
+            self.segments.len().saturating_sub(1)
+        };
         self.open_segment(keep, self.last(), self.next_offset())
     }
 
@@ -50,7 +66,11 @@ impl<D: Disk> Log<D> {
         previous: EntryId,
         base_offset: Offset,
     ) -> io::Result<()> {
-        assert!(!self.read_only, "the log of group {} was opened for reading only", self.group);
+        assert!(
+            !self.read_only,
+            "the log of group {} was opened for reading only",
+            self.group
+        );
         self.write_tail()?;
         self.tail = None;
         *self.has_consumers.get_mut() = false;
@@ -60,15 +80,35 @@ impl<D: Disk> Log<D> {
         }
         let depth = if first_ever { NEW_LOG_DIRS } else { 1 };
         let hold = |dir: &Path| Ok((dir.to_path_buf(), self.files.disk.hold_dir(dir)?));
-        let dirs = self.files.dir.ancestors().take(depth).map(hold).collect::<io::Result<Vec<_>>>()?;
-        let BlankFile { sequence, bytes: allocated } = self.blank_file()?;
+        let dirs = self
+            .files
+            .dir
+            .ancestors()
+            .take(depth)
+            .map(hold)
+            .collect::<io::Result<Vec<_>>>()?;
+        let BlankFile {
+            sequence,
+            bytes: allocated,
+        } = self.blank_file()?;
         // If no segment is kept, the new one starts the log, which voids any older files that survive a power cut.
-        let start = if keep == 0 { SegmentStart::Begins } else { SegmentStart::Continues };
+        let start = if keep == 0 {
+            SegmentStart::Begins
+        } else {
+            SegmentStart::Continues
+        };
         let base_position = self.written_position();
-        let before = keep.checked_sub(1).map(|nth| &self.segments[nth]).filter(|before| before.is_snapshot);
-        let snapshot_before = before.map_or(0, |before| previous.index.since(before.header.previous.index));
-        let membership =
-            self.memberships.before(previous.index.next()).map(|payload| encode_membership(payload));
+        let before = keep
+            .checked_sub(1)
+            .map(|nth| &self.segments[nth])
+            .filter(|before| before.is_snapshot);
+        let snapshot_before = before.map_or(0, |before| {
+            previous.index.since(before.header.previous.index)
+        });
+        let membership = self
+            .memberships
+            .before(previous.index.next())
+            .map(|payload| encode_membership(payload));
         let header = SegmentHeader {
             group: self.group,
             sequence,
@@ -107,10 +147,15 @@ impl<D: Disk> Log<D> {
             progress.abandon();
         }
         let position = header.base_position + entries_at;
-        let dead = self.segments.drain(keep..).map(|segment| (segment.header.sequence, position));
+        let dead = self
+            .segments
+            .drain(keep..)
+            .map(|segment| (segment.header.sequence, position));
         self.durability.dead.extend(dead);
         if let Some(owed) = self.pending_segment.take() {
-            self.durability.dead.extend(owed.dead.into_iter().map(|sequence| (sequence, position)));
+            self.durability
+                .dead
+                .extend(owed.dead.into_iter().map(|sequence| (sequence, position)));
             if owed.is_reset {
                 self.durability.marks.push_back((position, previous));
             }
@@ -137,7 +182,12 @@ impl<D: Disk> Log<D> {
 
     /// Returns an upper bound on the file offset of the next segment's first entry.
     pub(crate) fn next_entries_at(&self) -> u64 {
-        SEGMENT_HEADER_BYTES + if self.memberships.is_empty() { 0 } else { MEMBERSHIP_BYTES }
+        SEGMENT_HEADER_BYTES
+            + if self.memberships.is_empty() {
+                0
+            } else {
+                MEMBERSHIP_BYTES
+            }
     }
 
     /// Preallocates the first segment of an empty log. Call it on a thread that may block. Best effort: otherwise the
@@ -167,7 +217,10 @@ impl<D: Disk> Log<D> {
     fn next_blank(&mut self, needed: u64) -> BlankFile {
         let sequence = self.next_sequence;
         self.next_sequence += 1;
-        BlankFile { sequence, bytes: next_length(0, needed, self.options.segment_bytes) }
+        BlankFile {
+            sequence,
+            bytes: next_length(0, needed, self.options.segment_bytes),
+        }
     }
 
     /// Returns a preallocation job for another thread, or `None` if there is enough space or a job is already running.
@@ -195,7 +248,11 @@ impl<D: Disk> Log<D> {
         let file = self.files.get(sequence).ok()?;
         let progress = FillProgress::new(sequence, active.allocated, up_to);
         self.filling = Some(Arc::clone(&progress));
-        Some(Allocation::new(AllocationWork::Grow { file, progress, made }))
+        Some(Allocation::new(AllocationWork::Grow {
+            file,
+            progress,
+            made,
+        }))
     }
 
     /// Chooses whether preallocated space is filled with zeros or only reserved. Zeros pay off only if the log often
@@ -257,7 +314,13 @@ impl<D: Disk> Log<D> {
         match allocation.work {
             AllocationWork::GrowBlank { blank, bytes, .. } => {
                 let made = if result.is_ok() { bytes } else { blank.bytes };
-                self.blank_created(BlankFile { bytes: made, ..blank }, Ok(()));
+                self.blank_created(
+                    BlankFile {
+                        bytes: made,
+                        ..blank
+                    },
+                    Ok(()),
+                );
             }
             AllocationWork::Grow { progress, .. } | AllocationWork::Reserve { progress, .. } => {
                 self.note_filled(&progress)
@@ -284,7 +347,12 @@ impl<D: Disk> Log<D> {
     /// Records how much of the last segment's file a background job has preallocated so far, without waiting for that
     /// job.
     fn note_filled(&mut self, progress: &Arc<FillProgress>) {
-        let Some(filling) = self.filling.take_if(|filling| Arc::ptr_eq(filling, progress)) else { return };
+        let Some(filling) = self
+            .filling
+            .take_if(|filling| Arc::ptr_eq(filling, progress))
+        else {
+            return;
+        };
         if let Some(active) = self.segments.last_mut() {
             active.allocated = active.allocated.max(filling.filled_hint());
         }
@@ -311,7 +379,11 @@ impl<D: Disk> Log<D> {
 /// Returns whether `time` is more than `segment_ms` after the segment's first timestamp, so that a new segment must
 /// start. An earlier `time` never starts one. Each segment started this way thus has a later first timestamp, so
 /// erratic timestamps cannot cause a new segment per batch.
-pub(crate) fn exceeds_segment_ms(first: Option<Timestamp>, time: Option<Timestamp>, segment_ms: i64) -> bool {
+pub(crate) fn exceeds_segment_ms(
+    first: Option<Timestamp>,
+    time: Option<Timestamp>,
+    segment_ms: i64,
+) -> bool {
     match (first, time) {
         (Some(first), Some(time)) => time.get().saturating_sub(first.get()) > segment_ms,
         (None, _) | (_, None) => false,

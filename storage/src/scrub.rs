@@ -59,13 +59,21 @@ impl<D: Disk> Scrub<D> {
     /// Creates a scrubber that starts with the first group in `groups_dir`.
     #[must_use]
     pub fn new(disk: D, groups_dir: PathBuf) -> Self {
-        Self { disk, groups_dir, groups: None, place: ScrubPoint::default() }
+        Self {
+            disk,
+            groups_dir,
+            groups: None,
+            place: ScrubPoint::default(),
+        }
     }
 
     /// Like [`Scrub::new`], but the first pass reads the log of this group only.
     #[must_use]
     pub fn of_group(disk: D, groups_dir: PathBuf, group: GroupId) -> Self {
-        Self { groups: Some([group].into()), ..Self::new(disk, groups_dir) }
+        Self {
+            groups: Some([group].into()),
+            ..Self::new(disk, groups_dir)
+        }
     }
 
     /// Verifies the next `bytes_max` of one file, or one entry if that is larger.
@@ -74,10 +82,16 @@ impl<D: Disk> Scrub<D> {
     /// Fails if a directory cannot be listed, usually for lack of descriptors. The next step retries.
     pub fn step(&mut self, bytes_max: u64) -> io::Result<Scrubbed> {
         let Some((group, ScrubPoint { sequence, at })) = self.next_file()? else {
-            return Ok(Scrubbed { is_end: true, ..Scrubbed::default() });
+            return Ok(Scrubbed {
+                is_end: true,
+                ..Scrubbed::default()
+            });
         };
         let path = self.group_dir(group).join(file_name(sequence));
-        let (bytes, ended) = match self.disk.open(&path).and_then(|file| check_frames(&*file, at, bytes_max))
+        let (bytes, ended) = match self
+            .disk
+            .open(&path)
+            .and_then(|file| check_frames(&*file, at, bytes_max))
         {
             Ok(looked) => looked,
             // The file was just removed or is unreadable. The log decides whether data is missing.
@@ -85,29 +99,51 @@ impl<D: Disk> Scrub<D> {
         };
         let (place, suspect) = match ended {
             Ended::Not { next } => (ScrubPoint { sequence, at: next }, None),
-            Ended::At(at) => {
-                (ScrubPoint { sequence: sequence + 1, at: 0 }, Some(Suspect { group, sequence, at }))
-            }
+            Ended::At(at) => (
+                ScrubPoint {
+                    sequence: sequence + 1,
+                    at: 0,
+                },
+                Some(Suspect {
+                    group,
+                    sequence,
+                    at,
+                }),
+            ),
         };
         self.place = place;
-        Ok(Scrubbed { bytes, suspect, is_end: false })
+        Ok(Scrubbed {
+            bytes,
+            suspect,
+            is_end: false,
+        })
     }
 
     /// Returns the position at which to continue, or `None` after the last file.
     fn next_file(&mut self) -> io::Result<Option<(GroupId, ScrubPoint)>> {
         if self.groups.is_none() {
             let groups = listed(&self.disk, &self.groups_dir)?;
-            let mut groups: Vec<GroupId> =
-                groups.iter().filter_map(|name| name.parse().ok().map(GroupId)).collect();
+            let mut groups: Vec<GroupId> = groups
+                .iter()
+                .filter_map(|name| name.parse().ok().map(GroupId))
+                .collect();
             groups.sort_unstable();
             self.groups = Some(groups.into());
         }
-        while let Some(group) = self.groups.as_ref().and_then(|groups| groups.front().copied()) {
+        while let Some(group) = self
+            .groups
+            .as_ref()
+            .and_then(|groups| groups.front().copied())
+        {
             let names = listed(&self.disk, &self.group_dir(group))?;
             let from = self.place;
             let sequences = names.iter().filter_map(|name| sequence_of(name));
             if let Some(sequence) = sequences.filter(|found| *found >= from.sequence).min() {
-                let at = if sequence == from.sequence { from.at } else { 0 };
+                let at = if sequence == from.sequence {
+                    from.at
+                } else {
+                    0
+                };
                 return Ok(Some((group, ScrubPoint { sequence, at })));
             }
             self.place = ScrubPoint::default();
@@ -153,19 +189,32 @@ fn check_frames<F: DiskFile>(file: &F, at: u64, bytes_max: u64) -> io::Result<(u
         }
     }
     loop {
-        let rest = usize::try_from(place).ok().and_then(|place| bytes.get(place..)).unwrap_or(&[]);
+        let rest = usize::try_from(place)
+            .ok()
+            .and_then(|place| bytes.get(place..))
+            .unwrap_or(&[]);
         let next = at + place;
         if rest.len() < HEADER_BYTES {
             // The next step starts with this header, unless the file ends here.
-            let ended = if end == len { Ended::At(next) } else { Ended::Not { next } };
+            let ended = if end == len {
+                Ended::At(next)
+            } else {
+                Ended::Not { next }
+            };
             return Ok((read, ended));
         }
-        let Ok(header) = EntryHeader::decode(rest) else { return Ok((read, Ended::At(next))) };
+        let Ok(header) = EntryHeader::decode(rest) else {
+            return Ok((read, Ended::At(next)));
+        };
         let entry_bytes = header.entry_bytes();
-        let whole = usize::try_from(entry_bytes).ok().and_then(|entry_bytes| rest.get(..entry_bytes));
+        let whole = usize::try_from(entry_bytes)
+            .ok()
+            .and_then(|entry_bytes| rest.get(..entry_bytes));
         let sound = match whole {
             Some(entry) => EntryHeader::verify(entry).is_ok(),
-            None if place > 0 && next + entry_bytes <= len => return Ok((read, Ended::Not { next })),
+            None if place > 0 && next + entry_bytes <= len => {
+                return Ok((read, Ended::Not { next }));
+            }
             None if next + entry_bytes <= len => {
                 read += entry_bytes;
                 EntryHeader::verify(&file.read(next, next + entry_bytes)?).is_ok()
@@ -183,7 +232,9 @@ impl<D: Disk> Log<D> {
     /// Returns whether byte `at` of segment `sequence` is part of the current log. Opens no file.
     #[must_use]
     pub fn has_written(&self, sequence: u64, at: u64) -> bool {
-        self.segments.iter().any(|segment| segment.header.sequence == sequence && at < segment.end)
+        self.segments
+            .iter()
+            .any(|segment| segment.header.sequence == sequence && at < segment.end)
     }
 
     /// Checks whether the log is corrupt at a location where the background checksum scan found no valid entry.
@@ -192,7 +243,9 @@ impl<D: Disk> Log<D> {
     /// Reports corruption like [`Log::read_entries`].
     pub fn examine(&self, sequence: u64, at: u64) -> Result<(), ReadError> {
         let found = |segment: &crate::segment::Segment| segment.header.sequence == sequence;
-        let Some(nth) = self.segments.iter().position(found) else { return Ok(()) };
+        let Some(nth) = self.segments.iter().position(found) else {
+            return Ok(());
+        };
         let segment = &self.segments[nth];
         if at >= segment.end {
             return Ok(());

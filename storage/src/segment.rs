@@ -147,12 +147,21 @@ impl SegmentHeader {
     /// Returns the file offset of the first entry.
     #[must_use]
     pub const fn entries_at(&self) -> u64 {
-        self.membership_at() + if self.has_membership { MEMBERSHIP_BYTES } else { 0 }
+        self.membership_at()
+            + if self.has_membership {
+                MEMBERSHIP_BYTES
+            } else {
+                0
+            }
     }
 
     /// Returns the file offset of the block that stores the Raft membership, if the segment has one.
     const fn membership_at(&self) -> u64 {
-        if self.compacted.is_some() { COMPACTED_HEADER_BYTES } else { SEGMENT_HEADER_BYTES }
+        if self.compacted.is_some() {
+            COMPACTED_HEADER_BYTES
+        } else {
+            SEGMENT_HEADER_BYTES
+        }
     }
 
     /// Returns the byte position in the log that corresponds to the file offset `at`. For a compacted segment,
@@ -163,7 +172,10 @@ impl SegmentHeader {
         match self.compacted {
             None => self.base_position + at,
             Some(range) => {
-                let before_end = range.end_position.0.saturating_sub(range.end.saturating_sub(at));
+                let before_end = range
+                    .end_position
+                    .0
+                    .saturating_sub(range.end.saturating_sub(at));
                 Position(before_end.max(self.base_position.0))
             }
         }
@@ -172,7 +184,8 @@ impl SegmentHeader {
     /// Returns the last sequence that the segment replaces, which is its own unless it is compacted.
     #[must_use]
     pub fn last_sequence(&self) -> u64 {
-        self.compacted.map_or(self.sequence, |range| range.last_sequence)
+        self.compacted
+            .map_or(self.sequence, |range| range.last_sequence)
     }
 
     /// Encodes the header with its checksums, but without the membership block, which is never rewritten.
@@ -253,14 +266,20 @@ impl SegmentHeader {
             SEGMENT_VERSION => (true, true),
             found => return Err(HeaderError::Version { found }),
         };
-        let compacted = if is_compacted { Some(CompactedRange::decode(whole)?) } else { None };
+        let compacted = if is_compacted {
+            Some(CompactedRange::decode(whole)?)
+        } else {
+            None
+        };
         let start = match bytes[10] {
             0 => SegmentStart::Continues,
             1 => SegmentStart::Begins,
             _ => return Err(HeaderError::Range("start")),
         };
         let base_index = Index(u64_at(bytes, 32));
-        let previous_index = base_index.previous().ok_or(HeaderError::Range("base_index"))?;
+        let previous_index = base_index
+            .previous()
+            .ok_or(HeaderError::Range("base_index"))?;
         let base_offset = Offset(u64_at(bytes, 40));
         if base_offset.0 > i64::MAX as u64 {
             return Err(HeaderError::Range("base_offset"));
@@ -305,7 +324,10 @@ impl SegmentHeader {
             return Err(HeaderError::Crc { stored, computed });
         }
         let length = usize::try_from(u32_at(bytes, 4)).unwrap_or(usize::MAX);
-        bytes[8..].get(..length).map(Some).ok_or(HeaderError::Range("membership"))
+        bytes[8..]
+            .get(..length)
+            .map(Some)
+            .ok_or(HeaderError::Range("membership"))
     }
 }
 
@@ -325,7 +347,9 @@ pub(crate) fn encode_membership(payload: &[u8]) -> Vec<u8> {
 
 impl CompactedRange {
     fn decode(bytes: &[u8]) -> Result<Self, HeaderError> {
-        let bytes = bytes.get(HEADER_BYTES..COMPACTED_BYTES).ok_or(HeaderError::Absent)?;
+        let bytes = bytes
+            .get(HEADER_BYTES..COMPACTED_BYTES)
+            .ok_or(HeaderError::Absent)?;
         let (stored, computed) = (u32_at(bytes, 0), crc32(&bytes[4..]));
         if stored != computed {
             return Err(HeaderError::Crc { stored, computed });
@@ -366,7 +390,9 @@ pub fn file_name(sequence: u64) -> String {
 #[must_use]
 pub fn sequence_of(name: &str) -> Option<u64> {
     let digits = name.strip_suffix(SUFFIX)?;
-    (digits.len() == 16).then(|| u64::from_str_radix(digits, 16).ok()).flatten()
+    (digits.len() == 16)
+        .then(|| u64::from_str_radix(digits, 16).ok())
+        .flatten()
 }
 
 const SUFFIX: &str = ".segment";
@@ -410,7 +436,13 @@ pub(crate) struct Dirty {
 
 impl Dirty {
     /// Updates the segment's uncompacted part with an entry that ends at file offset `end`.
-    pub(crate) fn note(&mut self, header: &SegmentHeader, index: Index, end: u64, time: Option<Timestamp>) {
+    pub(crate) fn note(
+        &mut self,
+        header: &SegmentHeader,
+        index: Index,
+        end: u64,
+        time: Option<Timestamp>,
+    ) {
         match header.compacted {
             Some(range) if index <= range.clean_through => self.at = end,
             Some(_) if self.time.is_none() => self.time = time.map(|time| (index, time)),
@@ -443,7 +475,9 @@ impl Segment {
     /// Returns whether this is a compacted segment whose last entries were later truncated. Its header then describes
     /// more entries than the log still uses.
     pub(crate) fn ends_before_its_range(&self) -> bool {
-        self.header.compacted.is_some_and(|range| self.end < range.end)
+        self.header
+            .compacted
+            .is_some_and(|range| self.end < range.end)
     }
 
     /// Returns whether the segment has no entries, not counting truncated ones.
@@ -492,28 +526,44 @@ mod tests {
             clean_through: Index(88),
             tombstones_before: Offset(150),
         };
-        SegmentHeader { compacted: Some(range), ..header() }
+        SegmentHeader {
+            compacted: Some(range),
+            ..header()
+        }
     }
 
     #[test]
     fn header_round_trips() {
         assert_eq!(SegmentHeader::decode(&header().encode()), Ok(header()));
-        let begins = SegmentHeader { start: SegmentStart::Begins, previous: EntryId::ZERO, ..header() };
+        let begins = SegmentHeader {
+            start: SegmentStart::Begins,
+            previous: EntryId::ZERO,
+            ..header()
+        };
         assert_eq!(SegmentHeader::decode(&begins.encode()), Ok(begins));
         let whole = compacted().encode();
         assert_eq!(SegmentHeader::decode(&whole), Ok(compacted()));
-        assert_eq!(SegmentHeader::decode(&whole[..127]), Err(HeaderError::Absent));
+        assert_eq!(
+            SegmentHeader::decode(&whole[..127]),
+            Err(HeaderError::Absent)
+        );
     }
 
     #[test]
     fn membership_block_lies_between_header_and_entries() {
         for header in [header(), compacted()] {
-            let header = SegmentHeader { has_membership: true, ..header };
+            let header = SegmentHeader {
+                has_membership: true,
+                ..header
+            };
             let head = [header.encode(), encode_membership(b"1, 2 and 4")].concat();
             assert_eq!(head.len() as u64, header.entries_at());
             assert_eq!(SegmentHeader::decode(&head), Ok(header));
             assert_eq!(header.membership(&head), Ok(Some(&b"1, 2 and 4"[..])));
-            assert_eq!(SegmentHeader::decode(&head[..head.len() - 1]), Err(HeaderError::Absent));
+            assert_eq!(
+                SegmentHeader::decode(&head[..head.len() - 1]),
+                Err(HeaderError::Absent)
+            );
         }
     }
 
@@ -524,18 +574,33 @@ mod tests {
         assert_eq!(header.position(2028), Position(8900));
         assert_eq!(header.position(0), Position(6872));
         // After recompression, a segment may be larger than the range that it covers.
-        let range = CompactedRange { end: 6000, ..compacted().compacted.unwrap() };
-        let larger = SegmentHeader { compacted: Some(range), ..header };
-        assert_eq!((larger.position(0), larger.position(6000)), (Position(5000), Position(9000)));
+        let range = CompactedRange {
+            end: 6000,
+            ..compacted().compacted.unwrap()
+        };
+        let larger = SegmentHeader {
+            compacted: Some(range),
+            ..header
+        };
+        assert_eq!(
+            (larger.position(0), larger.position(6000)),
+            (Position(5000), Position(9000))
+        );
     }
 
     #[test]
     fn every_flipped_bit_is_noticed() {
         let voted = [header(), compacted()].map(|header| {
-            let header = SegmentHeader { has_membership: true, ..header };
+            let header = SegmentHeader {
+                has_membership: true,
+                ..header
+            };
             [header.encode(), encode_membership(b"1, 2 and 4")].concat()
         });
-        for whole in [header().encode(), compacted().encode()].into_iter().chain(voted) {
+        for whole in [header().encode(), compacted().encode()]
+            .into_iter()
+            .chain(voted)
+        {
             for bit in 0..whole.len() * 8 {
                 let mut bytes = whole.clone();
                 bytes[bit / 8] ^= 1 << (bit % 8);
@@ -552,13 +617,21 @@ mod tests {
         bytes[..4].copy_from_slice(&crc.to_le_bytes());
         let error = SegmentHeader::decode(&bytes).unwrap_err();
         assert_eq!(error, HeaderError::Version { found: 5 });
-        assert_eq!(error.to_string(), "the segment header has the unknown format version 5");
+        assert_eq!(
+            error.to_string(),
+            "the segment header has the unknown format version 5"
+        );
     }
 
     #[test]
     fn file_names_encode_the_sequence() {
         assert_eq!(sequence_of(&file_name(0x1234)), Some(0x1234));
-        for other in ["state", "1.segment", "zzzzzzzzzzzzzzzz.segment", "0000000000000001.segment.tmp"] {
+        for other in [
+            "state",
+            "1.segment",
+            "zzzzzzzzzzzzzzzz.segment",
+            "0000000000000001.segment.tmp",
+        ] {
             assert_eq!(sequence_of(other), None, "{other}");
         }
     }

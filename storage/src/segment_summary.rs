@@ -50,7 +50,10 @@ impl ProducerEntries {
 
     /// Adds a marker, and moves the entries that no later ones can replace to `kept`.
     fn note_marker(&mut self, entry: &Entry, marker: Marker, kept: &mut SegmentSummary) {
-        let aborted = self.first_of_open.take().filter(|_| marker.outcome == Outcome::Abort);
+        let aborted = self
+            .first_of_open
+            .take()
+            .filter(|_| marker.outcome == Outcome::Abort);
         if aborted.is_some() || self.last_marker.is_none() {
             kept.extend(aborted.into_iter().chain([entry.clone()]));
         }
@@ -64,14 +67,22 @@ impl ProducerEntries {
     }
 
     fn into_entries(self) -> impl Iterator<Item = Entry> {
-        let recent = self.recent.into_iter().flat_map(|(batch, marker)| [batch].into_iter().chain(marker));
-        recent.chain(self.first_of_open).chain(self.last_marker).chain(self.last_numbered)
+        let recent = self
+            .recent
+            .into_iter()
+            .flat_map(|(batch, marker)| [batch].into_iter().chain(marker));
+        recent
+            .chain(self.first_of_open)
+            .chain(self.last_marker)
+            .chain(self.last_numbered)
     }
 }
 
 impl SummaryBuilder {
     pub(crate) fn note(&mut self, frame: &Frame<'_>) {
-        let Some(gap) = &frame.gap else { return self.note_entry(frame.header, [frame.payload(), &[]]) };
+        let Some(gap) = &frame.gap else {
+            return self.note_entry(frame.header, [frame.payload(), &[]]);
+        };
         for end in [gap.first().index, Index(gap.up_to().0 - 1)] {
             if let Some(header) = gap.entries(end).next() {
                 self.note_entry(header, [&[], &[]]);
@@ -82,21 +93,42 @@ impl SummaryBuilder {
     /// Adds an entry whose payload is the concatenation of both parts.
     pub(crate) fn note_entry(&mut self, header: EntryHeader, [first, second]: [&[u8]; 2]) {
         let is_batch = header.kind == EntryKind::Data;
-        let needed = if is_batch { marker::MARKER_BYTES } else { usize::MAX };
+        let needed = if is_batch {
+            marker::MARKER_BYTES
+        } else {
+            usize::MAX
+        };
         let first = &first[..first.len().min(needed)];
         let second = &second[..second.len().min(needed - first.len())];
         let mut payload = [first, second].concat();
-        let batch = is_batch.then(|| BatchHeader::decode(&payload).ok()).flatten();
+        let batch = is_batch
+            .then(|| BatchHeader::decode(&payload).ok())
+            .flatten();
         if is_batch && !batch.is_some_and(|batch| batch.attributes.is_control()) {
             payload.truncate(batch::HEADER_BYTES);
         }
         let entry = (header, Bytes::from(payload));
-        if self.last.is_none() || !matches!(header.kind, EntryKind::Data | EntryKind::NoOp | EntryKind::Gap) {
+        if self.last.is_none()
+            || !matches!(
+                header.kind,
+                EntryKind::Data | EntryKind::NoOp | EntryKind::Gap
+            )
+        {
             self.kept.push(entry.clone());
         }
-        if let Some(batch @ BatchHeader { producer: Some(stamp), attributes, .. }) = batch {
+        if let Some(
+            batch @ BatchHeader {
+                producer: Some(stamp),
+                attributes,
+                ..
+            },
+        ) = batch
+        {
             let producer = self.producers.entry(stamp.id).or_default();
-            match attributes.is_control().then(|| marker::decode(&batch, &entry.1)) {
+            match attributes
+                .is_control()
+                .then(|| marker::decode(&batch, &entry.1))
+            {
                 None => producer.note_batch(&entry, attributes.is_transactional()),
                 Some(Ok(marker)) => producer.note_marker(&entry, marker, &mut self.kept),
                 // The replay reports the invalid marker.
@@ -114,7 +146,12 @@ impl SummaryBuilder {
 
     pub(crate) fn finish(self) -> SegmentSummary {
         let mut outline = self.kept;
-        outline.extend(self.producers.into_values().flat_map(ProducerEntries::into_entries).chain(self.last));
+        outline.extend(
+            self.producers
+                .into_values()
+                .flat_map(ProducerEntries::into_entries)
+                .chain(self.last),
+        );
         outline.sort_unstable_by_key(|(header, _)| header.id.index);
         outline.dedup_by_key(|(header, _)| header.id.index);
         outline
@@ -133,23 +170,41 @@ mod tests {
     /// Returns the entry at `index`, in a log where three producers write records, commit and abort.
     fn entry(index: u64) -> Entry {
         let (draw, time) = (
-            index.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(17).wrapping_mul(index) >> 40,
+            index
+                .wrapping_mul(0x9e37_79b9_7f4a_7c15)
+                .rotate_left(17)
+                .wrapping_mul(index)
+                >> 40,
             Timestamp(0),
         );
         let (id, epoch) = (ProducerId(draw % 3), 0);
         let payload = if let kind @ 0..3 = draw / 3 % 12 {
-            let outcome = if kind == 0 { Outcome::Abort } else { Outcome::Commit };
+            let outcome = if kind == 0 {
+                Outcome::Abort
+            } else {
+                Outcome::Commit
+            };
             marker::build(
                 Producer { id, epoch },
-                Marker { outcome, serial: Serial(1), coordinator_epoch: 0 },
+                Marker {
+                    outcome,
+                    serial: Serial(1),
+                    coordinator_epoch: 0,
+                },
                 time,
             )
             .0
         } else {
             let mut builder = Builder::new(Codec::None);
-            builder.set_producer(ProducerBatch { id, epoch, base_sequence: 0 });
+            builder.set_producer(ProducerBatch {
+                id,
+                epoch,
+                base_sequence: 0,
+            });
             builder.set_transactional();
-            builder.push(time, None, Some(&[0; 40]), &[]).expect("small");
+            builder
+                .push(time, None, Some(&[0; 40]), &[])
+                .expect("small");
             builder.build()
         };
         let (id, base_offset) = (EntryId::new(Term(1), Index(index)), Offset(index));
@@ -166,9 +221,9 @@ mod tests {
 
     fn summary(entries: &[Entry]) -> SegmentSummary {
         let mut builder = SummaryBuilder::default();
-        entries
-            .iter()
-            .for_each(|(header, payload)| builder.note_entry(*header, [&payload[..16], &payload[16..]]));
+        entries.iter().for_each(|(header, payload)| {
+            builder.note_entry(*header, [&payload[..16], &payload[16..]])
+        });
         builder.finish()
     }
 
@@ -181,7 +236,10 @@ mod tests {
             if !batch.attributes.is_control() {
                 open.entry(id).or_insert(header.base_offset);
             } else if let Some(first) = open.remove(&id)
-                && marker::decode(&batch, payload).expect("a whole marker").outcome == Outcome::Abort
+                && marker::decode(&batch, payload)
+                    .expect("a whole marker")
+                    .outcome
+                    == Outcome::Abort
             {
                 aborted.push((first, header.base_offset));
             }
@@ -201,7 +259,11 @@ mod tests {
                 replayed.extend(summary(&[scanned, &summary(drafted)].concat()));
                 let end = nth * segment + entries.len();
                 if segment > 2 || end % 50 == 0 {
-                    assert_eq!(transactions(&replayed), transactions(&log[..end]), "segments of {segment}");
+                    assert_eq!(
+                        transactions(&replayed),
+                        transactions(&log[..end]),
+                        "segments of {segment}"
+                    );
                 }
             }
         }

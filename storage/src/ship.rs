@@ -11,7 +11,9 @@ use crate::error::InstallError;
 use crate::footer;
 use crate::log::Log;
 use crate::recover::{Footers, Reader, Scanned, recover, scan_entries};
-use crate::segment::{CompactedRange, HEAD_BYTES_MAX, Segment, SegmentHeader, SegmentStart, u64_at};
+use crate::segment::{
+    CompactedRange, HEAD_BYTES_MAX, Segment, SegmentHeader, SegmentStart, u64_at,
+};
 use crate::segment_summary::SummaryBuilder;
 use bytes::Bytes;
 use raftline_proto::ids::{EntryId, EntryRange, GroupId, Index, Position, SealedSegment};
@@ -26,7 +28,10 @@ impl<D: Disk> Log<D> {
         let (_, sealed) = self.segments.split_last()?;
         let sealed = &sealed[..sealed.partition_point(|segment| segment.up_to <= committed.next())];
         let index = sealed.last()?.up_to.previous()?;
-        let range = EntryRange { previous: self.start.0, last: EntryId::new(self.term_at(index)?, index) };
+        let range = EntryRange {
+            previous: self.start.0,
+            last: EntryId::new(self.term_at(index)?, index),
+        };
         let named = sealed
             .iter()
             .filter(|segment| !segment.is_empty())
@@ -43,11 +48,14 @@ impl<D: Disk> Log<D> {
         at: u64,
         bytes_max: u64,
     ) -> Option<DeferredRead<Bytes>> {
-        let found = self.segment_of(segment.first).map(|nth| &self.segments[nth]);
+        let found = self
+            .segment_of(segment.first)
+            .map(|nth| &self.segments[nth]);
         let found = found.filter(|found| name(found.header, found.end) == segment)?;
         let file = self.files.get(found.header.sequence).ok()?;
         Some(DeferredRead(Box::new(move || {
-            let mut chunk = vec![0; usize::try_from(segment.bytes.saturating_sub(at).min(bytes_max)).ok()?];
+            let mut chunk =
+                vec![0; usize::try_from(segment.bytes.saturating_sub(at).min(bytes_max)).ok()?];
             // Do not use the map, whose bytes must never change: retention rewrites headers.
             file.read_at(&mut chunk, at).ok()?;
             Some(chunk.into())
@@ -76,9 +84,17 @@ impl<D: Disk> Staging<D> {
     ///
     /// # Errors
     /// After [`InstallError::SyncFailed`], stop the process. Other errors may be retried.
-    pub fn store(&self, segment: SealedSegment, at: u64, chunk: &[u8]) -> Result<u64, InstallError> {
+    pub fn store(
+        &self,
+        segment: SealedSegment,
+        at: u64,
+        chunk: &[u8],
+    ) -> Result<u64, InstallError> {
         let (partial, whole) = (self.path(segment, PARTIAL), self.path(segment, WHOLE));
-        let failed = |source| InstallError::Io { file: partial.clone(), source };
+        let failed = |source| InstallError::Io {
+            file: partial.clone(),
+            source,
+        };
         if let Ok(file) = self.disk.open(&whole) {
             // Verify again, because the file may have been staged long ago.
             if matches!(self.verify(&file, segment), Ok(Some(_))) {
@@ -86,7 +102,11 @@ impl<D: Disk> Staging<D> {
             }
             self.disk.remove(&whole).map_err(failed)?;
         }
-        let file = self.disk.open(&partial).or_else(|_| self.disk.create(&partial)).map_err(failed)?;
+        let file = self
+            .disk
+            .open(&partial)
+            .or_else(|_| self.disk.create(&partial))
+            .map_err(failed)?;
         let mut stored = file.len().map_err(failed)?;
         if at == stored && at + chunk.len() as u64 <= segment.bytes {
             stored += chunk.len() as u64;
@@ -128,12 +148,26 @@ impl<D: Disk> Staging<D> {
         manifest: &[u8],
         floor: Position,
     ) -> Result<Position, InstallError> {
-        let failed = |source| InstallError::Io { file: self.dir.clone(), source };
+        let failed = |source| InstallError::Io {
+            file: self.dir.clone(),
+            source,
+        };
         // The log's directory may itself be new.
         let dirs = || self.dir.ancestors().take(crate::roll::NEW_LOG_DIRS);
-        let _held =
-            dirs().map(|dir| self.disk.hold_dir(dir)).collect::<io::Result<Vec<_>>>().map_err(failed)?;
-        let old = recover(&self.disk, &self.dir, self.group, floor, Footers { below: floor, except: None });
+        let _held = dirs()
+            .map(|dir| self.disk.hold_dir(dir))
+            .collect::<io::Result<Vec<_>>>()
+            .map_err(failed)?;
+        let old = recover(
+            &self.disk,
+            &self.dir,
+            self.group,
+            floor,
+            Footers {
+                below: floor,
+                except: None,
+            },
+        );
         let old = old.map_err(|error| failed(io::Error::other(error)))?;
         let mut position = old.segments.last().map_or(floor, Segment::written_position);
         let (mut last, mut renames) = (range.previous, Vec::new());
@@ -145,8 +179,13 @@ impl<D: Disk> Staging<D> {
             };
             let path = self.path(segment, WHOLE);
             let file = self.disk.open(&path).map_err(failed)?;
-            let start = if renames.is_empty() { SegmentStart::Begins } else { SegmentStart::Continues };
-            let scanned = rebase(&*file, segment.bytes, (sequence, position, start)).map_err(failed)?;
+            let start = if renames.is_empty() {
+                SegmentStart::Begins
+            } else {
+                SegmentStart::Continues
+            };
+            let scanned =
+                rebase(&*file, segment.bytes, (sequence, position, start)).map_err(failed)?;
             self.sync(&file, &path)?;
             let term = scanned
                 .terms
@@ -158,13 +197,20 @@ impl<D: Disk> Staging<D> {
             position = scanned.header.position(scanned.end);
             renames.push((path, self.dir.join(scanned.header.file_name())));
         }
-        let (first, later) =
-            renames.split_first().filter(|_| last == range.last).ok_or_else(|| failed(misfit()))?;
+        let (first, later) = renames
+            .split_first()
+            .filter(|_| last == range.last)
+            .ok_or_else(|| failed(misfit()))?;
         for step in [later, std::slice::from_ref(first)] {
-            step.iter().try_for_each(|(from, to)| self.disk.rename(from, to)).map_err(failed)?;
+            step.iter()
+                .try_for_each(|(from, to)| self.disk.rename(from, to))
+                .map_err(failed)?;
             dirs()
                 .try_for_each(|dir| self.disk.sync_dir(dir))
-                .map_err(|source| InstallError::SyncFailed { file: self.dir.clone(), source })?;
+                .map_err(|source| InstallError::SyncFailed {
+                    file: self.dir.clone(),
+                    source,
+                })?;
         }
         Ok(position)
     }
@@ -182,13 +228,23 @@ impl<D: Disk> Staging<D> {
     /// Scans a segment file that was received from the leader. Returns `None` unless it is the expected segment and all
     /// checksums match.
     fn verify(&self, file: &D::File, segment: SealedSegment) -> io::Result<Option<Scanned>> {
-        let is_it =
-            |header: &SegmentHeader| header.group == self.group && name(*header, segment.bytes) == segment;
-        let Some(header) = read_header(file, segment.bytes)?.filter(is_it) else { return Ok(None) };
+        let is_it = |header: &SegmentHeader| {
+            header.group == self.group && name(*header, segment.bytes) == segment
+        };
+        let Some(header) = read_header(file, segment.bytes)?.filter(is_it) else {
+            return Ok(None);
+        };
         let mut outliner = SummaryBuilder::default();
-        let scanned =
-            scan_entries(&mut Reader::new(file, segment.bytes), header, None, |frame| outliner.note(frame))?;
-        Ok((scanned.end == segment.bytes).then(|| Scanned { summary: outliner.finish(), ..scanned }))
+        let scanned = scan_entries(
+            &mut Reader::new(file, segment.bytes),
+            header,
+            None,
+            |frame| outliner.note(frame),
+        )?;
+        Ok((scanned.end == segment.bytes).then(|| Scanned {
+            summary: outliner.finish(),
+            ..scanned
+        }))
     }
 
     /// Fsyncs a received segment file. On failure the file is removed, because the next process would otherwise read
@@ -196,12 +252,18 @@ impl<D: Disk> Staging<D> {
     fn sync(&self, file: &D::File, path: &Path) -> Result<(), InstallError> {
         file.sync_data().map_err(|source| {
             drop(self.disk.remove(path));
-            InstallError::SyncFailed { file: path.to_path_buf(), source }
+            InstallError::SyncFailed {
+                file: path.to_path_buf(),
+                source,
+            }
         })
     }
 
     fn path(&self, segment: SealedSegment, suffix: &str) -> PathBuf {
-        self.dir.join(format!("{:016x}-{:016x}{suffix}", segment.first.0, segment.tag))
+        self.dir.join(format!(
+            "{:016x}-{:016x}{suffix}",
+            segment.first.0, segment.tag
+        ))
     }
 }
 
@@ -218,7 +280,10 @@ pub fn manifest(segments: &[SealedSegment]) -> Bytes {
 /// Parses the index of the first entry from the name of a segment file received from the leader. Returns `None` for
 /// other files.
 pub(crate) fn first_of(name: &str) -> Option<Index> {
-    let (first, _) = name.strip_suffix(PARTIAL).or_else(|| name.strip_suffix(WHOLE))?.split_once('-')?;
+    let (first, _) = name
+        .strip_suffix(PARTIAL)
+        .or_else(|| name.strip_suffix(WHOLE))?
+        .split_once('-')?;
     u64::from_str_radix(first, 16).ok().map(Index)
 }
 
@@ -235,7 +300,13 @@ fn rebase<F: DiskFile>(
         end_position: base_position + range.end_position.since(old.base_position),
         ..range
     };
-    let header = SegmentHeader { sequence, base_position, start, compacted: old.compacted.map(moved), ..old };
+    let header = SegmentHeader {
+        sequence,
+        base_position,
+        start,
+        compacted: old.compacted.map(moved),
+        ..old
+    };
     let scanned = match footer::read(file, file.len()?, old)? {
         Some((at, told)) => {
             let scanned = Scanned { header, ..told };
@@ -250,7 +321,9 @@ fn rebase<F: DiskFile>(
 
 fn read_header<F: DiskFile>(file: &F, bytes: u64) -> io::Result<Option<SegmentHeader>> {
     let head_bytes = bytes.min(HEAD_BYTES_MAX);
-    Ok(Reader::new(file, head_bytes).bytes(0, head_bytes)?.and_then(|head| SegmentHeader::decode(head).ok()))
+    Ok(Reader::new(file, head_bytes)
+        .bytes(0, head_bytes)?
+        .and_then(|head| SegmentHeader::decode(head).ok()))
 }
 
 fn name(header: SegmentHeader, bytes: u64) -> SealedSegment {
@@ -260,18 +333,30 @@ fn name(header: SegmentHeader, bytes: u64) -> SealedSegment {
         end_position: Position::ZERO,
         ..range
     });
-    let hashed =
-        footer::identity(SegmentHeader { sequence: 0, base_position: Position::ZERO, compacted, ..header })
-            .into_iter()
-            .chain(bytes.to_le_bytes());
+    let hashed = footer::identity(SegmentHeader {
+        sequence: 0,
+        base_position: Position::ZERO,
+        compacted,
+        ..header
+    })
+    .into_iter()
+    .chain(bytes.to_le_bytes());
     // FNV-1a.
-    let tag = hashed
-        .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
-    SealedSegment { first: header.base_index(), bytes, tag }
+    let tag = hashed.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
+    });
+    SealedSegment {
+        first: header.base_index(),
+        bytes,
+        tag,
+    }
 }
 
 fn misfit() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "the copied segment files are incomplete or out of order")
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        "the copied segment files are incomplete or out of order",
+    )
 }
 
 const PARTIAL: &str = ".shipping";

@@ -69,7 +69,12 @@ struct Shared {
 
 impl Shared {
     fn descriptors(&self) -> usize {
-        self.open + self.holds.iter().filter(|(_, by)| by.strong_count() > 0).count()
+        self.open
+            + self
+                .holds
+                .iter()
+                .filter(|(_, by)| by.strong_count() > 0)
+                .count()
     }
 }
 
@@ -87,7 +92,11 @@ impl SimDisk {
     }
 
     fn with(tree: Tree, capacity: Option<u64>) -> Self {
-        let shared = Shared { capacity, used: tree.bytes(), ..Shared::default() };
+        let shared = Shared {
+            capacity,
+            used: tree.bytes(),
+            ..Shared::default()
+        };
         Self {
             tree: Arc::new(Mutex::new(tree)),
             shared: Arc::new(Mutex::new(shared)),
@@ -169,7 +178,10 @@ impl SimDisk {
 
     fn take_descriptor(&self, path: &Path) -> io::Result<()> {
         let mut shared = self.shared.lock();
-        if shared.descriptors_max.is_some_and(|most| shared.descriptors() >= most) {
+        if shared
+            .descriptors_max
+            .is_some_and(|most| shared.descriptors() >= most)
+        {
             shared.counters.shortages += 1;
             let error = format!("{}: too many open files", path.display());
             return Err(io::Error::new(OUT_OF_DESCRIPTORS, error));
@@ -284,9 +296,15 @@ impl Disk for SimDisk {
     fn hold_dir(&self, dir: &Path) -> io::Result<DirHold> {
         self.take_descriptor(dir)?;
         self.tree.lock().list(dir)?;
-        self.shared.lock().holds.retain(|(_, held)| held.strong_count() > 0);
+        self.shared
+            .lock()
+            .holds
+            .retain(|(_, held)| held.strong_count() > 0);
         let held = Arc::new(());
-        self.shared.lock().holds.push((dir.to_path_buf(), Arc::downgrade(&held)));
+        self.shared
+            .lock()
+            .holds
+            .push((dir.to_path_buf(), Arc::downgrade(&held)));
         Ok(held)
     }
 
@@ -301,7 +319,9 @@ impl Disk for SimDisk {
 
     fn free_bytes(&self, _dir: &Path) -> io::Result<u64> {
         let shared = self.shared.lock();
-        Ok(shared.capacity.map_or(u64::MAX / 2, |capacity| capacity.saturating_sub(shared.used)))
+        Ok(shared.capacity.map_or(u64::MAX / 2, |capacity| {
+            capacity.saturating_sub(shared.used)
+        }))
     }
 
     fn bytes_held(&self) -> u64 {
@@ -329,7 +349,11 @@ impl SimFile {
     fn charge_space(&self, bytes: &FileBytes, up_to: u64) -> io::Result<()> {
         let more = up_to.saturating_sub(bytes.len());
         let mut shared = self.shared.lock();
-        if more > 0 && shared.capacity.is_some_and(|capacity| shared.used + more > capacity) {
+        if more > 0
+            && shared
+                .capacity
+                .is_some_and(|capacity| shared.used + more > capacity)
+        {
             return Err(self.error(io::ErrorKind::StorageFull, "no space left"));
         }
         shared.used += more;
@@ -355,8 +379,9 @@ impl DiskFile for SimFile {
         self.charge_space(&bytes, at + total)?;
         let mut at = at;
         for part in parts {
-            let kept =
-                keep.map_or(part.len(), |keep| part.len().min(usize::try_from(keep).unwrap_or(usize::MAX)));
+            let kept = keep.map_or(part.len(), |keep| {
+                part.len().min(usize::try_from(keep).unwrap_or(usize::MAX))
+            });
             bytes.write(at, &part[..kept]);
             at += kept as u64;
             keep = keep.map(|keep| keep - kept as u64);
@@ -374,8 +399,14 @@ impl DiskFile for SimFile {
     }
 
     fn write_direct(&self, parts: &[IoSlice<'_>], at: u64, new_from: u64) -> io::Result<bool> {
-        assert!(at.is_multiple_of(Self::BLOCK_BYTES), "a direct write starts at a block");
-        assert!((at..at + Self::BLOCK_BYTES).contains(&new_from), "a direct write repeats less than a block");
+        assert!(
+            at.is_multiple_of(Self::BLOCK_BYTES),
+            "a direct write starts at a block"
+        );
+        assert!(
+            (at..at + Self::BLOCK_BYTES).contains(&new_from),
+            "a direct write repeats less than a block"
+        );
         let mut blocks: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
         let block_bytes = usize::try_from(Self::BLOCK_BYTES).map_err(io::Error::other)?;
         blocks.resize(blocks.len().next_multiple_of(block_bytes), 0);
@@ -387,8 +418,9 @@ impl DiskFile for SimFile {
     fn read_at(&self, into: &mut [u8], at: u64) -> io::Result<()> {
         let bytes = self.bytes.lock();
         let up_to = at + into.len() as u64;
-        let found =
-            bytes.range(at, up_to).ok_or_else(|| self.error(io::ErrorKind::UnexpectedEof, "too short"))?;
+        let found = bytes
+            .range(at, up_to)
+            .ok_or_else(|| self.error(io::ErrorKind::UnexpectedEof, "too short"))?;
         into.copy_from_slice(found);
         Ok(())
     }
@@ -421,14 +453,17 @@ impl DiskFile for SimFile {
 
     /// Reads like a cached file, except that a fixed quarter of all ranges count as uncached and return `None`.
     fn read_in_memory(&self, from: u64, up_to: u64) -> io::Result<Option<Bytes>> {
-        let is_cold = Rng::new(from.rotate_left(32) ^ up_to).next().is_multiple_of(4);
+        let is_cold = Rng::new(from.rotate_left(32) ^ up_to)
+            .next()
+            .is_multiple_of(4);
         (!is_cold).then(|| self.read(from, up_to)).transpose()
     }
 
     fn read(&self, from: u64, up_to: u64) -> io::Result<Bytes> {
         let bytes = self.bytes.lock();
-        let found =
-            bytes.range(from, up_to).ok_or_else(|| self.error(io::ErrorKind::UnexpectedEof, "too short"))?;
+        let found = bytes
+            .range(from, up_to)
+            .ok_or_else(|| self.error(io::ErrorKind::UnexpectedEof, "too short"))?;
         Ok(self.held.hold(found.to_vec()))
     }
 }

@@ -32,7 +32,11 @@ pub enum SnapshotRepair {
 impl fmt::Display for SnapshotRepair {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Before(file) => write!(formatter, "the entries before the snapshot in {}", file.display()),
+            Self::Before(file) => write!(
+                formatter,
+                "the entries before the snapshot in {}",
+                file.display()
+            ),
             Self::Snapshot(file) => write!(formatter, "the snapshot in {}", file.display()),
         }
     }
@@ -50,7 +54,9 @@ pub fn repair_with_snapshot<D: Disk>(
     group: GroupId,
     committed: Index,
 ) -> Result<Option<SnapshotRepair>, OpenError> {
-    let Some(damaged) = find_damaged(disk, dir, group, committed)? else { return Ok(None) };
+    let Some(damaged) = find_damaged(disk, dir, group, committed)? else {
+        return Ok(None);
+    };
     let failed = |file: &Path| {
         let file = file.to_path_buf();
         move |source| OpenError::Io { file, source }
@@ -61,7 +67,14 @@ pub fn repair_with_snapshot<D: Disk>(
             begin_with(disk, &file, snapshot).map_err(failed(&file))?;
             Ok(Some(SnapshotRepair::Before(file)))
         }
-        RedundantDamage::Snapshot { sequence, previous, offset, position, next, membership } => {
+        RedundantDamage::Snapshot {
+            sequence,
+            previous,
+            offset,
+            position,
+            next,
+            membership,
+        } => {
             let file = dir.join(file_name(sequence));
             let entries_at = COMPACTED_HEADER_BYTES + next.entries_at() - SEGMENT_HEADER_BYTES;
             let range = CompactedRange {
@@ -94,7 +107,10 @@ pub fn repair_with_snapshot<D: Disk>(
 
 /// Durably marks a segment as the start of the log.
 fn begin_with<D: Disk>(disk: &D, file: &Path, header: SegmentHeader) -> io::Result<()> {
-    let header = SegmentHeader { start: SegmentStart::Begins, ..header };
+    let header = SegmentHeader {
+        start: SegmentStart::Begins,
+        ..header
+    };
     let file = disk.open(file)?;
     file.write_at(&[IoSlice::new(&header.encode())], 0)?;
     file.sync_data()
@@ -125,7 +141,11 @@ fn replace_with_gaps<D: Disk>(
     }
     let made = temporary_path(name);
     let file = create_replacing(disk, &made)?;
-    let head = [header.encode(), membership.map(encode_membership).unwrap_or_default()].concat();
+    let head = [
+        header.encode(),
+        membership.map(encode_membership).unwrap_or_default(),
+    ]
+    .concat();
     file.write_at(&[IoSlice::new(&head), IoSlice::new(&entries)], 0)?;
     file.sync_data()?;
     let dir = name.parent().unwrap_or(name);

@@ -40,7 +40,11 @@ pub struct GroupState {
 impl GroupState {
     /// The term and vote that are stored for a replica whose real ones were lost, until a safe term is derived from its
     /// peers. The value cannot be mistaken for a real state, because a replica never rejoins a group in term 0.
-    pub const VOTES_UNKNOWN: HardState = HardState { term: Term::ZERO, voted_for: None, joining: true };
+    pub const VOTES_UNKNOWN: HardState = HardState {
+        term: Term::ZERO,
+        voted_for: None,
+        joining: true,
+    };
 }
 
 /// A placeholder value of [`StateFile::deletions_through`], which is normally a metadata index. It means that the shard
@@ -51,7 +55,11 @@ pub const GROUPS_UNKNOWN: Index = Index(u64::MAX);
 /// Returns the new metadata index through which replica deletions have been applied. That is the higher of `before` and
 /// `through`, or `through` if `before` is the placeholder for a lost state file.
 fn deletions_after(before: Index, through: Index) -> Index {
-    if before == GROUPS_UNKNOWN { through } else { before.max(through) }
+    if before == GROUPS_UNKNOWN {
+        through
+    } else {
+        before.max(through)
+    }
 }
 
 /// The contents for a state file that is built from scratch instead of being read.
@@ -133,7 +141,11 @@ pub enum StateError {
          {STATE_REBUILD_ADVICE}",
         file.display()
     )]
-    Damaged { file: PathBuf, at: u64, reason: SlotError },
+    Damaged {
+        file: PathBuf,
+        at: u64,
+        reason: SlotError,
+    },
     /// The file was shortened, so the votes at its end are lost.
     #[error(
         "{}: the file was shortened to {bytes} bytes, so this broker's Raft votes are lost. \
@@ -211,27 +223,50 @@ impl<D: Disk> StateFile<D> {
         Self::begin(disk, dir, shard, content)
     }
 
-    fn begin(disk: D, dir: &Path, shard: u32, content: slot_file::Content) -> Result<Self, StateError> {
-        let failed = |source| StateError::Io { file: slot_file::path(dir), source };
+    fn begin(
+        disk: D,
+        dir: &Path,
+        shard: u32,
+        content: slot_file::Content,
+    ) -> Result<Self, StateError> {
+        let failed = |source| StateError::Io {
+            file: slot_file::path(dir),
+            source,
+        };
         if content.recovery.created {
             disk.create_dir_all(dir).map_err(failed)?;
         }
         let mut journal = SlotFile::after(&content, disk.clone(), dir.to_path_buf(), shard);
-        let slot_file::Content { groups, stale, deletions_through: followed, recovery, .. } = content;
-        let states = groups.iter().map(|(group, state)| StateChange::State(*group, *state));
+        let slot_file::Content {
+            groups,
+            stale,
+            deletions_through: followed,
+            recovery,
+            ..
+        } = content;
+        let states = groups
+            .iter()
+            .map(|(group, state)| StateChange::State(*group, *state));
         let states = states.chain(stale.iter().copied().map(StateChange::Removed));
         let states: Vec<StateChange> = states.chain(deletions_record(followed)).collect();
         // The data may have come from the page cache, either unsynced or marked clean by a failed fsync. Rewrite and
         // fsync it before it is acted on.
         journal.begin_rewrite(states).run().map_err(failed)?;
         journal.end_rewrite();
-        for dir in dir.ancestors().skip(1).take(if recovery.created { 2 } else { 0 }) {
+        for dir in dir
+            .ancestors()
+            .skip(1)
+            .take(if recovery.created { 2 } else { 0 })
+        {
             disk.sync_dir(dir).map_err(failed)?;
         }
         let last_vital = journal.last_sequence();
-        let known = groups.iter().filter(|(_, state)| state.floor > Position::ZERO);
+        let known = groups
+            .iter()
+            .filter(|(_, state)| state.floor > Position::ZERO);
         let known = known.map(|(group, state)| (*group, state.floor));
-        let floors = Floors::begin(disk, dir, journal.known_synced(), known, stale).map_err(failed)?;
+        let floors =
+            Floors::begin(disk, dir, journal.known_synced(), known, stale).map_err(failed)?;
         Ok(Self {
             slot_file: journal,
             floors,
@@ -250,28 +285,59 @@ impl<D: Disk> StateFile<D> {
     ///
     /// # Errors
     /// Any I/O error.
-    pub fn replace(disk: D, dir: &Path, shard: u32, replacement: StateReplacement) -> Result<(), StateError> {
-        let StateReplacement { mut groups, deletions_through: followed, generation, recorded } = replacement;
-        let found =
-            floors::read(&disk, dir).map_err(|source| StateError::Io { file: dir.to_path_buf(), source })?;
+    pub fn replace(
+        disk: D,
+        dir: &Path,
+        shard: u32,
+        replacement: StateReplacement,
+    ) -> Result<(), StateError> {
+        let StateReplacement {
+            mut groups,
+            deletions_through: followed,
+            generation,
+            recorded,
+        } = replacement;
+        let found = floors::read(&disk, dir).map_err(|source| StateError::Io {
+            file: dir.to_path_buf(),
+            source,
+        })?;
         let mut stale = BTreeSet::new();
         for (group, floor) in found.floors {
             match groups.get_mut(&group) {
                 Some(state) => state.floor = floor,
                 None if followed == GROUPS_UNKNOWN => {
                     let hard_state = GroupState::VOTES_UNKNOWN;
-                    groups.insert(group, GroupState { hard_state, floor, ..GroupState::default() });
+                    groups.insert(
+                        group,
+                        GroupState {
+                            hard_state,
+                            floor,
+                            ..GroupState::default()
+                        },
+                    );
                 }
                 None => drop(stale.insert(group)),
             }
         }
-        let generation = found.state_synced.map_or(generation, |(last, _)| last.max(generation));
-        let recovery = StateRecovery { created: true, ..StateRecovery::default() };
+        let generation = found
+            .state_synced
+            .map_or(generation, |(last, _)| last.max(generation));
+        let recovery = StateRecovery {
+            created: true,
+            ..StateRecovery::default()
+        };
         Self::begin(
             disk,
             dir,
             shard,
-            slot_file::Content { groups, stale, deletions_through: followed, recovery, generation, recorded },
+            slot_file::Content {
+                groups,
+                stale,
+                deletions_through: followed,
+                recovery,
+                generation,
+                recorded,
+            },
         )
         .map(drop)
     }
@@ -289,7 +355,11 @@ impl<D: Disk> StateFile<D> {
     ///
     /// # Errors
     /// See [`StateError`].
-    pub fn inspect(disk: &D, dir: &Path, shard: u32) -> Result<BTreeMap<GroupId, GroupState>, StateError> {
+    pub fn inspect(
+        disk: &D,
+        dir: &Path,
+        shard: u32,
+    ) -> Result<BTreeMap<GroupId, GroupState>, StateError> {
         Self::inspect_all(disk, dir, shard).map(|(groups, _)| groups)
     }
 
@@ -341,7 +411,9 @@ impl<D: Disk> StateFile<D> {
     /// file of Raft state. The result is empty if the `floors` file is missing or corrupt.
     #[must_use]
     pub fn floors(disk: &D, dir: &Path) -> BTreeMap<GroupId, Position> {
-        floors::read(disk, dir).map(|found| found.floors).unwrap_or_default()
+        floors::read(disk, dir)
+            .map(|found| found.floors)
+            .unwrap_or_default()
     }
 
     /// Returns the findings of opening the file.
@@ -488,7 +560,11 @@ impl<D: Disk> StateFile<D> {
             bodies.push(StateChange::Mark);
         }
         let file = self.slot_file.append(&bodies)?;
-        let hard_states = self.due.iter().map(|group| (*group, self.get(*group).hard_state)).collect();
+        let hard_states = self
+            .due
+            .iter()
+            .map(|group| (*group, self.get(*group).hard_state))
+            .collect();
         if !self.due.is_empty() || self.deletions_due {
             self.last_critical_record = self.slot_file.last_sequence();
         }
@@ -496,15 +572,28 @@ impl<D: Disk> StateFile<D> {
         self.deletions_due = false;
         self.lazily_due.retain(|group| !writing.contains(group));
         let written = self.slot_file.written();
-        let work = if self.slot_file.wants_rewrite(self.groups.len() + self.floors.stale.len()) {
-            let mut everything =
-                self.bodies(&self.groups.keys().chain(&self.floors.stale).copied().collect());
+        let work = if self
+            .slot_file
+            .wants_rewrite(self.groups.len() + self.floors.stale.len())
+        {
+            let mut everything = self.bodies(
+                &self
+                    .groups
+                    .keys()
+                    .chain(&self.floors.stale)
+                    .copied()
+                    .collect(),
+            );
             everything.extend(deletions_record(self.deletions_through));
             StateWork::Rewrite(self.slot_file.begin_rewrite(everything))
         } else {
             StateWork::Sync(file)
         };
-        Ok(Some(StateTicket { work, written, hard_states }))
+        Ok(Some(StateTicket {
+            work,
+            written,
+            hard_states,
+        }))
     }
 
     /// Records that an fsync from [`StateFile::begin_sync`] succeeded. After a rewrite, returns the old file. Closing

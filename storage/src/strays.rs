@@ -13,9 +13,17 @@ use std::path::{Path, PathBuf};
 ///
 /// # Errors
 /// Fails if a file cannot be read or renamed.
-pub fn quarantine_strays<D: Disk>(disk: &D, dir: &Path, group: GroupId) -> io::Result<Vec<PathBuf>> {
+pub fn quarantine_strays<D: Disk>(
+    disk: &D,
+    dir: &Path,
+    group: GroupId,
+) -> io::Result<Vec<PathBuf>> {
     let (mut strays, mut foreign, mut has_own) = (Vec::new(), Vec::new(), false);
-    for name in disk.list(dir)?.into_iter().filter(|name| sequence_of(name).is_some()) {
+    for name in disk
+        .list(dir)?
+        .into_iter()
+        .filter(|name| sequence_of(name).is_some())
+    {
         let file = match disk.open(&dir.join(&name)) {
             Err(error) if error.kind() == io::ErrorKind::IsADirectory => {
                 strays.push(name);
@@ -38,6 +46,8 @@ pub fn quarantine_strays<D: Disk>(disk: &D, dir: &Path, group: GroupId) -> io::R
         disk.rename(&dir.join(name), &aside)?;
         moved.push(aside);
     }
-    dir.ancestors().take(2).try_for_each(|dir| disk.sync_dir(dir))?;
+    dir.ancestors()
+        .take(2)
+        .try_for_each(|dir| disk.sync_dir(dir))?;
     Ok(moved)
 }

@@ -36,10 +36,18 @@ impl SummaryDrafts {
             return;
         }
         let (sequence, at) = (segment.header.sequence, segment.end);
-        let goes_on = |draft: &Draft| draft.ends_with(segment) && draft.builder.count() < DRAFT_COUNT_MAX;
+        let goes_on =
+            |draft: &Draft| draft.ends_with(segment) && draft.builder.count() < DRAFT_COUNT_MAX;
         if !self.0.last().is_some_and(goes_on) {
-            self.0.retain(|draft| draft.sequence < sequence && sequence - draft.sequence < DRAFTS_MAX);
-            self.0.push(Draft { sequence, from: at, up_to: at, builder: SummaryBuilder::default() });
+            self.0.retain(|draft| {
+                draft.sequence < sequence && sequence - draft.sequence < DRAFTS_MAX
+            });
+            self.0.push(Draft {
+                sequence,
+                from: at,
+                up_to: at,
+                builder: SummaryBuilder::default(),
+            });
         }
         if let Some(draft) = self.0.last_mut() {
             draft.builder.note_entry(header, payload);
@@ -50,7 +58,9 @@ impl SummaryDrafts {
     /// Removes the summary collected for a sealed segment. Returns the file offset where its coverage starts, and the
     /// summary from there to the end.
     pub(crate) fn take(&mut self, segment: &Segment) -> Option<(u64, SegmentSummary)> {
-        let draft = self.0.remove(self.0.iter().position(|draft| draft.ends_with(segment))?);
+        let draft = self
+            .0
+            .remove(self.0.iter().position(|draft| draft.ends_with(segment))?);
         Some((draft.from, draft.builder.finish()))
     }
 }

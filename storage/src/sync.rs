@@ -56,7 +56,10 @@ impl<D: Disk> SyncTicket<D> {
 
     /// Returns each file with the log's tail. Whichever file is fsynced first causes the tail to be written.
     fn unsynced(&self) -> impl Iterator<Item = UnsyncedFile<D::File>> {
-        self.files.iter().map(|file| UnsyncedFile { file: Arc::clone(file), tail: self.tail.clone() })
+        self.files.iter().map(|file| UnsyncedFile {
+            file: Arc::clone(file),
+            tail: self.tail.clone(),
+        })
     }
 
     /// Returns the files to fsync.
@@ -118,7 +121,10 @@ impl<D: Disk> SyncSet<D> {
         // Logs share no files, but groups created in one turn share their parent directory.
         self.files.extend(ticket.unsynced());
         self.evictable
-            .extend(ticket.evictable.iter().map(|it| Evictable { file: Arc::clone(&it.file), ..*it }));
+            .extend(ticket.evictable.iter().map(|it| Evictable {
+                file: Arc::clone(&it.file),
+                ..*it
+            }));
         for dir in &ticket.dirs {
             if !self.dirs.contains(dir) {
                 self.dirs.insert(dir.clone());
@@ -129,7 +135,10 @@ impl<D: Disk> SyncSet<D> {
     /// Adds the fsync or rewrite that a state file needs.
     pub fn add_state(&mut self, ticket: &StateTicket<D>) {
         match &ticket.work {
-            StateWork::Sync(file) => self.files.push(UnsyncedFile { file: Arc::clone(file), tail: None }),
+            StateWork::Sync(file) => self.files.push(UnsyncedFile {
+                file: Arc::clone(file),
+                tail: None,
+            }),
             StateWork::Rewrite(rewrite) => self.rewrites.push(Arc::clone(rewrite)),
         }
     }
@@ -142,7 +151,10 @@ impl<D: Disk> SyncSet<D> {
     /// Returns the number of file fsyncs, directory fsyncs, state file rewrites and journal writes.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.files.len() + self.dirs.len() + self.rewrites.len() + usize::from(self.journal.is_some())
+        self.files.len()
+            + self.dirs.len()
+            + self.rewrites.len()
+            + usize::from(self.journal.is_some())
     }
 
     /// Returns whether the batch has nothing to fsync or write.
@@ -160,7 +172,8 @@ impl<D: Disk> SyncSet<D> {
         }
         let count = self.len();
         let has_direct_writes = || self.files.iter().any(UnsyncedFile::is_direct);
-        let is_one_call = count > SYNC_EACH_MAX && self.disk.can_sync_filesystem() && !has_direct_writes();
+        let is_one_call =
+            count > SYNC_EACH_MAX && self.disk.can_sync_filesystem() && !has_direct_writes();
         let parts = if is_one_call { 1 } else { parts };
         let mut split: Vec<SyncPart<D>> = (0..parts.clamp(1, count))
             .map(|_| SyncPart {
@@ -214,11 +227,16 @@ impl<D: Disk> SyncPart<D> {
     pub fn run(&self) -> io::Result<()> {
         if self.files.iter().any(UnsyncedFile::is_direct) {
             // The disk can write the other files while this thread waits for its direct writes.
-            self.files.iter().filter(|it| !it.is_direct()).for_each(|it| it.file.start_write_back());
+            self.files
+                .iter()
+                .filter(|it| !it.is_direct())
+                .for_each(|it| it.file.start_write_back());
         }
         self.journal.iter().try_for_each(|write| write.run())?;
         sync_files(&self.disk, &self.files, &self.dirs)?;
-        self.evictable.iter().for_each(|unread| unread.file.evict_from_cache(unread.up_to));
+        self.evictable
+            .iter()
+            .for_each(|unread| unread.file.evict_from_cache(unread.up_to));
         self.rewrites.iter().try_for_each(|rewrite| rewrite.run())
     }
 }
@@ -247,11 +265,18 @@ const SYNC_STEPS: usize = 16;
 /// The most files in one such step, which bounds how long a step can delay a concurrent fsync.
 const STEP_FILES_MAX: usize = 16;
 
-fn sync_each<D: Disk>(disk: &D, files: &[UnsyncedFile<D::File>], dirs: &[PathBuf]) -> io::Result<()> {
+fn sync_each<D: Disk>(
+    disk: &D,
+    files: &[UnsyncedFile<D::File>],
+    dirs: &[PathBuf],
+) -> io::Result<()> {
     for some in files.chunks(files.len().div_ceil(SYNC_STEPS).clamp(1, STEP_FILES_MAX)) {
         some.iter().try_for_each(UnsyncedFile::write_tail)?;
-        some.iter().skip(1).for_each(|unsynced| unsynced.file.start_write_back());
-        some.iter().try_for_each(|unsynced| unsynced.file.sync_data())?;
+        some.iter()
+            .skip(1)
+            .for_each(|unsynced| unsynced.file.start_write_back());
+        some.iter()
+            .try_for_each(|unsynced| unsynced.file.sync_data())?;
     }
     for dir in dirs {
         disk.sync_dir(dir)?;

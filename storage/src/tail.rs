@@ -26,7 +26,10 @@ pub struct TailBudget {
 impl TailBudget {
     #[must_use]
     pub fn new(bytes_max: u64) -> Arc<Self> {
-        Arc::new(Self { held: AtomicU64::new(0), bytes_max })
+        Arc::new(Self {
+            held: AtomicU64::new(0),
+            bytes_max,
+        })
     }
 
     /// Returns the total size of the entries in all tails.
@@ -38,9 +41,15 @@ impl TailBudget {
     /// Takes `bytes` from the budget, and returns false if they are not available. Small appends stay for seconds, so
     /// they may use only half. The rest remains available for large appends, which stay for one fsync.
     pub(crate) fn take(&self, bytes: u64, is_small: bool) -> bool {
-        let limit = if is_small { self.bytes_max / 2 } else { self.bytes_max };
+        let limit = if is_small {
+            self.bytes_max / 2
+        } else {
+            self.bytes_max
+        };
         let add = |held| Some(held + bytes).filter(|held| *held <= limit);
-        self.held.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
+        self.held
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
+            .is_ok()
     }
 
     fn release(&self, bytes: u64) {
@@ -101,26 +110,53 @@ struct Unwritten<F> {
 
 impl<F> Unwritten<F> {
     fn bytes(&self) -> u64 {
-        self.chunks.front().zip(self.chunks.back()).map_or(0, |(first, last)| last.end() - first.at)
+        self.chunks
+            .front()
+            .zip(self.chunks.back())
+            .map_or(0, |(first, last)| last.end() - first.at)
     }
 }
 
 impl<F: DiskFile> LogTail<F> {
     pub(crate) fn new(sequence: u64, budget: Arc<TailBudget>) -> Self {
-        let unwritten = Unwritten { file: None, chunks: VecDeque::new(), direct_bytes_min: u64::MAX };
-        Self { sequence, budget, unwritten: Mutex::new(unwritten), last_block: Mutex::new(None) }
+        let unwritten = Unwritten {
+            file: None,
+            chunks: VecDeque::new(),
+            direct_bytes_min: u64::MAX,
+        };
+        Self {
+            sequence,
+            budget,
+            unwritten: Mutex::new(unwritten),
+            last_block: Mutex::new(None),
+        }
     }
 
     /// Appends chunks whose size the caller has taken from the budget. `direct_bytes_min` is the size from which the
     /// tail may now be written with direct I/O.
-    pub(crate) fn push(&self, file: &Arc<F>, chunks: impl Iterator<Item = Chunk>, direct_bytes_min: u64) {
+    pub(crate) fn push(
+        &self,
+        file: &Arc<F>,
+        chunks: impl Iterator<Item = Chunk>,
+        direct_bytes_min: u64,
+    ) {
         let mut unwritten = self.unwritten.lock();
-        if !unwritten.file.as_ref().is_some_and(|held| Arc::ptr_eq(held, file)) {
+        if !unwritten
+            .file
+            .as_ref()
+            .is_some_and(|held| Arc::ptr_eq(held, file))
+        {
             unwritten.file = Some(Arc::clone(file));
         }
         unwritten.direct_bytes_min = direct_bytes_min;
         for chunk in chunks {
-            assert!(unwritten.chunks.back().is_none_or(|last| last.end() == chunk.at), "a tail has no holes");
+            assert!(
+                unwritten
+                    .chunks
+                    .back()
+                    .is_none_or(|last| last.end() == chunk.at),
+                "a tail has no holes"
+            );
             unwritten.chunks.push_back(chunk);
         }
     }
@@ -133,9 +169,14 @@ impl<F: DiskFile> LogTail<F> {
     /// Finds the byte at file offset `at`, which must belong to an entry of the segment.
     pub(crate) fn lookup(&self, at: u64) -> TailLookup {
         let chunks = &self.unwritten.lock().chunks;
-        match chunks.partition_point(|chunk| chunk.at <= at).checked_sub(1) {
+        match chunks
+            .partition_point(|chunk| chunk.at <= at)
+            .checked_sub(1)
+        {
             Some(nth) => TailLookup::Memory(chunks[nth].clone()),
-            None => TailLookup::File { up_to: chunks.front().map_or(u64::MAX, |first| first.at) },
+            None => TailLookup::File {
+                up_to: chunks.front().map_or(u64::MAX, |first| first.at),
+            },
         }
     }
 
@@ -147,7 +188,8 @@ impl<F: DiskFile> LogTail<F> {
     ) -> Option<(u64, EntryHeader)> {
         let chunks = &self.unwritten.lock().chunks;
         let header = |chunk: &Chunk| EntryHeader::decode(&chunk.bytes).ok();
-        let count = chunks.partition_point(|chunk| header(chunk).is_some_and(|header| is_early(&header)));
+        let count =
+            chunks.partition_point(|chunk| header(chunk).is_some_and(|header| is_early(&header)));
         let chunk = &chunks[count.checked_sub(1)?];
         Some((chunk.at, header(chunk)?))
     }
@@ -170,7 +212,11 @@ impl<F: DiskFile> LogTail<F> {
         };
         let (at, bytes) = (first.at, unwritten.bytes());
         let is_direct = may_block && bytes >= unwritten.direct_bytes_min;
-        let chunks: Vec<Bytes> = unwritten.chunks.iter().map(|chunk| chunk.bytes.clone()).collect();
+        let chunks: Vec<Bytes> = unwritten
+            .chunks
+            .iter()
+            .map(|chunk| chunk.bytes.clone())
+            .collect();
         drop(unwritten);
 
         let before = last_block.take().filter(|block| block.end() == at);
@@ -210,7 +256,9 @@ fn write_direct<F: DiskFile>(
     at: u64,
 ) -> io::Result<Option<Chunk>> {
     let end = at + chunks.iter().map(|chunk| chunk.len() as u64).sum::<u64>();
-    let start = before.as_ref().map_or(at.next_multiple_of(F::BLOCK_BYTES), |block| block.at);
+    let start = before
+        .as_ref()
+        .map_or(at.next_multiple_of(F::BLOCK_BYTES), |block| block.at);
     if start >= end {
         return Ok(None);
     }
@@ -225,12 +273,21 @@ fn write_direct<F: DiskFile>(
         return Ok(None);
     }
     let last = end - end % F::BLOCK_BYTES;
-    IoSlice::advance_slices(&mut parts, usize::try_from(last - start).map_err(io::Error::other)?);
-    Ok(Some(Chunk { at: last, bytes: leading_bytes(parts, end - last).into() }))
+    IoSlice::advance_slices(
+        &mut parts,
+        usize::try_from(last - start).map_err(io::Error::other)?,
+    );
+    Ok(Some(Chunk {
+        at: last,
+        bytes: leading_bytes(parts, end - last).into(),
+    }))
 }
 
 fn slices<'a>(chunks: impl IntoIterator<Item = &'a Bytes>) -> Vec<IoSlice<'a>> {
-    chunks.into_iter().map(|chunk| IoSlice::new(chunk)).collect()
+    chunks
+        .into_iter()
+        .map(|chunk| IoSlice::new(chunk))
+        .collect()
 }
 
 /// Copies the first `count` bytes of `parts`.
@@ -251,7 +308,10 @@ pub(crate) struct UnsyncedFile<F> {
 
 impl<F> Clone for UnsyncedFile<F> {
     fn clone(&self) -> Self {
-        Self { file: Arc::clone(&self.file), tail: self.tail.clone() }
+        Self {
+            file: Arc::clone(&self.file),
+            tail: self.tail.clone(),
+        }
     }
 }
 
@@ -264,6 +324,8 @@ impl<F: DiskFile> UnsyncedFile<F> {
 
     /// Writes the file's tail, if it has one, for an fsync that follows on this thread.
     pub(crate) fn write_tail(&self) -> io::Result<()> {
-        self.tail.as_ref().map_or(Ok(()), |tail| tail.write_for_sync())
+        self.tail
+            .as_ref()
+            .map_or(Ok(()), |tail| tail.write_for_sync())
     }
 }

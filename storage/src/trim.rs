@@ -66,12 +66,17 @@ impl<D: Disk> Log<D> {
         let too_old = |time: Option<Timestamp>| older_than.is_some_and(|limit| time < Some(limit));
         let mut left = self.bytes();
         let mut outlived = None;
-        for segment in self.segments.iter().take_while(|segment| segment.up_to <= up_to) {
+        for segment in self
+            .segments
+            .iter()
+            .take_while(|segment| segment.up_to <= up_to)
+        {
             left -= segment.end;
             let time = segment.index.time_max();
             let is_last = segment.header.sequence == self.segments.last()?.header.sequence;
             let too_much = !is_last && bytes_max.is_some_and(|bytes_max| left >= bytes_max);
-            let expired = too_old(time) && (!is_last || time.is_some() && self.write_buffer.is_empty());
+            let expired =
+                too_old(time) && (!is_last || time.is_some() && self.write_buffer.is_empty());
             if !(expired || too_much) {
                 break;
             }
@@ -82,16 +87,25 @@ impl<D: Disk> Log<D> {
             if has_records && (too_much || !timeless) {
                 let reason = match outlived {
                     // This segment expires for a different reason, so report it after the earlier ones are deleted.
-                    Some(ExpiredPrefix { reason: TrimReason::Size, .. }) if !too_much && !timeless => break,
+                    Some(ExpiredPrefix {
+                        reason: TrimReason::Size,
+                        ..
+                    }) if !too_much && !timeless => break,
                     // This segment may be too old, but not all earlier ones are.
-                    Some(ExpiredPrefix { reason: TrimReason::Size, .. }) if too_much => TrimReason::Size,
+                    Some(ExpiredPrefix {
+                        reason: TrimReason::Size,
+                        ..
+                    }) if too_much => TrimReason::Size,
                     _ if expired && time.is_some() => TrimReason::Age,
                     _ if too_much => TrimReason::Size,
                     // A segment without records takes the reason of those before it.
                     Some(ExpiredPrefix { reason, .. }) => reason,
                     None => TrimReason::Age,
                 };
-                outlived = Some(ExpiredPrefix { below: segment.next_offset, reason });
+                outlived = Some(ExpiredPrefix {
+                    below: segment.next_offset,
+                    reason,
+                });
             }
         }
         outlived
@@ -119,15 +133,27 @@ impl<D: Disk> Log<D> {
         let file = self.files.get(header.sequence)?;
         file.write_at(&[IoSlice::new(&header.encode())], 0)?;
         self.segments[nth].header = header;
-        let (sequence, first, after) = (header.sequence, header.base_index(), self.durability.tickets);
-        self.pending_start = Some(PendingStart { sequence, first, file, after });
+        let (sequence, first, after) = (
+            header.sequence,
+            header.base_index(),
+            self.durability.tickets,
+        );
+        self.pending_start = Some(PendingStart {
+            sequence,
+            first,
+            file,
+            after,
+        });
         Ok(true)
     }
 
     /// Returns the first entry that [`Log::trim`] would keep, or `None` if it would remove no record.
     #[must_use]
     pub fn first_retained(&self, below: Offset, up_to: Index) -> Option<Index> {
-        let header = &self.segments.get(self.trimmable_count(below, up_to))?.header;
+        let header = &self
+            .segments
+            .get(self.trimmable_count(below, up_to))?
+            .header;
         (header.base_offset > self.start.1).then(|| header.base_index())
     }
 
@@ -139,7 +165,11 @@ impl<D: Disk> Log<D> {
     /// Removes the segments before `sequence`, now that its header durably marks it as the log's start. Recovery
     /// ignores any earlier files that a power cut brings back.
     pub(crate) fn complete_trim(&mut self, sequence: u64) {
-        let Some(nth) = self.segments.iter().position(|segment| segment.header.sequence == sequence) else {
+        let Some(nth) = self
+            .segments
+            .iter()
+            .position(|segment| segment.header.sequence == sequence)
+        else {
             return;
         };
         let header = self.segments[nth].header;
@@ -156,16 +186,30 @@ impl<D: Disk> Log<D> {
             }
         }
         self.trim_report = Some(Box::new(match self.take_trim_report() {
-            Some(earlier) => TrimReport { before: earlier.before, start, bytes: earlier.bytes + bytes },
-            None => TrimReport { before, start, bytes },
+            Some(earlier) => TrimReport {
+                before: earlier.before,
+                start,
+                bytes: earlier.bytes + bytes,
+            },
+            None => TrimReport {
+                before,
+                start,
+                bytes,
+            },
         }));
     }
 
     /// Returns how many leading segments hold no record at or above `below` and no entry at or above `up_to`. Never
     /// counts the last segment.
     fn trimmable_count(&self, below: Offset, up_to: Index) -> usize {
-        let goes = |segment: &crate::segment::Segment| segment.next_offset <= below && segment.up_to <= up_to;
-        let count = self.segments.iter().take_while(|segment| goes(segment)).count();
+        let goes = |segment: &crate::segment::Segment| {
+            segment.next_offset <= below && segment.up_to <= up_to
+        };
+        let count = self
+            .segments
+            .iter()
+            .take_while(|segment| goes(segment))
+            .count();
         count.min(self.segments.len().saturating_sub(1))
     }
 
@@ -197,16 +241,25 @@ impl<D: Disk> Log<D> {
     ///
     /// # Errors
     /// Fails if the log cannot be read.
-    pub fn newest_from(&self, from: Offset, up_to: Offset) -> Result<Option<(Offset, Timestamp)>, ReadError> {
+    pub fn newest_from(
+        &self,
+        from: Offset,
+        up_to: Offset,
+    ) -> Result<Option<(Offset, Timestamp)>, ReadError> {
         match self.newest(up_to)? {
             Some((offset, _)) if offset < from => {
                 let mut newest: Option<(Offset, Timestamp)> = None;
-                let is_newer =
-                    |newest: Option<(Offset, Timestamp)>, time| newest.is_none_or(|(_, of)| of < time);
+                let is_newer = |newest: Option<(Offset, Timestamp)>, time| {
+                    newest.is_none_or(|(_, of)| of < time)
+                };
                 self.search(from, up_to, |header, records| {
                     if is_newer(newest, header.max_timestamp) {
                         for record in records() {
-                            newest = if is_newer(newest, record.1) { Some(record) } else { newest };
+                            newest = if is_newer(newest, record.1) {
+                                Some(record)
+                            } else {
+                                newest
+                            };
                         }
                     }
                     ControlFlow::Continue(())
@@ -244,7 +297,9 @@ impl<D: Disk> Log<D> {
             &dyn Fn() -> vec::IntoIter<OffsetAndTime>,
         ) -> ControlFlow<OffsetAndTime>,
     ) -> Result<Option<OffsetAndTime>, ReadError> {
-        let Some((nth, point)) = self.locate_offset(from.max(self.start.1))? else { return Ok(None) };
+        let Some((nth, point)) = self.locate_offset(from.max(self.start.1))? else {
+            return Ok(None);
+        };
         // Use a single cursor, because a read view has too few index points to restart from.
         let mut cursor = self.cursor_from(nth, point);
         cursor.ahead(SEARCH_BYTES);
@@ -254,7 +309,9 @@ impl<D: Disk> Log<D> {
                 break;
             }
             if step.header.kind == EntryKind::Data && step.header.next_offset() > from {
-                let Ok(header) = BatchHeader::decode(&batch) else { break };
+                let Ok(header) = BatchHeader::decode(&batch) else {
+                    break;
+                };
                 if let ControlFlow::Break(found) = look(&header, &|| records_from(&batch, from)) {
                     return Ok(Some(found));
                 }
@@ -268,9 +325,17 @@ impl<D: Disk> Log<D> {
 type OffsetAndTime = (Offset, Timestamp);
 
 fn records_from(batch: &Bytes, from: Offset) -> vec::IntoIter<OffsetAndTime> {
-    let Ok(view) = BatchView::open(batch) else { return Vec::new().into_iter() };
-    let records = view.records().map_while(Result::ok).map(|record| (record.offset, record.timestamp));
-    records.filter(|(offset, _)| *offset >= from).collect::<Vec<_>>().into_iter()
+    let Ok(view) = BatchView::open(batch) else {
+        return Vec::new().into_iter();
+    };
+    let records = view
+        .records()
+        .map_while(Result::ok)
+        .map(|record| (record.offset, record.timestamp));
+    records
+        .filter(|(offset, _)| *offset >= from)
+        .collect::<Vec<_>>()
+        .into_iter()
 }
 
 /// The read-ahead of a search.

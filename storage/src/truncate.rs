@@ -59,11 +59,16 @@ impl<D: Disk> Log<D> {
         if from > self.last().index {
             return Ok(());
         }
-        self.truncate_written(from).map_err(|source| AppendError { last: self.last(), source })
+        self.truncate_written(from).map_err(|source| AppendError {
+            last: self.last(),
+            source,
+        })
     }
 
     fn truncate_written(&mut self, from: Index) -> io::Result<()> {
-        let Some(nth) = self.segment_of(from) else { return Ok(()) };
+        let Some(nth) = self.segment_of(from) else {
+            return Ok(());
+        };
         let previous_index = Index(from.0 - 1);
         let term = self.term_at(previous_index).unwrap_or_default();
         let previous = EntryId::new(term, previous_index);
@@ -106,7 +111,10 @@ impl<D: Disk> Log<D> {
         membership: Option<Bytes>,
     ) -> Result<(), AppendError> {
         self.write_buffer.clear();
-        let before = std::mem::replace(&mut self.memberships, Memberships::starting_with(membership));
+        let before = std::mem::replace(
+            &mut self.memberships,
+            Memberships::starting_with(membership),
+        );
         let owes = match self.open_segment(0, previous, offset) {
             Ok(()) => false,
             Err(error) if is_out_of_resources(&error) => {
@@ -115,7 +123,10 @@ impl<D: Disk> Log<D> {
             }
             Err(source) => {
                 self.memberships = before;
-                return Err(AppendError { last: self.last(), source });
+                return Err(AppendError {
+                    last: self.last(),
+                    source,
+                });
             }
         };
         self.pending_start = None;
@@ -126,7 +137,9 @@ impl<D: Disk> Log<D> {
         self.durability.last = EntryId::ZERO;
         self.durability.marks.clear();
         if !owes {
-            self.durability.marks.push_back((self.end_position(), previous));
+            self.durability
+                .marks
+                .push_back((self.end_position(), previous));
         }
         Ok(())
     }
@@ -138,11 +151,20 @@ impl<D: Disk> Log<D> {
         self.stop_filling();
         let (written, end) = (self.written_position(), self.end_position());
         let owed = self.pending_segment.get_or_insert_with(|| {
-            Box::new(PendingSegment { dead: Vec::new(), written, end, is_reset: anew })
+            Box::new(PendingSegment {
+                dead: Vec::new(),
+                written,
+                end,
+                is_reset: anew,
+            })
         });
         (owed.written, owed.end) = (written, end);
         owed.is_reset |= anew;
-        owed.dead.extend(self.segments.drain(keep..).map(|segment| segment.header.sequence));
+        owed.dead.extend(
+            self.segments
+                .drain(keep..)
+                .map(|segment| segment.header.sequence),
+        );
         self.sealed = true;
     }
 
@@ -168,7 +190,10 @@ impl<D: Disk> Log<D> {
     /// the first remaining term start at the log's first entry.
     pub(crate) fn move_first_term(&mut self) {
         let first_index = self.start.0.index.next();
-        let gone = self.terms.partition_point(|start| start.index <= first_index).saturating_sub(1);
+        let gone = self
+            .terms
+            .partition_point(|start| start.index <= first_index)
+            .saturating_sub(1);
         self.terms.drain(..gone);
         if let Some(start) = self.terms.first_mut() {
             start.index = start.index.max(first_index);
@@ -177,7 +202,10 @@ impl<D: Disk> Log<D> {
 
     /// Returns the position in `segments` of the segment that holds the entry, if any.
     pub(crate) fn segment_of(&self, index: Index) -> Option<usize> {
-        let nth = self.segments.partition_point(|segment| segment.base_index() <= index).checked_sub(1)?;
+        let nth = self
+            .segments
+            .partition_point(|segment| segment.base_index() <= index)
+            .checked_sub(1)?;
         (index < self.segments[nth].up_to).then_some(nth)
     }
 }

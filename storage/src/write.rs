@@ -48,10 +48,15 @@ impl<D: Disk> Log<D> {
 
     fn write_within(&mut self, limits: Option<&TailLimits>) -> Result<(), AppendError> {
         while let Some((bytes, time_max, place)) = self.write_buffer.first() {
-            let written = self.roll_if_needed(bytes, time_max, place).and_then(|()| self.write_run(limits));
+            let written = self
+                .roll_if_needed(bytes, time_max, place)
+                .and_then(|()| self.write_run(limits));
             if let Err(source) = written {
                 self.write_buffer.clear();
-                return Err(AppendError { last: self.last(), source });
+                return Err(AppendError {
+                    last: self.last(),
+                    source,
+                });
             }
         }
         self.write_buffer.clear();
@@ -60,18 +65,36 @@ impl<D: Disk> Log<D> {
 
     /// Appends as many buffered entries as fit in the last segment, and at least one.
     fn write_run(&mut self, limits: Option<&TailLimits>) -> io::Result<()> {
-        let LogOptions { segment_bytes, segment_ms } = self.options;
-        let Some(active) = self.segments.last_mut() else { return Ok(()) };
+        let LogOptions {
+            segment_bytes,
+            segment_ms,
+        } = self.options;
+        let Some(active) = self.segments.last_mut() else {
+            return Ok(());
+        };
         let (header, at) = (active.header, active.end);
         let free_bytes = segment_bytes.saturating_sub(at);
-        let run =
-            self.write_buffer.run(free_bytes, active.index.time_first(), segment_ms, header.base_offset);
-        grow(&self.files, active, &mut self.filling, at + run.bytes, segment_bytes)?;
+        let run = self.write_buffer.run(
+            free_bytes,
+            active.index.time_first(),
+            segment_ms,
+            header.base_offset,
+        );
+        grow(
+            &self.files,
+            active,
+            &mut self.filling,
+            at + run.bytes,
+            segment_bytes,
+        )?;
         let file = self.files.get(header.sequence)?;
 
         // Small appends are copied, because they would keep much larger socket buffers alive.
         let position = header.position(at + run.bytes);
-        let copy = self.durability.fits_journal(position).then(|| self.write_buffer.copy(&run));
+        let copy = self
+            .durability
+            .fits_journal(position)
+            .then(|| self.write_buffer.copy(&run));
         let chunk = copy.clone().map(|bytes| Chunk { at, bytes });
         if !limits.is_some_and(|limits| self.keep_in_tail(limits, &file, &run, chunk)) {
             self.write_to_file(&file, &run, copy.as_ref())?;
@@ -92,27 +115,47 @@ impl<D: Disk> Log<D> {
         run: &Run,
         copy: Option<Chunk>,
     ) -> bool {
-        let Some(active) = self.segments.last() else { return false };
+        let Some(active) = self.segments.last() else {
+            return false;
+        };
         // A leader's consumers, and its followers, are about to read the entries from the page cache.
         let is_direct = self.is_following && !self.has_consumers.load(Ordering::Relaxed);
-        let is_allowed =
-            if copy.is_some() { self.tail_bytes() + run.bytes <= limits.log_bytes_max } else { is_direct };
+        let is_allowed = if copy.is_some() {
+            self.tail_bytes() + run.bytes <= limits.log_bytes_max
+        } else {
+            is_direct
+        };
         if !is_allowed || !limits.budget.take(run.bytes, copy.is_some()) {
             return false;
         }
-        let create = || Arc::new(LogTail::new(active.header.sequence, Arc::clone(&limits.budget)));
+        let create = || {
+            Arc::new(LogTail::new(
+                active.header.sequence,
+                Arc::clone(&limits.budget),
+            ))
+        };
         let tail = self.tail.get_or_insert_with(create);
-        let direct_bytes_min = if is_direct { limits.direct_bytes_min } else { u64::MAX };
+        let direct_bytes_min = if is_direct {
+            limits.direct_bytes_min
+        } else {
+            u64::MAX
+        };
         match copy {
             Some(chunk) => tail.push(file, [chunk].into_iter(), direct_bytes_min),
-            None => tail.push(file, self.write_buffer.chunks(run, active.end), direct_bytes_min),
+            None => tail.push(
+                file,
+                self.write_buffer.chunks(run, active.end),
+                direct_bytes_min,
+            ),
         }
         true
     }
 
     fn write_to_file(&mut self, file: &D::File, run: &Run, copy: Option<&Bytes>) -> io::Result<()> {
         self.write_tail()?;
-        let Some(active) = self.segments.last_mut() else { return Ok(()) };
+        let Some(active) = self.segments.last_mut() else {
+            return Ok(());
+        };
         let written = match copy {
             Some(bytes) => file.write_at(&[IoSlice::new(bytes)], active.end),
             None => file.write_at(&self.write_buffer.slices(run), active.end),
@@ -128,16 +171,23 @@ impl<D: Disk> Log<D> {
 
     /// Removes the run from the buffer, and adds its entries to the last segment's index.
     fn note_run(&mut self, run: &Run) {
-        let Some(active) = self.segments.last_mut() else { return };
+        let Some(active) = self.segments.last_mut() else {
+            return;
+        };
         active.is_snapshot = self.write_buffer.begins_in_snapshot();
         for entry in self.write_buffer.take(run) {
             let (header, time_max) = (entry.header, entry.time_max);
-            self.drafts.note(active, self.options.segment_bytes, header, entry.payload());
+            self.drafts
+                .note(active, self.options.segment_bytes, header, entry.payload());
             if let Some(payload) = entry.membership() {
                 self.memberships.push(header.id.index, payload);
             }
             active.index.note(&header, active.end, time_max);
-            if self.terms.last().is_none_or(|last| last.term != header.id.term) {
+            if self
+                .terms
+                .last()
+                .is_none_or(|last| last.term != header.id.term)
+            {
                 self.terms.reserve_exact(1);
                 self.terms.push(header.id);
             }

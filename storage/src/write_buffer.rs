@@ -53,13 +53,23 @@ impl BufferedEntry {
     /// Returns the payload as two consecutive parts.
     pub(crate) fn payload(&self) -> [&[u8]; 2] {
         let [first, second] = &self.parts;
-        let first = if self.encoded_header.is_some() { &first[..] } else { &first[HEADER_BYTES..] };
+        let first = if self.encoded_header.is_some() {
+            &first[..]
+        } else {
+            &first[HEADER_BYTES..]
+        };
         [first, second]
     }
 
     /// Returns the entry's encoding in three consecutive parts, of which two may be empty.
     fn encoded(&self) -> [&[u8]; 3] {
-        [self.encoded_header.as_ref().map_or(&[][..], |head| &head[..]), &self.parts[0], &self.parts[1]]
+        [
+            self.encoded_header
+                .as_ref()
+                .map_or(&[][..], |head| &head[..]),
+            &self.parts[0],
+            &self.parts[1],
+        ]
     }
 
     /// Returns a copy of a membership entry's payload, so that it does not keep a larger buffer alive.
@@ -76,9 +86,9 @@ impl EntryPlace {
             EntryKind::Command if Command::stands_before_records(payload, header.base_offset) => {
                 Self::BeforeRecords
             }
-            EntryKind::Snapshot => {
-                Self::Snapshot { begins: matches!(SnapshotPart::head(payload), Some((0, _))) }
-            }
+            EntryKind::Snapshot => Self::Snapshot {
+                begins: matches!(SnapshotPart::head(payload), Some((0, _))),
+            },
             _ => Self::Anywhere,
         }
     }
@@ -99,7 +109,13 @@ impl WriteBuffer {
         let encoded_header = Some(header.encode(&[&payload[0], &payload[1]]));
         let time_max = batch_time_max(header.kind, [&payload[0], &payload[1]]);
         let place = EntryPlace::of(&header, &payload[0]);
-        self.entries.push_back(BufferedEntry { header, time_max, place, encoded_header, parts: payload });
+        self.entries.push_back(BufferedEntry {
+            header,
+            time_max,
+            place,
+            encoded_header,
+            parts: payload,
+        });
     }
 
     /// Buffers an entry that is already encoded. `frame` holds its header and payload.
@@ -107,17 +123,27 @@ impl WriteBuffer {
         let time_max = batch_time_max(header.kind, [&frame[HEADER_BYTES..], &[]]);
         let place = EntryPlace::of(&header, &frame[HEADER_BYTES..]);
         let parts = [frame, Bytes::new()];
-        self.entries.push_back(BufferedEntry { header, time_max, place, encoded_header: None, parts });
+        self.entries.push_back(BufferedEntry {
+            header,
+            time_max,
+            place,
+            encoded_header: None,
+            parts,
+        });
     }
 
     /// Returns the last buffered entry and the offset after it.
     pub(crate) fn end(&self) -> Option<(EntryId, Offset)> {
-        self.entries.back().map(|entry| (entry.header.id, entry.header.next_offset()))
+        self.entries
+            .back()
+            .map(|entry| (entry.header.id, entry.header.next_offset()))
     }
 
     /// Returns the first buffered entry's size, maximum timestamp and placement constraint.
     pub(crate) fn first(&self) -> Option<(u64, Option<Timestamp>, EntryPlace)> {
-        self.entries.front().map(|entry| (entry.header.entry_bytes(), entry.time_max, entry.place))
+        self.entries
+            .front()
+            .map(|entry| (entry.header.entry_bytes(), entry.time_max, entry.place))
     }
 
     /// Returns the longest prefix of the buffered entries that can be written to one segment, and at least one entry.
@@ -137,30 +163,42 @@ impl WriteBuffer {
             let bytes = run.bytes + entry.header.entry_bytes();
             let fits = bytes <= bytes_max
                 && !exceeds_segment_ms(time_first, entry.time_max, segment_ms)
-                && entry.place.allows(base_offset, entry.header.base_offset, in_snapshot);
+                && entry
+                    .place
+                    .allows(base_offset, entry.header.base_offset, in_snapshot);
             if run.count > 0 && !fits {
                 break;
             }
             time_first = time_first.or(entry.time_max);
-            run = Run { count: run.count + 1, bytes };
+            run = Run {
+                count: run.count + 1,
+                bytes,
+            };
         }
         run
     }
 
     /// Returns whether the first buffered entry is part of a snapshot.
     pub(crate) fn begins_in_snapshot(&self) -> bool {
-        matches!(self.entries.front().map(|entry| entry.place), Some(EntryPlace::Snapshot { .. }))
+        matches!(
+            self.entries.front().map(|entry| entry.place),
+            Some(EntryPlace::Snapshot { .. })
+        )
     }
 
     /// Returns the bytes of the first buffered entries, as selected in `run`, for a vectored write.
     pub(crate) fn slices(&self, run: &Run) -> Vec<IoSlice<'_>> {
-        self.parts(run).filter(|part| !part.is_empty()).map(IoSlice::new).collect()
+        self.parts(run)
+            .filter(|part| !part.is_empty())
+            .map(IoSlice::new)
+            .collect()
     }
 
     /// Copies the entries of `run` into one buffer of exactly their size.
     pub(crate) fn copy(&self, run: &Run) -> Bytes {
         let mut bytes = Vec::with_capacity(usize::try_from(run.bytes).unwrap_or_default());
-        self.parts(run).for_each(|part| bytes.extend_from_slice(part));
+        self.parts(run)
+            .for_each(|part| bytes.extend_from_slice(part));
         bytes.into()
     }
 
@@ -179,7 +217,10 @@ impl WriteBuffer {
     }
 
     fn parts(&self, run: &Run) -> impl Iterator<Item = &[u8]> + use<'_> {
-        self.entries.iter().take(run.count).flat_map(BufferedEntry::encoded)
+        self.entries
+            .iter()
+            .take(run.count)
+            .flat_map(BufferedEntry::encoded)
     }
 
     pub(crate) fn take(&mut self, run: &Run) -> impl Iterator<Item = BufferedEntry> + '_ {
@@ -192,7 +233,11 @@ impl WriteBuffer {
 
     /// Removes the buffered entries from `from` onwards.
     pub(crate) fn truncate(&mut self, from: Index) {
-        while self.entries.back().is_some_and(|entry| entry.header.id.index >= from) {
+        while self
+            .entries
+            .back()
+            .is_some_and(|entry| entry.header.id.index >= from)
+        {
             self.entries.pop_back();
         }
     }

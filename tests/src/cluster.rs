@@ -69,7 +69,12 @@ impl Cluster {
                 process: None,
             })
             .collect();
-        Self { program: program.into(), name: name.to_owned(), brokers, dir: None }
+        Self {
+            program: program.into(),
+            name: name.to_owned(),
+            brokers,
+            dir: None,
+        }
     }
 
     /// Makes a broker log to `path` from its next start.
@@ -113,18 +118,40 @@ impl Cluster {
     }
 
     fn start_broker_as(&mut self, node: NodeId, cluster: &str, more: &[&str]) {
-        let peers: Vec<String> =
-            self.nodes().iter().map(|peer| format!("{peer}={}", self.address(*peer))).collect();
+        let peers: Vec<String> = self
+            .nodes()
+            .iter()
+            .map(|peer| format!("{peer}={}", self.address(*peer)))
+            .collect();
         let mut command = Command::new(&self.program);
         let address = self.address(node);
-        command.args(["broker", "--node-id", &node.to_string(), "--cluster", cluster, "--grpc", &address]);
+        command.args([
+            "broker",
+            "--node-id",
+            &node.to_string(),
+            "--cluster",
+            cluster,
+            "--grpc",
+            &address,
+        ]);
         for peer in &peers {
             command.args(["--peer", peer]);
         }
         let broker = self.broker_mut(node);
-        command.arg("--data-dir").arg(&broker.data_dir).args(&broker.extra).args(more);
-        let log = File::options().create(true).append(true).open(&broker.log).expect("a log file");
-        command.stdin(Stdio::null()).stdout(log.try_clone().expect("a second handle")).stderr(log);
+        command
+            .arg("--data-dir")
+            .arg(&broker.data_dir)
+            .args(&broker.extra)
+            .args(more);
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(&broker.log)
+            .expect("a log file");
+        command
+            .stdin(Stdio::null())
+            .stdout(log.try_clone().expect("a second handle"))
+            .stderr(log);
         command.env("RUST_BACKTRACE", "1");
         broker.process = Some(command.spawn().expect("the broker's program can be run"));
     }
@@ -153,7 +180,11 @@ impl Cluster {
     /// Panics if the broker is not running.
     pub fn stop(&mut self, node: NodeId) -> ExitStatus {
         self.signal(node, Signal::TERM);
-        let mut process = self.broker_mut(node).process.take().expect("a running broker");
+        let mut process = self
+            .broker_mut(node)
+            .process
+            .take()
+            .expect("a running broker");
         process.wait().expect("a process of ours can be waited for")
     }
 
@@ -174,7 +205,11 @@ impl Cluster {
 
     /// Returns a broker's exit status, or `None` while it is running.
     pub fn exit_status(&mut self, node: NodeId) -> Option<ExitStatus> {
-        self.broker_mut(node).process.as_mut()?.try_wait().expect("a process of ours can be asked after")
+        self.broker_mut(node)
+            .process
+            .as_mut()?
+            .try_wait()
+            .expect("a process of ours can be asked after")
     }
 
     /// Returns a broker's process id, or `None` if it is not running.
@@ -192,7 +227,10 @@ impl Cluster {
     /// Returns the gRPC addresses of all brokers.
     #[must_use]
     pub fn addresses(&self) -> Vec<String> {
-        self.nodes().into_iter().map(|node| self.address(node)).collect()
+        self.nodes()
+            .into_iter()
+            .map(|node| self.address(node))
+            .collect()
     }
 
     #[must_use]
@@ -220,13 +258,28 @@ impl Cluster {
         let wanted: Vec<String> = topics.iter().map(|&topic| topic.to_owned()).collect();
         wait_for("the cluster to be ready", async || {
             let metadata = client.admin().cluster(wanted.clone()).await.ok()?;
-            let alive = metadata.brokers.iter().filter(|broker| broker.alive).count();
+            let alive = metadata
+                .brokers
+                .iter()
+                .filter(|broker| broker.alive)
+                .count();
             let leads = |partition: &PartitionInfo| {
-                let alive = |node| metadata.brokers.iter().any(|broker| broker.node == node && broker.alive);
+                let alive = |node| {
+                    metadata
+                        .brokers
+                        .iter()
+                        .any(|broker| broker.node == node && broker.alive)
+                };
                 partition.leader_node.is_some_and(alive)
             };
-            let found = wanted.iter().all(|name| metadata.topics.iter().any(|topic| topic.name == *name));
-            let led = metadata.topics.iter().flat_map(|topic| &topic.partitions).all(leads);
+            let found = wanted
+                .iter()
+                .all(|name| metadata.topics.iter().any(|topic| topic.name == *name));
+            let led = metadata
+                .topics
+                .iter()
+                .flat_map(|topic| &topic.partitions)
+                .all(leads);
             (alive == self.brokers.len() && found && led).then_some(metadata)
         })
         .await
@@ -242,15 +295,26 @@ impl Cluster {
     ) -> NodeId {
         wait_for("a leader", async || {
             let metadata = client.admin().cluster(vec![topic.to_owned()]).await.ok()?;
-            let topic = metadata.topics.into_iter().find(|found| found.name == topic)?;
-            let found = topic.partitions.into_iter().find(|found| found.partition == partition)?;
-            found.leader_node.map(NodeId).filter(|leader| accept(*leader))
+            let topic = metadata
+                .topics
+                .into_iter()
+                .find(|found| found.name == topic)?;
+            let found = topic
+                .partitions
+                .into_iter()
+                .find(|found| found.partition == partition)?;
+            found
+                .leader_node
+                .map(NodeId)
+                .filter(|leader| accept(*leader))
         })
         .await
     }
 
     fn signal(&self, node: NodeId, signal: Signal) {
-        let Some(process) = &self.broker(node).process else { return };
+        let Some(process) = &self.broker(node).process else {
+            return;
+        };
         let id = i32::try_from(process.id()).ok().and_then(Pid::from_raw);
         if let Some(id) = id {
             // If the process has already exited, a later wait reports that.
@@ -279,7 +343,10 @@ impl Drop for Cluster {
             return;
         }
         match self.dir.take() {
-            Some(dir) => eprintln!("the brokers' logs and data are kept in {}", dir.keep().display()),
+            Some(dir) => eprintln!(
+                "the brokers' logs and data are kept in {}",
+                dir.keep().display()
+            ),
             // The caller owns the directory and will remove it, so print the logs instead.
             None => {
                 for broker in &self.brokers {

@@ -29,7 +29,10 @@ use support::{Random, frame, messages, mutate, sample};
 use crate::cluster::Cluster;
 use crate::idle;
 
-#[allow(clippy::missing_docs_in_private_items, reason = "shared with the tests of raftline-kafka")]
+#[allow(
+    clippy::missing_docs_in_private_items,
+    reason = "shared with the tests of raftline-kafka"
+)]
 #[path = "../../broker/kafka/tests/wire/support.rs"]
 mod support;
 mod target;
@@ -70,16 +73,26 @@ pub async fn run(program: &str, hostile: Hostile) -> anyhow::Result<()> {
     let node = NodeId(1);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
-    client.admin().set_password(target::USER, &Secret::new(target::PASSWORD), 4096).await?;
+    client
+        .admin()
+        .set_password(target::USER, &Secret::new(target::PASSWORD), 4096)
+        .await?;
     let target = &HostileTarget::find(dir.path(), hostile.listener)?;
     let started = wall_clock();
     let rounds = hostile.frames.div_ceil(ROUND_FRAMES_MAX).max(1);
-    let (mut alone, mut beside_sound, mut beside_hostile) =
-        (RoundTrips::default(), RoundTrips::default(), RoundTrips::default());
+    let (mut alone, mut beside_sound, mut beside_hostile) = (
+        RoundTrips::default(),
+        RoundTrips::default(),
+        RoundTrips::default(),
+    );
     let (mut closed, mut seconds) = (0, 0.0);
     let mut before = None;
     for round in 0..rounds {
-        let part = Hostile { frames: hostile.frames / rounds, seed: hostile.seed + round, ..hostile };
+        let part = Hostile {
+            frames: hostile.frames / rounds,
+            seed: hostile.seed + round,
+            ..hostile
+        };
         let meter = LatencyProbe::start(target)?;
         tokio::time::sleep(QUIET).await;
         meter.stop(&mut alone)?;
@@ -107,25 +120,49 @@ pub async fn run(program: &str, hostile: Hostile) -> anyhow::Result<()> {
     println!("another connection's Metadata, alone:                         {alone}");
     println!("another connection's Metadata, beside as many sound requests: {beside_sound}");
     println!("another connection's Metadata, beside the hostile ones:       {beside_hostile}");
-    let ratio =
-        |part| beside_hostile.percentile(part).as_secs_f64() / beside_sound.percentile(part).as_secs_f64();
-    println!("hostile to sound: p50 {:.2}, p99 {:.2}", ratio(50), ratio(99));
-    println!("resident at most: {} KiB before, {} KiB after", before.peak_kib, after.peak_kib);
+    let ratio = |part| {
+        beside_hostile.percentile(part).as_secs_f64() / beside_sound.percentile(part).as_secs_f64()
+    };
+    println!(
+        "hostile to sound: p50 {:.2}, p99 {:.2}",
+        ratio(50),
+        ratio(99)
+    );
+    println!(
+        "resident at most: {} KiB before, {} KiB after",
+        before.peak_kib, after.peak_kib
+    );
     let grown = after.peak_kib.saturating_sub(before.peak_kib);
-    ensure!(grown <= GROWTH_KIB_MAX, "{grown} KiB more than before, {GROWTH_KIB_MAX} allowed");
+    ensure!(
+        grown <= GROWTH_KIB_MAX,
+        "{grown} KiB more than before, {GROWTH_KIB_MAX} allowed"
+    );
     ensure!(cluster.exit_status(node).is_none(), "the broker ended");
     let log = cluster.log(node);
-    let alarms = log.lines().filter(|line| line.contains("panicked") || line.contains(" ERROR "));
+    let alarms = log
+        .lines()
+        .filter(|line| line.contains("panicked") || line.contains(" ERROR "));
     let alarms: Vec<&str> = alarms.take(3).collect();
     ensure!(alarms.is_empty(), "the broker's log: {alarms:#?}");
-    let closes = log.lines().filter(|line| line.contains("Kafka connection closed")).count();
+    let closes = log
+        .lines()
+        .filter(|line| line.contains("Kafka connection closed"))
+        .count();
     println!("log lines about closed connections: {closes}");
     ensure!(closes > 0 && closed > 0, "the frames were not hostile");
     let lines_max = u64::from(KAFKA_CLOSE_LINES_PER_SECOND) * (started.elapsed().as_secs() + 2);
-    ensure!(closes as u64 <= lines_max, "{closes} lines in the log, {lines_max} allowed");
-    let refusals =
-        log.lines().filter(|line| line.contains("event=") && line.contains(" WARN ")).count() as u64;
-    ensure!(refusals <= 100 * (started.elapsed().as_secs() / 60 + 1), "{refusals} refusals in the log");
+    ensure!(
+        closes as u64 <= lines_max,
+        "{closes} lines in the log, {lines_max} allowed"
+    );
+    let refusals = log
+        .lines()
+        .filter(|line| line.contains("event=") && line.contains(" WARN "))
+        .count() as u64;
+    ensure!(
+        refusals <= 100 * (started.elapsed().as_secs() / 60 + 1),
+        "{refusals} refusals in the log"
+    );
     let status = cluster.stop(node);
     ensure!(status.success(), "the broker ended with {status}");
     println!("green");
@@ -186,10 +223,16 @@ async fn send_from_child_process(
     }
     let this = std::env::current_exe()?;
     let output = tokio::task::spawn_blocking(move || {
-        let yielding = Command::new("chrt").args(["--idle", "0"]).arg(&this).args(&arguments).output();
+        let yielding = Command::new("chrt")
+            .args(["--idle", "0"])
+            .arg(&this)
+            .args(&arguments)
+            .output();
         match yielding {
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                println!("no chrt (util-linux) here: the senders compete with the broker for processors");
+                println!(
+                    "no chrt (util-linux) here: the senders compete with the broker for processors"
+                );
                 Command::new(&this).args(&arguments).output()
             }
             other => other,
@@ -197,8 +240,15 @@ async fn send_from_child_process(
     });
     let output = output.await??;
     let complaint = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "the senders ended with {}: {complaint}", output.status);
-    String::from_utf8(output.stdout)?.trim().parse().context("how many connections were closed")
+    ensure!(
+        output.status.success(),
+        "the senders ended with {}: {complaint}",
+        output.status
+    );
+    String::from_utf8(output.stdout)?
+        .trim()
+        .parse()
+        .context("how many connections were closed")
 }
 
 /// The kind of traffic that the senders generate.
@@ -219,20 +269,28 @@ pub fn send(target: &HostileTarget, hostile: Hostile, frames: Frames) -> u64 {
     let senders: Vec<_> = (0..hostile.connections)
         .map(|nth| {
             let (closed, target) = (Arc::clone(&closed), target.clone());
-            thread::Builder::new().name(format!("hostile-{nth}")).spawn(move || {
-                let mut sender = Sender { target, frames, stream: None, frames_left: 0, closed };
-                let mut rng = Random(hostile.seed.wrapping_mul(1 << 20) + nth);
-                let mut due = wall_clock();
-                for _ in 0..each {
-                    due += pause;
-                    thread::sleep(due.saturating_duration_since(wall_clock()));
-                    let bytes = match frames {
-                        Frames::Valid => sized(&valid_request(&mut rng).frame()),
-                        Frames::Hostile => hostile_bytes(&mut rng),
+            thread::Builder::new()
+                .name(format!("hostile-{nth}"))
+                .spawn(move || {
+                    let mut sender = Sender {
+                        target,
+                        frames,
+                        stream: None,
+                        frames_left: 0,
+                        closed,
                     };
-                    sender.send(&bytes, &mut rng);
-                }
-            })
+                    let mut rng = Random(hostile.seed.wrapping_mul(1 << 20) + nth);
+                    let mut due = wall_clock();
+                    for _ in 0..each {
+                        due += pause;
+                        thread::sleep(due.saturating_duration_since(wall_clock()));
+                        let bytes = match frames {
+                            Frames::Valid => sized(&valid_request(&mut rng).frame()),
+                            Frames::Hostile => hostile_bytes(&mut rng),
+                        };
+                        sender.send(&bytes, &mut rng);
+                    }
+                })
         })
         .collect();
     for sender in senders.into_iter().flatten() {
@@ -258,8 +316,10 @@ impl ValidRequest {
 fn valid_request(rng: &mut Random) -> ValidRequest {
     let all: Vec<Api> = Api::all().collect();
     let api = all[rng.below(all.len())];
-    let versions = usize::try_from(api.last_version() - api.first_version()).expect("versions ascend");
-    let version = api.first_version() + i16::try_from(rng.below(versions + 1)).expect("few versions");
+    let versions =
+        usize::try_from(api.last_version() - api.first_version()).expect("versions ascend");
+    let version =
+        api.first_version() + i16::try_from(rng.below(versions + 1)).expect("few versions");
     let body = match shape(api) {
         Some(shape) => sample(shape, api, version, rng).to_vec(),
         None if api >= Api::ShareFetch => messages::share_request(rng, api, version).to_vec(),
@@ -323,9 +383,11 @@ impl Sender {
             self.stream = match self.frames {
                 Frames::Valid => self.target.connect().ok(),
                 // The broker may already have closed the connection after a corrupt login.
-                Frames::Hostile => {
-                    self.target.connect_misbehaving(rng).or_else(|_| self.target.connect()).ok()
-                }
+                Frames::Hostile => self
+                    .target
+                    .connect_misbehaving(rng)
+                    .or_else(|_| self.target.connect())
+                    .ok(),
             };
         }
         self.frames_left -= 1;
@@ -369,7 +431,10 @@ impl RoundTrips {
     fn percentile(&self, part: usize) -> Duration {
         let mut sorted = self.0.clone();
         sorted.sort_unstable();
-        sorted.get(sorted.len() * part / 100).copied().unwrap_or_default()
+        sorted
+            .get(sorted.len() * part / 100)
+            .copied()
+            .unwrap_or_default()
     }
 }
 
@@ -390,27 +455,32 @@ impl LatencyProbe {
         let mut connection = target.connect()?;
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
-        let asking = thread::Builder::new().name("meter".to_owned()).spawn(move || {
-            let mut took = Vec::new();
-            // Version 1, with an empty topic list.
-            let request = frame(Api::Metadata, 1, &0_i32.to_be_bytes());
-            let size = i32::try_from(request.len()).unwrap_or(i32::MAX);
-            let request = [&size.to_be_bytes()[..], &request].concat();
-            while !stopped.load(Ordering::Relaxed) {
-                let begun = wall_clock();
-                connection.round_trip(&request)?;
-                took.push(begun.elapsed());
-                thread::sleep(Duration::from_millis(2));
-            }
-            Ok(took)
-        })?;
+        let asking = thread::Builder::new()
+            .name("meter".to_owned())
+            .spawn(move || {
+                let mut took = Vec::new();
+                // Version 1, with an empty topic list.
+                let request = frame(Api::Metadata, 1, &0_i32.to_be_bytes());
+                let size = i32::try_from(request.len()).unwrap_or(i32::MAX);
+                let request = [&size.to_be_bytes()[..], &request].concat();
+                while !stopped.load(Ordering::Relaxed) {
+                    let begun = wall_clock();
+                    connection.round_trip(&request)?;
+                    took.push(begun.elapsed());
+                    thread::sleep(Duration::from_millis(2));
+                }
+                Ok(took)
+            })?;
         Ok(Self { stop, asking })
     }
 
     /// Ends the measurement and appends its samples to `to`.
     fn stop(self, to: &mut RoundTrips) -> anyhow::Result<()> {
         self.stop.store(true, Ordering::Relaxed);
-        let asked = self.asking.join().map_err(|_| anyhow::anyhow!("the meter panicked"))?;
+        let asked = self
+            .asking
+            .join()
+            .map_err(|_| anyhow::anyhow!("the meter panicked"))?;
         to.0.extend(asked.context("the well-behaved connection failed")?);
         Ok(())
     }

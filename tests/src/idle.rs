@@ -83,7 +83,9 @@ async fn load(client: &Client, topics: &[String], mib: u64) -> anyhow::Result<()
     let mut tickets = Vec::new();
     for (_, topic) in (0..mib * 1024).zip(topics.iter().cycle()) {
         let partition = PartitionIndex(u32::try_from(tickets.len() % 3).unwrap_or_default());
-        let record = Record::to(topic.as_str()).partition(partition).value(value.clone());
+        let record = Record::to(topic.as_str())
+            .partition(partition)
+            .value(value.clone());
         tickets.push(producer.send(record).await?);
     }
     for ticket in tickets {
@@ -101,7 +103,10 @@ const RECORD_BYTES: usize = 1024;
 async fn wait_for_end_offsets(client: &Client, topics: &[String]) -> anyhow::Result<()> {
     for topic in topics {
         for partition in 0..3 {
-            client.admin().offset(topic, PartitionIndex(partition), StartAt::End).await?;
+            client
+                .admin()
+                .offset(topic, PartitionIndex(partition), StartAt::End)
+                .await?;
         }
     }
     Ok(())
@@ -115,8 +120,11 @@ async fn watch(cluster: &Cluster, idle: IdleOptions, when: &str) -> anyhow::Resu
         idle.watch.as_secs()
     );
     tokio::time::sleep(idle.settle).await;
-    let before =
-        cluster.nodes().into_iter().map(|node| cpu_time(cluster, node)).collect::<Result<Vec<_>, _>>()?;
+    let before = cluster
+        .nodes()
+        .into_iter()
+        .map(|node| cpu_time(cluster, node))
+        .collect::<Result<Vec<_>, _>>()?;
     tokio::time::sleep(idle.watch).await;
     for (node, before) in cluster.nodes().into_iter().zip(before) {
         let used = cpu_time(cluster, node)?.saturating_sub(before);
@@ -140,17 +148,28 @@ pub(crate) struct Memory {
 
 /// Reads a broker's peak memory from `/proc`.
 pub(crate) fn memory(cluster: &Cluster, node: NodeId) -> anyhow::Result<Memory> {
-    Ok(Memory { peak_kib: status_field(&proc_file(cluster, node, "status")?, "VmHWM")? })
+    Ok(Memory {
+        peak_kib: status_field(&proc_file(cluster, node, "status")?, "VmHWM")?,
+    })
 }
 
 fn status_field(status: &str, name: &str) -> anyhow::Result<u64> {
-    let line =
-        status.lines().find_map(|line| line.strip_prefix(name)).with_context(|| format!("no {name}"))?;
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix(name))
+        .with_context(|| format!("no {name}"))?;
     let number = line.trim_start_matches(':').trim().trim_end_matches(" kB");
-    number.parse::<u64>().with_context(|| format!("{name} is {line}"))
+    number
+        .parse::<u64>()
+        .with_context(|| format!("{name} is {line}"))
 }
 
-fn cost(cluster: &Cluster, node: NodeId, used: Duration, watched: Duration) -> anyhow::Result<Cost> {
+fn cost(
+    cluster: &Cluster,
+    node: NodeId,
+    used: Duration,
+    watched: Duration,
+) -> anyhow::Result<Cost> {
     let status = proc_file(cluster, node, "status")?;
     Ok(Cost {
         cpu_percent: used.as_secs_f64() / watched.as_secs_f64() * 100.0,
@@ -163,20 +182,29 @@ fn cost(cluster: &Cluster, node: NodeId, used: Duration, watched: Duration) -> a
 fn cpu_time(cluster: &Cluster, node: NodeId) -> anyhow::Result<Duration> {
     let stat = proc_file(cluster, node, "stat")?;
     // Field 2 is the program's name in parentheses, and may contain spaces. User and system time are fields 14 and 15.
-    let after_name = stat.rsplit_once(')').context("no name in /proc/PID/stat")?.1;
+    let after_name = stat
+        .rsplit_once(')')
+        .context("no name in /proc/PID/stat")?
+        .1;
     let mut fields = after_name.split_whitespace().skip(11);
     let mut next =
         || -> anyhow::Result<u64> { Ok(fields.next().context("a short /proc/PID/stat")?.parse()?) };
     let ticks = next()? + next()?;
     let per_second = rustix::param::clock_ticks_per_second();
-    Ok(Duration::from_nanos(ticks.saturating_mul(1_000_000_000 / per_second)))
+    Ok(Duration::from_nanos(
+        ticks.saturating_mul(1_000_000_000 / per_second),
+    ))
 }
 
 fn proc_file(cluster: &Cluster, node: NodeId, name: &str) -> anyhow::Result<String> {
-    let Some(process) = cluster.process_id(node) else { bail!("broker {node} does not run") };
+    let Some(process) = cluster.process_id(node) else {
+        bail!("broker {node} does not run")
+    };
     let path = format!("/proc/{process}/{name}");
     match fs::read_to_string(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => bail!("{path}: not there; this needs Linux"),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            bail!("{path}: not there; this needs Linux")
+        }
         other => other.context(path),
     }
 }

@@ -18,8 +18,14 @@ impl Input {
     /// Splits `content` at line feeds.
     #[must_use]
     pub fn new(name: &str, content: &[u8]) -> Self {
-        let lines = content.split(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect();
-        Self { name: name.to_owned(), lines }
+        let lines = content
+            .split(|byte| *byte == b'\n')
+            .map(<[u8]>::to_vec)
+            .collect();
+        Self {
+            name: name.to_owned(),
+            lines,
+        }
     }
 
     /// Joins the lines into the original file.
@@ -38,13 +44,20 @@ pub const FOLDER_VARIABLE: &str = "RAFTLINE_LOGHUB";
 pub fn loghub() -> Option<Vec<Input>> {
     let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data/loghub");
     let folder = std::env::var_os(FOLDER_VARIABLE).map_or(beside, PathBuf::from);
-    let mut paths: Vec<PathBuf> =
-        std::fs::read_dir(folder).ok()?.filter_map(|entry| Some(entry.ok()?.path())).collect();
+    let mut paths: Vec<PathBuf> = std::fs::read_dir(folder)
+        .ok()?
+        .filter_map(|entry| Some(entry.ok()?.path()))
+        .collect();
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
     paths.sort();
     let inputs: Vec<Input> = paths
         .iter()
-        .filter_map(|path| Some(Input::new(path.file_stem()?.to_str()?, &std::fs::read(path).ok()?)))
+        .filter_map(|path| {
+            Some(Input::new(
+                path.file_stem()?.to_str()?,
+                &std::fs::read(path).ok()?,
+            ))
+        })
         .collect();
     (!inputs.is_empty()).then_some(inputs)
 }
@@ -84,8 +97,11 @@ fn generate_line(rng: &mut Random, file: u64, line: u64, content: &mut Vec<u8>) 
             content.extend(std::iter::repeat_n(b'x', long));
         }
         _ => {
-            let words =
-                format!("2024-01-01 00:00:{:02} file {file} line {line} value {}", line % 60, rng.any());
+            let words = format!(
+                "2024-01-01 00:00:{:02} file {file} line {line} value {}",
+                line % 60,
+                rng.any()
+            );
             content.extend_from_slice(words.as_bytes());
         }
     }

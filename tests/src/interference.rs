@@ -45,7 +45,11 @@ pub async fn measure_deletion(program: &str, deleting: DeletionOptions) -> anyho
         quiet.push(longest_gap(&client, deleting.watch, async { Ok(()) }).await?);
         let delete = async {
             tokio::time::sleep(deleting.watch / 4).await;
-            client.admin().delete_topic(&doomed).await.context("the topic is deleted")
+            client
+                .admin()
+                .delete_topic(&doomed)
+                .await
+                .context("the topic is deleted")
         };
         beside.push(longest_gap(&client, deleting.watch, delete).await?);
         let (without, with) = (quiet[quiet.len() - 1], beside[beside.len() - 1]);
@@ -61,7 +65,10 @@ pub async fn measure_deletion(program: &str, deleting: DeletionOptions) -> anyho
     for node in cluster.nodes() {
         cluster.stop(node);
     }
-    ensure!(ratio <= 2.0, "the longest gap is {ratio:.2} times as long beside deletions");
+    ensure!(
+        ratio <= 2.0,
+        "the longest gap is {ratio:.2} times as long beside deletions"
+    );
     Ok(())
 }
 
@@ -84,11 +91,17 @@ pub async fn measure_starvation(program: &str, starved: StarvationOptions) -> an
     cluster.wait_until_ready(&client, &[]).await;
     create(&cluster, &client, PACED, 16).await?;
     let before = terms(&client).await?;
-    let loops = (0..starved.loops).map(|_| BusyLoop::start()).collect::<Result<Vec<_>, _>>()?;
+    let loops = (0..starved.loops)
+        .map(|_| BusyLoop::start())
+        .collect::<Result<Vec<_>, _>>()?;
     let acknowledged = produce_at_full_speed(&client, starved.watch).await?;
     drop(loops);
     let after = terms(&client).await?;
-    let changed: u64 = before.iter().zip(&after).map(|(before, after)| after - before).sum();
+    let changed: u64 = before
+        .iter()
+        .zip(&after)
+        .map(|(before, after)| after - before)
+        .sum();
     println!(
         "{} busy loops, {} s: {changed} leader changes over {} partitions, {:.0} records of 1 KiB acknowledged a second",
         starved.loops,
@@ -112,7 +125,12 @@ const PACE: Duration = Duration::from_millis(2);
 /// The maximum number of unacknowledged records in the full-speed load.
 const IN_FLIGHT: usize = 20_000;
 
-async fn create(cluster: &Cluster, client: &Client, name: &str, partitions: u32) -> anyhow::Result<()> {
+async fn create(
+    cluster: &Cluster,
+    client: &Client,
+    name: &str,
+    partitions: u32,
+) -> anyhow::Result<()> {
     let topic = NewTopic::new(name).partitions(partitions).replication(3);
     client.admin().create_topic(&topic).await?;
     cluster.wait_until_ready(client, &[name]).await;
@@ -130,10 +148,16 @@ async fn allocate_segments(
     let mut count = 0;
     for partition in metadata.topics.iter().flat_map(|topic| &topic.partitions) {
         for node in cluster.nodes() {
-            let folder = cluster.data_dir(node).join("groups").join(partition.group.to_string());
+            let folder = cluster
+                .data_dir(node)
+                .join("groups")
+                .join(partition.group.to_string());
             for entry in std::fs::read_dir(&folder)? {
                 let path = entry?.path();
-                if path.extension().is_some_and(|extension| extension == "segment") {
+                if path
+                    .extension()
+                    .is_some_and(|extension| extension == "segment")
+                {
                     reserve(&path, bytes)?;
                     count += 1;
                 }
@@ -167,7 +191,9 @@ async fn longest_gap(
             if begun.elapsed() >= watch {
                 break;
             }
-            let ticket = producer.send(Record::to(PACED).partition(partition).value(value.clone())).await?;
+            let ticket = producer
+                .send(Record::to(PACED).partition(partition).value(value.clone()))
+                .await?;
             let (last, longest) = (Arc::clone(&last), Arc::clone(&longest));
             tokio::spawn(async move {
                 if ticket.await.is_ok() {
@@ -199,7 +225,9 @@ async fn produce_at_full_speed(client: &Client, watch: Duration) -> anyhow::Resu
             break;
         }
         let slot = Arc::clone(&slots).acquire_owned().await?;
-        let ticket = producer.send(Record::to(PACED).partition(partition).value(value.clone())).await?;
+        let ticket = producer
+            .send(Record::to(PACED).partition(partition).value(value.clone()))
+            .await?;
         let (acknowledged, refused) = (Arc::clone(&acknowledged), Arc::clone(&refused));
         tokio::spawn(async move {
             match ticket.await {
@@ -210,7 +238,10 @@ async fn produce_at_full_speed(client: &Client, watch: Duration) -> anyhow::Resu
         });
     }
     producer.close().await?;
-    ensure!(!refused.load(Ordering::Relaxed), "a record was permanently rejected");
+    ensure!(
+        !refused.load(Ordering::Relaxed),
+        "a record was permanently rejected"
+    );
     let count = acknowledged.load(Ordering::Relaxed);
     Ok(f64::from(u32::try_from(count).unwrap_or(u32::MAX)))
 }
@@ -218,7 +249,12 @@ async fn produce_at_full_speed(client: &Client, watch: Duration) -> anyhow::Resu
 /// Returns the Raft term of each partition of the topic that the load writes to.
 async fn terms(client: &Client) -> anyhow::Result<Vec<u64>> {
     let metadata = client.admin().cluster(vec![PACED.to_owned()]).await?;
-    Ok(metadata.topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.term).collect())
+    Ok(metadata
+        .topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .map(|partition| partition.term)
+        .collect())
 }
 
 /// A process that spins on a CPU until this value is dropped.
@@ -228,7 +264,10 @@ impl BusyLoop {
     fn start() -> std::io::Result<Self> {
         let mut command = Command::new("sh");
         command.args(["-c", "while :; do :; done"]);
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
         command.spawn().map(Self)
     }
 }

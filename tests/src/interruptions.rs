@@ -91,7 +91,9 @@ async fn longest_gap(
             if begun.elapsed() >= WATCH {
                 break;
             }
-            let record = Record::to(TOPIC).partition(PartitionIndex(partition)).value("a record");
+            let record = Record::to(TOPIC)
+                .partition(PartitionIndex(partition))
+                .value("a record");
             let ticket = producer.send(record).await?;
             let (last, longest) = (Arc::clone(&last), Arc::clone(&longest));
             tickets.push(tokio::spawn(async move {
@@ -143,8 +145,14 @@ async fn inject(cluster: &mut Cluster, client: &Client, fault: Interruption) -> 
 
 async fn leader(client: &Client) -> anyhow::Result<NodeId> {
     let metadata = client.admin().cluster(vec![TOPIC.to_owned()]).await?;
-    let partition = metadata.topics.first().and_then(|topic| topic.partitions.first());
-    partition.and_then(|partition| partition.leader_node).map(NodeId).context("partition 0 has no leader")
+    let partition = metadata
+        .topics
+        .first()
+        .and_then(|topic| topic.partitions.first());
+    partition
+        .and_then(|partition| partition.leader_node)
+        .map(NodeId)
+        .context("partition 0 has no leader")
 }
 
 #[allow(clippy::disallowed_methods, reason = "it measures a real cluster")]

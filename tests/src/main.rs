@@ -162,13 +162,26 @@ fn main() -> ExitCode {
             with_brokers(async |program| versions::run(Path::new(program), &before).await)
         }
         Command::Hostile(args) => hostile(args.what()),
-        Command::Mutations { essential: true, .. } => mutations(Selection::Essential),
+        Command::Mutations {
+            essential: true, ..
+        } => mutations(Selection::Essential),
         Command::Mutations { names, .. } if names.is_empty() => mutations(Selection::All),
         Command::Mutations { names, .. } => mutations(Selection::Named(&names)),
-        Command::Senders { folder, what, sound } => {
+        Command::Senders {
+            folder,
+            what,
+            sound,
+        } => {
             let target = HostileTarget::find(&folder, what.listener).expect("the broker listens");
-            let frames = if sound { Frames::Valid } else { Frames::Hostile };
-            println!("{}", raftline_tests::hostile::send(&target, what.what(), frames));
+            let frames = if sound {
+                Frames::Valid
+            } else {
+                Frames::Hostile
+            };
+            println!(
+                "{}",
+                raftline_tests::hostile::send(&target, what.what(), frames)
+            );
             ExitCode::SUCCESS
         }
         Command::Broker { arguments } => {
@@ -178,7 +191,10 @@ fn main() -> ExitCode {
 }
 
 fn mutations(choice: Selection<'_>) -> ExitCode {
-    exit_code(runner::run(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), choice))
+    exit_code(runner::run(
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join(".."),
+        choice,
+    ))
 }
 
 fn idle_cost(args: &IdleArgs) -> ExitCode {
@@ -202,7 +218,10 @@ fn deleting(args: &DeletingArgs) -> ExitCode {
 }
 
 fn starved(args: &StarvedArgs) -> ExitCode {
-    let starved = StarvationOptions { loops: args.loops, watch: Duration::from_secs(args.watch) };
+    let starved = StarvationOptions {
+        loops: args.loops,
+        watch: Duration::from_secs(args.watch),
+    };
     with_brokers(async |program| interference::measure_starvation(program, starved).await)
 }
 

@@ -46,7 +46,9 @@ impl Mutant {
     /// Returns the name filter of the tests that must catch this mutant, if there is one.
     #[must_use]
     pub fn tests(&self) -> Option<&str> {
-        self.target().map(|(_, name)| name).filter(|name| !name.is_empty())
+        self.target()
+            .map(|(_, name)| name)
+            .filter(|name| !name.is_empty())
     }
 
     /// Returns the cargo test target and the test name filter for this mutant. An empty filter selects all of the
@@ -55,7 +57,10 @@ impl Mutant {
         let test = self.test.as_deref()?;
         // The target is either `--lib` or `--test NAME`.
         let spaces = if test.starts_with("--test ") { 1 } else { 0 };
-        let end = test.match_indices(' ').nth(spaces).map_or(test.len(), |(at, _)| at);
+        let end = test
+            .match_indices(' ')
+            .nth(spaces)
+            .map_or(test.len(), |(at, _)| at);
         Some((&test[..end], test[end..].trim_start()))
     }
 }
@@ -87,7 +92,9 @@ pub fn read(root: &Path) -> Result<Vec<Mutant>> {
     }
 
     let folder = root.join("tests/mutations");
-    let mut lists = fs::read_dir(&folder)?.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>>>()?;
+    let mut lists = fs::read_dir(&folder)?
+        .map(|entry| Ok(entry?.path()))
+        .collect::<Result<Vec<_>>>()?;
     lists.sort();
     let mut faults: Vec<Mutant> = Vec::new();
     for list in lists {

@@ -6,7 +6,8 @@ use anyhow::ensure;
 use clap::{Args, Subcommand};
 use raftline_proto::access::Resource;
 use raftline_proto::access::{
-    Acl, AclFilter, CLUSTER_NAME, Hosts, Operation, PatternFilter, PatternType, Permission, ResourceType,
+    Acl, AclFilter, CLUSTER_NAME, Hosts, Operation, PatternFilter, PatternType, Permission,
+    ResourceType,
 };
 use serde_json::{Value, json};
 use std::io::Write;
@@ -116,14 +117,35 @@ pub async fn run(common: &GlobalOptions, command: AclCommand) -> anyhow::Result<
             };
             acls.retain(|acl| filter.matches(acl));
         }
-        AclCommand::Test { user, operation, resource: (resource_type, resource_name), host } => {
+        AclCommand::Test {
+            user,
+            operation,
+            resource: (resource_type, resource_name),
+            host,
+        } => {
             let found = admin
-                .test_acl(&user, host, operation, Resource { resource_type, name: &resource_name })
+                .test_acl(
+                    &user,
+                    host,
+                    operation,
+                    Resource {
+                        resource_type,
+                        name: &resource_name,
+                    },
+                )
                 .await?;
             let acl = found.acl.as_ref().map(document);
-            let text = format!("{}: {}\n", if found.allowed { "allowed" } else { "denied" }, found.reason);
+            let text = format!(
+                "{}: {}\n",
+                if found.allowed { "allowed" } else { "denied" },
+                found.reason
+            );
             common.print(&text, &json!({ "allowed": found.allowed, "reason": found.reason, "acl": acl, "enforced": found.enforced }))?;
-            return Ok(if found.allowed { ExitCode::SUCCESS } else { ExitCode::from(DENIED) });
+            return Ok(if found.allowed {
+                ExitCode::SUCCESS
+            } else {
+                ExitCode::from(DENIED)
+            });
         }
     }
     common.print(
@@ -135,19 +157,36 @@ pub async fn run(common: &GlobalOptions, command: AclCommand) -> anyhow::Result<
 
 impl AclArgs {
     fn acls(&self) -> anyhow::Result<Vec<Acl>> {
-        let pattern_type = if self.prefixed { PatternType::Prefixed } else { PatternType::Literal };
-        let permission = if self.deny { Permission::Deny } else { Permission::Allow };
+        let pattern_type = if self.prefixed {
+            PatternType::Prefixed
+        } else {
+            PatternType::Literal
+        };
+        let permission = if self.deny {
+            Permission::Deny
+        } else {
+            Permission::Allow
+        };
         let mut acls = Vec::new();
         for (resource_type, name) in &self.resources {
             for operation in &self.operations {
-                let codes = [resource_type.code(), pattern_type.code(), operation.code(), permission.code()]
-                    .map(i32::from);
+                let codes = [
+                    resource_type.code(),
+                    pattern_type.code(),
+                    operation.code(),
+                    permission.code(),
+                ]
+                .map(i32::from);
                 acls.extend(
-                    self.host.iter().map(|hosts| Acl::from_parts(codes, [name, &self.user, hosts.as_str()])),
+                    self.host
+                        .iter()
+                        .map(|hosts| Acl::from_parts(codes, [name, &self.user, hosts.as_str()])),
                 );
             }
         }
-        acls.into_iter().collect::<Result<_, _>>().map_err(anyhow::Error::msg)
+        acls.into_iter()
+            .collect::<Result<_, _>>()
+            .map_err(anyhow::Error::msg)
     }
 }
 
@@ -164,10 +203,24 @@ fn check_wildcard(Acl { pattern, .. }: &Acl) -> anyhow::Result<()> {
     Ok(())
 }
 
-const COLUMNS: [&str; 7] = ["PERMISSION", "PRINCIPAL", "OPERATION", "TYPE", "NAME", "PATTERN", "HOST"];
+const COLUMNS: [&str; 7] = [
+    "PERMISSION",
+    "PRINCIPAL",
+    "OPERATION",
+    "TYPE",
+    "NAME",
+    "PATTERN",
+    "HOST",
+];
 
 fn row(acl: &Acl) -> Vec<String> {
-    let Acl { pattern, principal, hosts, operation, permission } = acl;
+    let Acl {
+        pattern,
+        principal,
+        hosts,
+        operation,
+        permission,
+    } = acl;
     [
         permission.name(),
         principal,
@@ -182,7 +235,11 @@ fn row(acl: &Acl) -> Vec<String> {
 }
 
 fn document(acl: &Acl) -> Value {
-    COLUMNS.map(str::to_lowercase).into_iter().zip(row(acl)).collect()
+    COLUMNS
+        .map(str::to_lowercase)
+        .into_iter()
+        .zip(row(acl))
+        .collect()
 }
 
 fn principal(text: &str) -> Result<String, &'static str> {

@@ -132,13 +132,22 @@ impl LoadArgs {
                 self.size
             );
         }
-        Ok(load::Values::new(self.size - less..=size_max - less, self.values))
+        Ok(load::Values::new(
+            self.size - less..=size_max - less,
+            self.values,
+        ))
     }
 
     fn targets(&self) -> load::Targets {
         let later = (2..=self.topics).map(|nth| format!("{}-{nth}", self.topic));
-        let topics = std::iter::once(self.topic.clone()).chain(later).map(Arc::from).collect();
-        load::Targets { topics, keys: self.keys }
+        let topics = std::iter::once(self.topic.clone())
+            .chain(later)
+            .map(Arc::from)
+            .collect();
+        load::Targets {
+            topics,
+            keys: self.keys,
+        }
     }
 
     /// Measures the disk's fsync latency if `--disk-dir` was given.
@@ -165,12 +174,16 @@ fn parse_size(text: &str) -> Result<usize, String> {
 }
 
 fn parse_rate(text: &str) -> Result<f64, String> {
-    let rate = text.parse().ok().filter(|rate: &f64| *rate > 0.0 && rate.is_finite());
+    let rate = text
+        .parse()
+        .ok()
+        .filter(|rate: &f64| *rate > 0.0 && rate.is_finite());
     rate.ok_or_else(|| "expected a number of records per second, greater than 0".into())
 }
 
 fn parse_seconds(text: &str) -> Result<f64, String> {
-    let seconds = Some(crate::units::seconds(text)?).filter(|seconds| (0.0..=86_400.0).contains(seconds));
+    let seconds =
+        Some(crate::units::seconds(text)?).filter(|seconds| (0.0..=86_400.0).contains(seconds));
     seconds.ok_or_else(|| "expected 0 to 86400 seconds".into())
 }
 
@@ -197,10 +210,14 @@ async fn ensure_topics(client: &Client, args: &LoadArgs) -> anyhow::Result<Vec<u
 }
 
 async fn ensure_topic(client: &Client, name: &str, args: &LoadArgs) -> anyhow::Result<u32> {
-    let topic = NewTopic::new(name).partitions(args.partitions).replication(args.replication.unwrap_or(0));
+    let topic = NewTopic::new(name)
+        .partitions(args.partitions)
+        .replication(args.replication.unwrap_or(0));
     match client.admin().create_topic(&topic).await {
         Ok(partitions) => Ok(partitions),
-        Err(error) if error.code() == Some(ErrorCode::TopicExists) => partitions_of(client, name).await,
+        Err(error) if error.code() == Some(ErrorCode::TopicExists) => {
+            partitions_of(client, name).await
+        }
         Err(error) if error.code() == Some(ErrorCode::NotAuthorized) => {
             partitions_of(client, name).await.context(error)
         }
@@ -222,7 +239,10 @@ async fn partitions_of(client: &Client, topic: &str) -> anyhow::Result<u32> {
     let metadata = client.admin().cluster(vec![topic.to_owned()]).await?;
     match metadata.topics.into_iter().next() {
         Some(found) if found.error.is_none() => Ok(u32::try_from(found.partitions.len())?),
-        Some(found) => bail!("{}", found.error.map(|error| error.message).unwrap_or_default()),
+        Some(found) => bail!(
+            "{}",
+            found.error.map(|error| error.message).unwrap_or_default()
+        ),
         None => bail!(
             "internal error: the broker's reply has neither metadata nor an error for topic `{topic}`. \
              Check that this CLI and the brokers run the same Raftline version"

@@ -14,7 +14,11 @@ pub struct BrokerArgs {
     #[arg(long, hide = true)]
     exit_with_stdin: bool,
     /// Options of `raftlined`: see `raftline broker --help`.
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARGS")]
+    #[arg(
+        trailing_var_arg = true,
+        allow_hyphen_values = true,
+        value_name = "ARGS"
+    )]
     args: Vec<OsString>,
 }
 
@@ -26,7 +30,10 @@ pub fn run(args: BrokerArgs) -> ExitCode {
             // The parent ends its brokers this way too. A clean stop would wait for peers that are also stopping.
             _ = kill_process(getpid(), Signal::KILL);
         };
-        if let Err(error) = std::thread::Builder::new().name("parent".into()).spawn(watch) {
+        if let Err(error) = std::thread::Builder::new()
+            .name("parent".into())
+            .spawn(watch)
+        {
             crate::output::note(&format!(
                 "error: the broker did not start, because it cannot create a thread: {error}. Check the \
                  free memory and the process limit (ulimit -u)"

@@ -29,7 +29,12 @@ pub struct DevCertArgs {
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=240))]
     nodes: u32,
     /// Names and addresses by which clients reach the brokers.
-    #[arg(long, value_name = "HOST", value_delimiter = ',', default_value = "localhost,127.0.0.1,::1")]
+    #[arg(
+        long,
+        value_name = "HOST",
+        value_delimiter = ',',
+        default_value = "localhost,127.0.0.1,::1"
+    )]
     hosts: Vec<String>,
     /// Client names. Each gets a certificate with the subject CN=NAME.
     #[arg(long, value_name = "NAME", value_delimiter = ',', default_value = "admin,client", value_parser = plain_name)]
@@ -44,10 +49,19 @@ pub struct DevCertArgs {
 /// # Errors
 /// A file already exists or cannot be written.
 pub fn run(common: &GlobalOptions, CertCommand::Dev(args): CertCommand) -> anyhow::Result<()> {
-    let DevCertArgs { out, cluster, nodes, hosts, clients, days } = args;
+    let DevCertArgs {
+        out,
+        cluster,
+        nodes,
+        hosts,
+        clients,
+        days,
+    } = args;
     let authority = Authority::create(&out, Timestamp(clock::wall_ms()), days)?;
     (1..=nodes).try_for_each(|node| authority.issue_node(&cluster, NodeId(node), &hosts))?;
-    clients.iter().try_for_each(|name| authority.issue_client(name))?;
+    clients
+        .iter()
+        .try_for_each(|name| authority.issue_client(name))?;
     let (out, first) = (out.display().to_string(), &clients[0]);
     let text = format!(
         "wrote {out}/ca.pem (the CA certificate). Also wrote a certificate (.pem) and a key (.key) for each \
@@ -67,6 +81,10 @@ pub fn run(common: &GlobalOptions, CertCommand::Dev(args): CertCommand) -> anyho
 
 fn plain_name(text: &str) -> Result<String, &'static str> {
     let is_plain = !text.is_empty()
-        && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
-    is_plain.then(|| text.to_owned()).ok_or("expected letters, digits, dots, underscores or dashes")
+        && text
+            .chars()
+            .all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
+    is_plain
+        .then(|| text.to_owned())
+        .ok_or("expected letters, digits, dots, underscores or dashes")
 }

@@ -2,8 +2,9 @@
 
 use crate::global_options::GlobalOptions;
 use crate::{
-    acl, bench, broker, cert, cluster, consume, context, debug, demo, dev, dlq, explain, generate, group,
-    lock, log, partition, produce, quota, schema, share, table, top, topic, trace, transaction, user,
+    acl, bench, broker, cert, cluster, consume, context, debug, demo, dev, dlq, explain, generate,
+    group, lock, log, partition, produce, quota, schema, share, table, top, topic, trace,
+    transaction, user,
 };
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Parser, Subcommand};
@@ -198,7 +199,10 @@ pub(crate) fn with_kafka_hint(mut error: clap::Error) -> clap::Error {
     {
         error.remove(ContextKind::SuggestedArg);
         error.remove(ContextKind::Usage);
-        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![hint.into()]));
+        error.insert(
+            ContextKind::Suggested,
+            ContextValue::StyledStrs(vec![hint.into()]),
+        );
     }
     error
 }
@@ -208,7 +212,9 @@ fn kafka_hint(flag: &str) -> Option<&'static str> {
         "--bootstrap-server" | "--bootstrap-servers" | "--broker-list" | "--zookeeper" => {
             "use --brokers HOST:PORT, or -b, with a broker's gRPC port (9192 by default) instead of its Kafka port"
         }
-        "--execute" => "leave out --execute: commands take effect at once. To preview a reset, add --dry-run",
+        "--execute" => {
+            "leave out --execute: commands take effect at once. To preview a reset, add --dry-run"
+        }
         "--from-beginning" => "use --from start",
         _ => return None,
     })
@@ -227,12 +233,20 @@ mod tests {
     #[test]
     fn flags_of_kafkas_tools_get_a_hint() {
         for (line, hint) in [
-            ("raftline group reset g --topic t --to-latest --execute", "add --dry-run"),
+            (
+                "raftline group reset g --topic t --to-latest --execute",
+                "add --dry-run",
+            ),
             ("raftline consume t --from-beginning", "use --from start"),
         ] {
-            let error = Cli::command().try_get_matches_from(line.split(' ')).unwrap_err();
+            let error = Cli::command()
+                .try_get_matches_from(line.split(' '))
+                .unwrap_err();
             let text = with_kafka_hint(error).to_string();
-            assert!(text.contains(hint) && text.matches("tip").count() == 1, "{text}");
+            assert!(
+                text.contains(hint) && text.matches("tip").count() == 1,
+                "{text}"
+            );
         }
     }
 
@@ -241,8 +255,12 @@ mod tests {
         let mut commands = vec![Cli::command()];
         let mut missing = Vec::new();
         while let Some(command) = commands.pop() {
-            let bare = command.get_arguments().filter(|it| !it.is_hide_set() && it.get_help().is_none());
-            missing.extend(bare.map(|argument| format!("{} {}", command.get_name(), argument.get_id())));
+            let bare = command
+                .get_arguments()
+                .filter(|it| !it.is_hide_set() && it.get_help().is_none());
+            missing.extend(
+                bare.map(|argument| format!("{} {}", command.get_name(), argument.get_id())),
+            );
             commands.extend(command.get_subcommands().cloned());
         }
         assert_eq!(missing, Vec::<String>::new());
@@ -250,8 +268,15 @@ mod tests {
 
     #[test]
     fn every_list_command_is_also_called_ls() {
-        for command in Cli::command().get_subcommands().filter(|it| it.find_subcommand("list").is_some()) {
-            assert_eq!(command.find_subcommand("ls").map(clap::Command::get_name), Some("list"), "{command}");
+        for command in Cli::command()
+            .get_subcommands()
+            .filter(|it| it.find_subcommand("list").is_some())
+        {
+            assert_eq!(
+                command.find_subcommand("ls").map(clap::Command::get_name),
+                Some("list"),
+                "{command}"
+            );
         }
     }
 }

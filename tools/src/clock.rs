@@ -3,15 +3,23 @@
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Returns the monotonic time, for measurements and deadlines.
-#[allow(clippy::disallowed_methods, reason = "a CLI has no caller that supplies the time")]
+#[allow(
+    clippy::disallowed_methods,
+    reason = "a CLI has no caller that supplies the time"
+)]
 pub fn monotonic() -> Instant {
     Instant::now()
 }
 
 /// Returns the time since the Unix epoch.
-#[allow(clippy::disallowed_methods, reason = "a CLI has no caller that supplies the time")]
+#[allow(
+    clippy::disallowed_methods,
+    reason = "a CLI has no caller that supplies the time"
+)]
 pub fn wall() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
 }
 
 /// Returns the milliseconds since the Unix epoch.

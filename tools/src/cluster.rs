@@ -157,14 +157,24 @@ impl ClusterSnapshot {
     /// Returns the brokers that have been chosen as voters of the metadata group, in ascending order. Some may not be
     /// voting yet.
     fn voters_wanted(&self) -> Vec<u32> {
-        self.metadata.brokers.iter().filter(|broker| broker.voter).map(|broker| broker.node).collect()
+        self.metadata
+            .brokers
+            .iter()
+            .filter(|broker| broker.voter)
+            .map(|broker| broker.node)
+            .collect()
     }
 
     /// Returns the brokers that currently vote in the metadata group, as reported by the online replica with the
     /// highest commit index. While a change of voters is uncommitted, returns the voters from before that change.
     fn voters(&self) -> Vec<u32> {
-        let replicas = self.nodes.values().flatten().flat_map(|status| &status.replicas);
-        let open = replicas.filter(|it| it.group == 0 && it.failure.is_empty() && !it.voters.is_empty());
+        let replicas = self
+            .nodes
+            .values()
+            .flatten()
+            .flat_map(|status| &status.replicas);
+        let open =
+            replicas.filter(|it| it.group == 0 && it.failure.is_empty() && !it.voters.is_empty());
         match open.max_by_key(|replica| replica.commit_index) {
             Some(replica) if replica.voters_before.is_empty() => replica.voters.clone(),
             Some(replica) => replica.voters_before.clone(),
@@ -190,9 +200,16 @@ async fn query_nodes(
     let mut asked = Vec::new();
     for broker in &metadata.brokers {
         let (admin, node) = (admin.clone(), broker.node);
-        let silent = move |_| Err(AdminError::NodeSilent { node, reason: "timed out".into() });
+        let silent = move |_| {
+            Err(AdminError::NodeSilent {
+                node,
+                reason: "timed out".into(),
+            })
+        };
         let status = async move {
-            tokio::time::timeout_at(until, admin.node_status(NodeId(node))).await.unwrap_or_else(silent)
+            tokio::time::timeout_at(until, admin.node_status(NodeId(node)))
+                .await
+                .unwrap_or_else(silent)
         };
         asked.push((node, tokio::spawn(status)));
     }
@@ -221,13 +238,25 @@ pub async fn run(common: &GlobalOptions, command: ClusterCommand) -> anyhow::Res
         ClusterCommand::Drain { node, no_wait } => {
             reassign::run(common, Reassignment::Drain, node, no_wait).await
         }
-        ClusterCommand::Cancel { node } => reassign::run(common, Reassignment::Cancel, node, false).await,
+        ClusterCommand::Cancel { node } => {
+            reassign::run(common, Reassignment::Cancel, node, false).await
+        }
         ClusterCommand::Cordon { node } => membership::set_cordoned(common, node, true).await,
         ClusterCommand::Uncordon { node } => membership::set_cordoned(common, node, false).await,
-        ClusterCommand::Priority { node, priority } => membership::set_priority(common, node, priority).await,
+        ClusterCommand::Priority { node, priority } => {
+            membership::set_priority(common, node, priority).await
+        }
         ClusterCommand::Remove { node } => membership::remove(common, node).await,
-        ClusterCommand::Replace { node, no_wait, accept_loss } => {
-            let removal = if accept_loss { Removal::LostWithRecords } else { Removal::Lost };
+        ClusterCommand::Replace {
+            node,
+            no_wait,
+            accept_loss,
+        } => {
+            let removal = if accept_loss {
+                Removal::LostWithRecords
+            } else {
+                Removal::Lost
+            };
             membership::replace(common, node, removal, no_wait).await
         }
         ClusterCommand::Scale(args) => scale::run(common, &args).await,
@@ -251,9 +280,10 @@ async fn run_bounded(common: &GlobalOptions, command: ClusterCommand) -> anyhow:
         return upgrade::finalize(common, to).await;
     }
     let until = common.deadline();
-    let sight =
-        timeouts::bounded(common, async { take_snapshot(&common.client().await?.admin(), until).await })
-            .await?;
+    let sight = timeouts::bounded(common, async {
+        take_snapshot(&common.client().await?.admin(), until).await
+    })
+    .await?;
     match (command, common.output) {
         (ClusterCommand::Upgrade(_), output) => upgrade::show(&sight, output)?,
         (ClusterCommand::Nodes, OutputFormat::Json) => print_json(&nodes_json(&sight))?,
@@ -301,11 +331,19 @@ pub fn group_name(replica: &ReplicaStatus) -> String {
 }
 
 fn leader_count(status: &NodeStatus) -> usize {
-    status.replicas.iter().filter(|replica| replica.group != 0 && replica.role == "leader").count()
+    status
+        .replicas
+        .iter()
+        .filter(|replica| replica.group != 0 && replica.role == "leader")
+        .count()
 }
 
 fn replica_count(status: &NodeStatus) -> usize {
-    status.replicas.iter().filter(|replica| replica.group != 0).count()
+    status
+        .replicas
+        .iter()
+        .filter(|replica| replica.group != 0)
+        .count()
 }
 
 fn nodes_json(sight: &ClusterSnapshot) -> Value {
@@ -351,15 +389,22 @@ fn nodes_text(sight: &ClusterSnapshot) -> String {
     let brokers = &sight.metadata.brokers;
     let voters = sight.voters();
     let all_vote = brokers.iter().all(|broker| voters.contains(&broker.node));
-    let are_alike = brokers.windows(2).all(|pair| pair[0].leader_priority == pair[1].leader_priority);
+    let are_alike = brokers
+        .windows(2)
+        .all(|pair| pair[0].leader_priority == pair[1].leader_priority);
     let rows: Vec<Vec<String>> = brokers
         .iter()
         .map(|broker| {
             let notes = [
-                (sight.metadata.coordinator_node == Some(broker.node)).then(|| "controller".to_owned()),
+                (sight.metadata.coordinator_node == Some(broker.node))
+                    .then(|| "controller".to_owned()),
                 (voters.contains(&broker.node) && !all_vote).then(|| "voter".to_owned()),
-                (broker.voter && !voters.contains(&broker.node)).then(|| "becoming a voter".to_owned()),
-                broker.leader_priority.filter(|_| !are_alike).map(|priority| format!("priority {priority}")),
+                (broker.voter && !voters.contains(&broker.node))
+                    .then(|| "becoming a voter".to_owned()),
+                broker
+                    .leader_priority
+                    .filter(|_| !are_alike)
+                    .map(|priority| format!("priority {priority}")),
                 broker.rack.as_ref().map(|rack| format!("rack {rack}")),
                 broker.cordoned.then(|| "cordoned".to_owned()),
             ];
@@ -373,14 +418,30 @@ fn nodes_text(sight: &ClusterSnapshot) -> String {
                     output::bytes(status.disk_free_bytes),
                     status.version.clone(),
                 ],
-                Err(_) => ["DOWN".into(), "-".into(), "-".into(), "-".into(), "-".into(), "-".into()],
+                Err(_) => [
+                    "DOWN".into(),
+                    "-".into(),
+                    "-".into(),
+                    "-".into(),
+                    "-".into(),
+                    "-".into(),
+                ],
             });
             row.push(notes.into_iter().flatten().collect::<Vec<_>>().join(", "));
             row
         })
         .collect();
-    let headings =
-        [">NODE", "GRPC", "STATE", ">UP FOR", ">LEADERS", ">REPLICAS", ">DISK FREE", "VERSION", ""];
+    let headings = [
+        ">NODE",
+        "GRPC",
+        "STATE",
+        ">UP FOR",
+        ">LEADERS",
+        ">REPLICAS",
+        ">DISK FREE",
+        "VERSION",
+        "",
+    ];
     table(&headings, &rows)
 }
 
@@ -396,7 +457,10 @@ fn uptime(ms: u64) -> String {
 /// Returns the numbers of topics, partitions and leaderless partitions.
 fn totals(metadata: &ClusterMetadata) -> (usize, usize, usize) {
     let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
-    let leaderless = partitions.clone().filter(|partition| partition.leader_node.is_none()).count();
+    let leaderless = partitions
+        .clone()
+        .filter(|partition| partition.leader_node.is_none())
+        .count();
     (metadata.topics.len(), partitions.count(), leaderless)
 }
 
@@ -426,9 +490,16 @@ fn status_text(sight: &ClusterSnapshot) -> String {
         1 => format!("not healthy: {}", problems[0]),
         count => format!("not healthy: {count} problems, see `raftline cluster health`"),
     };
-    let leaderless =
-        if leaderless == 0 { String::new() } else { format!(", {leaderless} of them without a leader") };
-    let id = if metadata.cluster_id.is_empty() { "not formed yet" } else { &metadata.cluster_id };
+    let leaderless = if leaderless == 0 {
+        String::new()
+    } else {
+        format!(", {leaderless} of them without a leader")
+    };
+    let id = if metadata.cluster_id.is_empty() {
+        "not formed yet"
+    } else {
+        &metadata.cluster_id
+    };
     format!(
         "cluster {} ({id}), {health}\n{topics} topics with {partitions} partitions{leaderless}\n\n{}",
         metadata.cluster_name,

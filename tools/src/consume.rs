@@ -56,7 +56,12 @@ pub struct ConsumeArgs {
     #[arg(long)]
     until_end: bool,
     /// Which records of transactions to read.
-    #[arg(long, value_enum, value_name = "LEVEL", default_value = "read-uncommitted")]
+    #[arg(
+        long,
+        value_enum,
+        value_name = "LEVEL",
+        default_value = "read-uncommitted"
+    )]
     isolation: IsolationArg,
     /// Decode values with their registered schemas and print them as JSON.
     #[arg(long)]
@@ -135,16 +140,26 @@ pub async fn run(common: &GlobalOptions, mut args: ConsumeArgs) -> anyhow::Resul
     if args.number == Some(0) || ends.as_ref().is_some_and(EndOffsets::reached) {
         return Ok(());
     }
-    let config = ConsumerConfig::default().out_of_range(OutOfRange::Fail).isolation(args.isolation());
+    let config = ConsumerConfig::default()
+        .out_of_range(OutOfRange::Fail)
+        .isolation(args.isolation());
     let mut consumer = client.consumer(config);
     for (partition, start) in &starts {
-        let unread = ends.as_ref().is_none_or(|ends| ends.missing.contains_key(partition));
+        let unread = ends
+            .as_ref()
+            .is_none_or(|ends| ends.missing.contains_key(partition));
         if unread {
             consumer.assign(partition.topic.clone(), partition.partition, *start);
         }
     }
-    let mut schemas = args.schema.then(|| SchemaReader::new(client.admin(), args.skip_unreadable));
-    let first = if let StartAt::Offset(first) = args.from { first } else { Offset::ZERO };
+    let mut schemas = args
+        .schema
+        .then(|| SchemaReader::new(client.admin(), args.skip_unreadable));
+    let first = if let StartAt::Offset(first) = args.from {
+        first
+    } else {
+        Offset::ZERO
+    };
     let mut printer = Printer::new(common, &mut args);
     let (mut printed, mut since) = (0, common.began);
     let mut changes = args.topics.watch(&admin, matched.clone());
@@ -165,7 +180,8 @@ pub async fn run(common: &GlobalOptions, mut args: ConsumeArgs) -> anyhow::Resul
         since = Instant::now();
         if let (Err(error), None) = (&next, &ends)
             && let Some(
-                ConsumeError::OffsetOutOfRange { topic, .. } | ConsumeError::TopicReplaced { topic, .. },
+                ConsumeError::OffsetOutOfRange { topic, .. }
+                | ConsumeError::TopicReplaced { topic, .. },
             ) = error.downcast_ref()
             && let Ok(now) = args.topics.lookup(&admin).await
             && matched.follow(now, &mut consumer).contains(topic.as_str())
@@ -247,8 +263,19 @@ impl Printer {
 
     fn print(&mut self, mut record: ConsumedRecord) -> anyhow::Result<()> {
         const FLUSH_AT: usize = 256 << 10;
-        let ConsumedRecord { topic, partition, offset, key, value, .. } = &mut record;
-        for (decoder, (name, bytes)) in self.decoders.into_iter().zip([("key", key), ("value", value)]) {
+        let ConsumedRecord {
+            topic,
+            partition,
+            offset,
+            key,
+            value,
+            ..
+        } = &mut record;
+        for (decoder, (name, bytes)) in self
+            .decoders
+            .into_iter()
+            .zip([("key", key), ("value", value)])
+        {
             if let (Some(decoder), Some(bytes)) = (decoder, bytes) {
                 let (found, needed) = (bytes.len(), decoder.width().unwrap_or_default());
                 let misfit = || {
@@ -264,13 +291,16 @@ impl Printer {
         if self.json {
             let mut document = record_json(&record);
             if self.has_schemas
-                && let Some(value) =
-                    record.value.as_deref().and_then(|value| serde_json::from_slice(value).ok())
+                && let Some(value) = record
+                    .value
+                    .as_deref()
+                    .and_then(|value| serde_json::from_slice(value).ok())
             {
                 document["value"] = value;
             }
             if self.is_terminal {
-                self.out.extend_from_slice(crate::escape::text(&document.to_string()).as_bytes());
+                self.out
+                    .extend_from_slice(crate::escape::text(&document.to_string()).as_bytes());
             } else {
                 serde_json::to_writer(&mut self.out, &document).map_err(io::Error::other)?;
             }
@@ -315,7 +345,10 @@ mod tests {
         assert_eq!(parse_start("start"), Ok(StartAt::Start));
         assert_eq!(parse_start("end"), Ok(StartAt::End));
         assert_eq!(parse_start("17"), Ok(StartAt::Offset(Offset(17))));
-        assert_eq!(parse_start("@1700000000"), Ok(StartAt::Timestamp(Timestamp(1_700_000_000_000))));
+        assert_eq!(
+            parse_start("@1700000000"),
+            Ok(StartAt::Timestamp(Timestamp(1_700_000_000_000)))
+        );
         for text in ["-1", "middle", "@", "@noon", "1.5"] {
             assert!(parse_start(text).is_err(), "{text}");
         }

@@ -66,7 +66,10 @@ struct ContextFile {
 
 /// The forms that a flag's value can take in a manually edited file.
 #[derive(Deserialize)]
-#[serde(untagged, expecting = "expected a string, a list of strings, true or false")]
+#[serde(
+    untagged,
+    expecting = "expected a string, a list of strings, true or false"
+)]
 enum WrittenFlag {
     Text(String),
     List(Vec<String>),
@@ -82,7 +85,10 @@ fn deserialize_contexts<'de, D: serde::Deserializer<'de>>(
         WrittenFlag::Switch(is_on) => (flag, is_on.to_string()),
     };
     let contexts = BTreeMap::<String, BTreeMap<String, WrittenFlag>>::deserialize(deserializer)?;
-    Ok(contexts.into_iter().map(|(name, flags)| (name, flags.into_iter().map(saved).collect())).collect())
+    Ok(contexts
+        .into_iter()
+        .map(|(name, flags)| (name, flags.into_iter().map(saved).collect()))
+        .collect())
 }
 
 /// Runs a subcommand of `raftline context`. `matches` is the whole parsed command line, from which the flags to save
@@ -90,11 +96,17 @@ fn deserialize_contexts<'de, D: serde::Deserializer<'de>>(
 ///
 /// # Errors
 /// The context does not exist, or the file cannot be read or written.
-pub fn run(common: &GlobalOptions, command: ContextCommand, matches: &ArgMatches) -> anyhow::Result<()> {
+pub fn run(
+    common: &GlobalOptions,
+    command: ContextCommand,
+    matches: &ArgMatches,
+) -> anyhow::Result<()> {
     let mut file = ContextFile::read()?;
     for variable in ["RAFTLINE_BROKERS", "RAFTLINE_CONTEXT"] {
         if std::env::var_os(variable).is_some_and(|value| !value.is_empty()) {
-            note(&format!("warning: {variable} is set and overrides the current context"));
+            note(&format!(
+                "warning: {variable} is set and overrides the current context"
+            ));
         }
     }
     let done = match command {
@@ -105,7 +117,10 @@ pub fn run(common: &GlobalOptions, command: ContextCommand, matches: &ArgMatches
                     context use NAME`",
             )?;
             let flags = file.find(&name)?;
-            let text: String = flags.iter().map(|(flag, value)| format!("--{flag} {value}\n")).collect();
+            let text: String = flags
+                .iter()
+                .map(|(flag, value)| format!("--{flag} {value}\n"))
+                .collect();
             return common.print(&text, &json!({ "context": name, "flags": flags }));
         }
         ContextCommand::Create { name } => {
@@ -171,13 +186,23 @@ pub fn command_with_defaults(
     common: &GlobalOptions,
     matches: &ArgMatches,
 ) -> anyhow::Result<Option<clap::Command>> {
-    let source = |id| matches.value_source(id).unwrap_or(ValueSource::DefaultValue);
+    let source = |id| {
+        matches
+            .value_source(id)
+            .unwrap_or(ValueSource::DefaultValue)
+    };
     let named = named(common);
-    if source(BROKERS) > named.as_ref().map_or(ValueSource::DefaultValue, |_| source("context")) {
+    if source(BROKERS)
+        > named
+            .as_ref()
+            .map_or(ValueSource::DefaultValue, |_| source("context"))
+    {
         return Ok(None);
     }
     let mut file = ContextFile::read()?;
-    let Some(name) = named.or(file.current.clone()) else { return Ok(None) };
+    let Some(name) = named.or(file.current.clone()) else {
+        return Ok(None);
+    };
     let (flags, mut grammar) = (file.find(&name)?, Cli::command());
     if source("token_file") == ValueSource::CommandLine {
         // The saved username would take precedence over the token.
@@ -185,21 +210,33 @@ pub fn command_with_defaults(
     }
     for flag in savable() {
         let mut value = flags.remove(&flag);
-        if let Some(path) = value.as_mut().filter(|value| flag != "username" && value.starts_with('~')) {
-            let expanded = files::expand_home(path, std::env::home_dir().as_deref()).map_err(|expected| {
-                anyhow::anyhow!("context `{name}` has the invalid --{flag} `{path}`. Expected {expected}")
-            })?;
+        if let Some(path) = value
+            .as_mut()
+            .filter(|value| flag != "username" && value.starts_with('~'))
+        {
+            let expanded =
+                files::expand_home(path, std::env::home_dir().as_deref()).map_err(|expected| {
+                    anyhow::anyhow!(
+                        "context `{name}` has the invalid --{flag} `{path}`. Expected {expected}"
+                    )
+                })?;
             *path = expanded.display().to_string();
         }
         grammar = grammar.mut_arg(id_of(&flag), |arg| {
             // Ignore the environment, which may describe another cluster.
-            value.into_iter().fold(arg.env(None), clap::Arg::default_value)
+            value
+                .into_iter()
+                .fold(arg.env(None), clap::Arg::default_value)
         });
     }
     ensure!(
         flags.is_empty(),
         "context `{name}` has unsupported keys. Remove `{}` from {}",
-        flags.keys().map(String::as_str).collect::<Vec<_>>().join("`, `"),
+        flags
+            .keys()
+            .map(String::as_str)
+            .collect::<Vec<_>>()
+            .join("`, `"),
         path()?.display()
     );
     Ok(Some(grammar))
@@ -207,13 +244,19 @@ pub fn command_with_defaults(
 
 impl ContextFile {
     fn read() -> anyhow::Result<Self> {
-        let Ok(path) = path() else { return Ok(Self::default()) };
+        let Ok(path) = path() else {
+            return Ok(Self::default());
+        };
         let read = || match std::fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
             bytes => {
                 let text = text::decode(&bytes?)?;
                 toml::from_str(&text).map_err(|error| {
-                    anyhow::anyhow!("{}{}", error.to_string().trim_end(), text::pasted_character_hint(&text))
+                    anyhow::anyhow!(
+                        "{}{}",
+                        error.to_string().trim_end(),
+                        text::pasted_character_hint(&text)
+                    )
                 })
             }
         };
@@ -240,9 +283,9 @@ impl ContextFile {
     }
 
     fn find(&mut self, name: &str) -> anyhow::Result<&mut SavedFlags> {
-        self.contexts
-            .get_mut(name)
-            .with_context(|| format!("context `{name}` does not exist: see `raftline context list`"))
+        self.contexts.get_mut(name).with_context(|| {
+            format!("context `{name}` does not exist: see `raftline context list`")
+        })
     }
 
     fn list(&self, common: &GlobalOptions) -> anyhow::Result<()> {
@@ -253,16 +296,24 @@ impl ContextFile {
                 flags.get(BROKERS).cloned().unwrap_or_default(),
                 if is_current { "current" } else { "" }.into(),
             ];
-            (row, json!({ "context": name, "current": is_current, "flags": flags }))
+            (
+                row,
+                json!({ "context": name, "current": is_current, "flags": flags }),
+            )
         });
         let (rows, documents): (Vec<_>, Vec<_>) = told.unzip();
-        common.print(&table(&["CONTEXT", "BROKERS", ""], &rows), &documents.into())
+        common.print(
+            &table(&["CONTEXT", "BROKERS", ""], &rows),
+            &documents.into(),
+        )
     }
 }
 
 /// Returns the path of the contexts file, following the XDG Base Directory Specification.
 fn path() -> anyhow::Result<PathBuf> {
-    let configured = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    let configured = std::env::var_os("XDG_CONFIG_HOME")
+        .map(PathBuf::from)
+        .filter(|path| path.is_absolute());
     let folder = configured.or_else(|| Some(std::env::home_dir()?.join(".config")));
     Ok(folder
         .context("cannot locate the contexts file: set HOME or XDG_CONFIG_HOME")?
@@ -275,7 +326,12 @@ fn named(common: &GlobalOptions) -> Option<String> {
 
 fn savable() -> Vec<String> {
     let logins = LoginArgs::augment_args(clap::Command::default());
-    logins.get_arguments().filter_map(clap::Arg::get_long).chain([BROKERS]).map(str::to_owned).collect()
+    logins
+        .get_arguments()
+        .filter_map(clap::Arg::get_long)
+        .chain([BROKERS])
+        .map(str::to_owned)
+        .collect()
 }
 
 fn id_of(flag: &str) -> String {
@@ -285,17 +341,26 @@ fn id_of(flag: &str) -> String {
 /// Returns the flags on the command line that a context can save. Paths are made absolute, so that the saved context
 /// works from any directory.
 fn flags_from_command_line(matches: &ArgMatches) -> anyhow::Result<SavedFlags> {
-    let is_given = |flag: &String| matches.value_source(&id_of(flag)) == Some(ValueSource::CommandLine);
+    let is_given =
+        |flag: &String| matches.value_source(&id_of(flag)) == Some(ValueSource::CommandLine);
     let with_value = |flag: String| {
-        let written: Vec<_> =
-            matches.get_raw(&id_of(&flag)).into_iter().flatten().map(|it| it.to_string_lossy()).collect();
+        let written: Vec<_> = matches
+            .get_raw(&id_of(&flag))
+            .into_iter()
+            .flatten()
+            .map(|it| it.to_string_lossy())
+            .collect();
         let value = match matches.try_get_one::<PathBuf>(&id_of(&flag)) {
             Ok(Some(path)) => std::path::absolute(path)?.display().to_string(),
             _ => written.join(","),
         };
         Ok((flag, value))
     };
-    savable().into_iter().filter(is_given).map(with_value).collect()
+    savable()
+        .into_iter()
+        .filter(is_given)
+        .map(with_value)
+        .collect()
 }
 
 const BROKERS: &str = "brokers";

@@ -37,17 +37,26 @@ struct Bundle {
 ///
 /// # Errors
 /// No broker responded, or the archive cannot be written.
-pub async fn run(common: &GlobalOptions, DebugCommand::Bundle { out }: DebugCommand) -> anyhow::Result<()> {
+pub async fn run(
+    common: &GlobalOptions,
+    DebugCommand::Bundle { out }: DebugCommand,
+) -> anyhow::Result<()> {
     let now = jiff::Timestamp::now();
     let name = format!("raftline-{}", now.strftime("%Y%m%dT%H%M%SZ"));
     let path = out.unwrap_or_else(|| format!("{name}.tar.gz").into());
     let cannot = || format!("cannot write {} (--out sets this path)", path.display());
     // A temporary file is readable only by its owner.
-    let mut file =
-        tempfile::NamedTempFile::new_in(path.parent().unwrap_or(Path::new("."))).with_context(cannot)?;
+    let mut file = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(Path::new(".")))
+        .with_context(cannot)?;
     let (admin, mut bundle) = (common.client().await?.admin(), Bundle::default());
     bundle.add_brokers(common, &admin).await?;
-    if timeout_at(Instant::now() + common.timeout(), bundle.add_clients(&admin)).await.is_err() {
+    if timeout_at(
+        Instant::now() + common.timeout(),
+        bundle.add_clients(&admin),
+    )
+    .await
+    .is_err()
+    {
         bundle.missing.push(
             "some ACLs, quotas and consumer groups were not collected, because the brokers \
             did not answer within \
@@ -55,32 +64,57 @@ pub async fn run(common: &GlobalOptions, DebugCommand::Bundle { out }: DebugComm
                 .to_owned(),
         );
     }
-    let missing: String = bundle.missing.iter().map(|line| format!("missing: {line}\n")).collect();
+    let missing: String = bundle
+        .missing
+        .iter()
+        .map(|line| format!("missing: {line}\n"))
+        .collect();
     bundle.files.push((
         "about.txt".to_owned(),
-        format!("Debug bundle created by raftline {} at {now}\n{missing}", env!("CARGO_PKG_VERSION")),
+        format!(
+            "Debug bundle created by raftline {} at {now}\n{missing}",
+            env!("CARGO_PKG_VERSION")
+        ),
     ));
-    bundle.write(&mut file, &name, now.as_second().unsigned_abs()).with_context(cannot)?;
-    file.persist_noclobber(&path).map_err(|failed| failed.error).with_context(cannot)?;
+    bundle
+        .write(&mut file, &name, now.as_second().unsigned_abs())
+        .with_context(cannot)?;
+    file.persist_noclobber(&path)
+        .map_err(|failed| failed.error)
+        .with_context(cannot)?;
     let text = format!(
         "wrote {} files to {}. The archive contains names and addresses, but no records or secrets\n{missing}",
         bundle.files.len(),
         path.display()
     );
-    common.print(&text, &json!({ "file": path.to_string_lossy(), "missing": bundle.missing }))
+    common.print(
+        &text,
+        &json!({ "file": path.to_string_lossy(), "missing": bundle.missing }),
+    )
 }
 
 impl Bundle {
     async fn add_brokers(&mut self, common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
         let sight = take_snapshot(admin, common.deadline()).await?;
-        self.files.push(("health.txt".to_owned(), described(Health::of(&sight))));
-        self.files.push(("cluster.txt".to_owned(), described(&sight.metadata)));
+        self.files
+            .push(("health.txt".to_owned(), described(Health::of(&sight))));
+        self.files
+            .push(("cluster.txt".to_owned(), described(&sight.metadata)));
         for (node, status) in &sight.nodes {
-            self.add(&format!("broker-{node}/replicas.txt"), status.as_ref().map(described));
+            self.add(
+                &format!("broker-{node}/replicas.txt"),
+                status.as_ref().map(described),
+            );
             if status.is_ok() {
-                self.add(&format!("broker-{node}/metrics.txt"), admin.node_metrics(NodeId(*node)).await);
+                self.add(
+                    &format!("broker-{node}/metrics.txt"),
+                    admin.node_metrics(NodeId(*node)).await,
+                );
                 let told = admin.node_diagnostics(NodeId(*node)).await;
-                self.add(&format!("broker-{node}/config.txt"), told.as_ref().map(|it| it.config.clone()));
+                self.add(
+                    &format!("broker-{node}/config.txt"),
+                    told.as_ref().map(|it| it.config.clone()),
+                );
                 self.add(
                     &format!("broker-{node}/log.txt"),
                     told.map(|it| console::strip_ansi_codes(&it.log).into_owned()),
@@ -97,7 +131,10 @@ impl Bundle {
         self.add("groups.txt", groups.as_ref().map(described));
         // Number the files, because a group's name could be an arbitrary path.
         for (nth, listed) in groups.unwrap_or_default().iter().enumerate() {
-            self.add(&format!("groups/{nth}.txt"), admin.describe_group(&listed.group).await.map(described));
+            self.add(
+                &format!("groups/{nth}.txt"),
+                admin.describe_group(&listed.group).await.map(described),
+            );
         }
     }
 

@@ -83,18 +83,31 @@ async fn run_to_verdict(common: &GlobalOptions, args: &DemoArgs) -> anyhow::Resu
     });
     let total_bytes = lines.iter().map(|line| line.len() as u64).sum();
     let mut processes = Processes::start(args.nodes)?;
-    teller.say(&format!("starting {} brokers in {}", args.nodes, processes.folder().display()));
+    teller.say(&format!(
+        "starting {} brokers in {}",
+        args.nodes,
+        processes.folder().display()
+    ));
     if let Some(address) = processes.http() {
-        teller.say(&format!("broker 1 serves metrics during the demo: curl http://{address}/metrics"));
+        teller.say(&format!(
+            "broker 1 serves metrics during the demo: curl http://{address}/metrics"
+        ));
     }
-    let mut stage = Scenario { narrator: &teller, nodes: args.nodes, processes: &mut processes };
+    let mut stage = Scenario {
+        narrator: &teller,
+        nodes: args.nodes,
+        processes: &mut processes,
+    };
     let result = stage.run(&lines, Duration::from_secs(args.spread)).await;
     let act = match result {
         Ok(act) => act,
         Err(error) => {
             let folder = processes.keep();
             return Err(error).with_context(|| {
-                format!("the demo was aborted (its data and logs are kept in {})", folder.display())
+                format!(
+                    "the demo was aborted (its data and logs are kept in {})",
+                    folder.display()
+                )
             });
         }
     };
@@ -121,7 +134,11 @@ async fn run_to_verdict(common: &GlobalOptions, args: &DemoArgs) -> anyhow::Resu
         acknowledged: lines.len() as u64 - failed,
         failed,
         killed_node: act.killed_node,
-        killed_partitions: act.killed_partitions.iter().map(|partition| partition.get()).collect(),
+        killed_partitions: act
+            .killed_partitions
+            .iter()
+            .map(|partition| partition.get())
+            .collect(),
         pause_ms: act.pause_ms(|partition| act.killed_partitions.contains(&partition)),
         pause_others_ms: act.pause_ms(|partition| !act.killed_partitions.contains(&partition)),
         caught_up_ms: act.caught_up.as_secs_f64() * 1000.0,
@@ -135,7 +152,11 @@ async fn run_to_verdict(common: &GlobalOptions, args: &DemoArgs) -> anyhow::Resu
         OutputFormat::Json => print_json(&report)?,
         OutputFormat::Text => teller.print(&report.text()),
     }
-    Ok(if good { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if good {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
 }
 
 /// The observations from one run of the demo.
@@ -151,12 +172,16 @@ struct Observations {
 impl Observations {
     fn failed(&self) -> u64 {
         let fates = self.histories.iter().flat_map(|history| &history.sent);
-        fates.filter(|(_, fate)| !matches!(fate, LineResult::Stored(_))).count() as u64
+        fates
+            .filter(|(_, fate)| !matches!(fate, LineResult::Stored(_)))
+            .count() as u64
     }
 
     fn pause_ms(&self, of: impl Fn(PartitionIndex) -> bool) -> f64 {
         let histories = (0..).map(PartitionIndex).zip(&self.histories);
-        let pauses = histories.filter(|(partition, _)| of(*partition)).map(|(_, history)| history.pause);
+        let pauses = histories
+            .filter(|(partition, _)| of(*partition))
+            .map(|(_, history)| history.pause);
         pauses.max().unwrap_or_default().as_secs_f64() * 1000.0
     }
 }
@@ -168,9 +193,15 @@ struct Scenario<'a> {
 }
 
 impl Scenario<'_> {
-    async fn run(&mut self, lines: &Arc<Vec<Bytes>>, spread: Duration) -> anyhow::Result<Observations> {
+    async fn run(
+        &mut self,
+        lines: &Arc<Vec<Bytes>>,
+        spread: Duration,
+    ) -> anyhow::Result<Observations> {
         let client = self.processes.client().await?;
-        let topic = NewTopic::new(TOPIC).partitions(PARTITIONS).replication(self.nodes.min(REPLICATION_MAX));
+        let topic = NewTopic::new(TOPIC)
+            .partitions(PARTITIONS)
+            .replication(self.nodes.min(REPLICATION_MAX));
         client.admin().create_topic(&topic).await?;
         let total_bytes = lines.iter().map(|line| line.len() as u64).sum();
         self.narrator.say(&format!(
@@ -183,24 +214,38 @@ impl Scenario<'_> {
         let progress = Progress::new(lines.len() as u64);
         let producer = client.producer(ProducerConfig::default());
         let load = Load::start(producer, TOPIC, PARTITIONS, lines.clone(), spread);
-        let (killed_node, killed_partitions) =
-            self.kill(&client, &load, &progress, lines.len() as u64).await?;
-        self.restart(&load, &progress, lines.len() as u64, killed_node).await?;
+        let (killed_node, killed_partitions) = self
+            .kill(&client, &load, &progress, lines.len() as u64)
+            .await?;
+        self.restart(&load, &progress, lines.len() as u64, killed_node)
+            .await?;
         let restarted = clock::monotonic();
         self.wait(&load, &progress, Load::is_finished).await?;
         load.show(&progress);
         progress.finish();
         let histories = load.finish().await?;
         let write_time = began.elapsed();
-        self.narrator.say(&format!("finished producing after {:.1} s", write_time.as_secs_f64()));
+        self.narrator.say(&format!(
+            "finished producing after {:.1} s",
+            write_time.as_secs_f64()
+        ));
         let caught_up = self.catch_up(&client, restarted).await?;
-        self.narrator.say(&format!("broker {killed_node} has caught up; reading everything back"));
+        self.narrator.say(&format!(
+            "broker {killed_node} has caught up; reading everything back"
+        ));
         let mut findings = Findings::default();
         for (partition, history) in (0..).map(PartitionIndex).zip(&histories) {
             let found = verify::read_back(&client, TOPIC, partition).await?;
             verify::compare(history, &found, lines, &mut findings);
         }
-        Ok(Observations { killed_node, killed_partitions, histories, findings, caught_up, write_time })
+        Ok(Observations {
+            killed_node,
+            killed_partitions,
+            histories,
+            findings,
+            caught_up,
+            write_time,
+        })
     }
 
     /// Kills the leader of the busiest partition once a third of the records are acknowledged.
@@ -211,13 +256,21 @@ impl Scenario<'_> {
         progress: &Progress,
         total: u64,
     ) -> anyhow::Result<(u32, BTreeSet<PartitionIndex>)> {
-        self.wait(load, progress, |load| load.counts.acknowledged() >= total / 3 || load.is_finished())
-            .await?;
+        self.wait(load, progress, |load| {
+            load.counts.acknowledged() >= total / 3 || load.is_finished()
+        })
+        .await?;
         let busiest = load.counts.busiest();
         let metadata = client.admin().cluster(vec![TOPIC.into()]).await?;
-        let partitions = metadata.topics.first().map(|topic| topic.partitions.as_slice()).unwrap_or_default();
+        let partitions = metadata
+            .topics
+            .first()
+            .map(|topic| topic.partitions.as_slice())
+            .unwrap_or_default();
         let leader_of = |partition: PartitionIndex| {
-            let found = partitions.iter().find(|info| info.partition == partition.get());
+            let found = partitions
+                .iter()
+                .find(|info| info.partition == partition.get());
             found.and_then(|info| info.leader_node)
         };
         let Some(node) = leader_of(busiest) else {
@@ -226,7 +279,9 @@ impl Scenario<'_> {
                  machine may be overloaded: run the demo again"
             )
         };
-        let led = (0..PARTITIONS).map(PartitionIndex).filter(|partition| leader_of(*partition) == Some(node));
+        let led = (0..PARTITIONS)
+            .map(PartitionIndex)
+            .filter(|partition| leader_of(*partition) == Some(node));
         let led: BTreeSet<PartitionIndex> = led.collect();
         self.processes.kill(node)?;
         let names: Vec<String> = led.iter().map(ToString::to_string).collect();
@@ -247,10 +302,15 @@ impl Scenario<'_> {
         total: u64,
         node: u32,
     ) -> anyhow::Result<()> {
-        self.wait(load, progress, |load| load.counts.acknowledged() >= total / 3 * 2 || load.is_finished())
-            .await?;
+        self.wait(load, progress, |load| {
+            load.counts.acknowledged() >= total / 3 * 2 || load.is_finished()
+        })
+        .await?;
         self.processes.restart(node)?;
-        progress.say(self.narrator, &format!("restarted broker {node} with its existing data"));
+        progress.say(
+            self.narrator,
+            &format!("restarted broker {node} with its existing data"),
+        );
         Ok(())
     }
 
@@ -273,7 +333,8 @@ impl Scenario<'_> {
         loop {
             self.processes.check_running()?;
             let sight =
-                cluster::take_snapshot(&client.admin(), tokio::time::Instant::now() + CATCH_UP_MAX).await?;
+                cluster::take_snapshot(&client.admin(), tokio::time::Instant::now() + CATCH_UP_MAX)
+                    .await?;
             let mut problems = cluster::health::Health::of(&sight).problems;
             if problems.is_empty() && sight.nodes.len() == self.nodes as usize {
                 problems.extend(lagging(&sight));
@@ -302,17 +363,22 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(60);
 /// Describes the replicas that have not yet appended and committed their leader's last entry.
 fn lagging(sight: &cluster::ClusterSnapshot) -> Vec<String> {
     let replicas = || {
-        sight
-            .nodes
-            .values()
-            .flatten()
-            .flat_map(|status| status.replicas.iter().map(move |replica| (status.node, replica)))
+        sight.nodes.values().flatten().flat_map(|status| {
+            status
+                .replicas
+                .iter()
+                .map(move |replica| (status.node, replica))
+        })
     };
     let mut lagging = Vec::new();
     for (_, leader) in replicas().filter(|(_, replica)| replica.role == "leader") {
         for (node, replica) in replicas().filter(|(_, replica)| replica.group == leader.group) {
-            if replica.last_index != leader.last_index || replica.commit_index != leader.last_index {
-                lagging.push(format!("broker {node} is behind in {}", cluster::group_name(leader)));
+            if replica.last_index != leader.last_index || replica.commit_index != leader.last_index
+            {
+                lagging.push(format!(
+                    "broker {node} is behind in {}",
+                    cluster::group_name(leader)
+                ));
             }
         }
     }
@@ -328,6 +394,8 @@ fn compare_replicas(processes: &mut Processes, nodes: u32) -> anyhow::Result<boo
     Ok(comparisons.values().all(|comparison| {
         let mut last = comparison.last.iter().flatten();
         let first = last.next();
-        comparison.difference.is_none() && comparison.damage.is_none() && last.all(|last| Some(last) == first)
+        comparison.difference.is_none()
+            && comparison.damage.is_none()
+            && last.all(|last| Some(last) == first)
     }))
 }

@@ -45,11 +45,14 @@ type Listeners = [String; 5];
 /// A port is in use, or the brokers do not start.
 pub async fn run(common: &GlobalOptions, args: DevArgs) -> anyhow::Result<()> {
     let (mut stops, mut hangup) = (StopSignals::new()?, signal(SignalKind::hangup())?);
-    let addresses =
-        (0..args.nodes).map(|index| listeners(args.port, index)).collect::<anyhow::Result<Vec<_>>>()?;
+    let addresses = (0..args.nodes)
+        .map(|index| listeners(args.port, index))
+        .collect::<anyhow::Result<Vec<_>>>()?;
     let nodes = addresses.iter().map(|[kafka, grpc, http, etcd, redis]| {
-        let own =
-            ["--dev", "--kafka", kafka, "--http", http, "--etcd", etcd, "--redis", redis].map(str::to_owned);
+        let own = [
+            "--dev", "--kafka", kafka, "--http", http, "--etcd", etcd, "--redis", redis,
+        ]
+        .map(str::to_owned);
         (grpc.clone(), [&own[..], &args.flags].concat())
     });
     let mut processes = Processes::start_at("dev", args.data_dir.clone(), nodes.collect())?;
@@ -67,9 +70,13 @@ pub async fn run(common: &GlobalOptions, args: DevArgs) -> anyhow::Result<()> {
 
 fn listeners(port: u32, index: u32) -> anyhow::Result<Listeners> {
     if port == 0 {
-        return free_addresses(5)?.try_into().ok().context("cannot find free ports");
+        return free_addresses(5)?
+            .try_into()
+            .ok()
+            .context("cannot find free ports");
     }
-    let addresses = [0, 100, 200, 300, 400].map(|above| format!("127.0.0.1:{}", port + above + index));
+    let addresses =
+        [0, 100, 200, 300, 400].map(|above| format!("127.0.0.1:{}", port + above + index));
     for address in &addresses {
         // Check that the port is free, or another cluster on it would be mistaken for this one.
         std::net::TcpListener::bind(address).with_context(|| {
@@ -99,20 +106,37 @@ fn print_banner(
         (row, json!({ "node": node, "kafka": kafka, "grpc": grpc, "http": http, "etcd": etcd, "redis": redis, "pid": pid }))
     });
     let (rows, nodes): (Vec<_>, Vec<_>) = described.unzip();
-    let (brokers, folder) = (processes.addresses().join(","), processes.folder().display().to_string());
+    let (brokers, folder) = (
+        processes.addresses().join(","),
+        processes.folder().display().to_string(),
+    );
     let text = format!(
         "The cluster is ready, on loopback and without authentication. Data and logs are in {folder}\n\n{}\n\
          Try next, in another terminal:\n  export RAFTLINE_BROKERS={brokers}\n  seq 1000 | raftline produce events\n  \
          raftline cluster health --watch\n\nEach HTTP address has a console for your browser at /console.\n\
          A broker that you kill comes back after {} s. Ctrl-C stops all brokers{}.\n",
-        table(&[">NODE", "KAFKA", "GRPC", "HTTP", "ETCD", "REDIS", ">PID"], &rows),
+        table(
+            &[">NODE", "KAFKA", "GRPC", "HTTP", "ETCD", "REDIS", ">PID"],
+            &rows
+        ),
         args.restart_after,
-        if args.data_dir.is_some() { "" } else { ", and removes the data" }
+        if args.data_dir.is_some() {
+            ""
+        } else {
+            ", and removes the data"
+        }
     );
-    common.print(&text, &json!({ "event": "ready", "brokers": brokers, "folder": folder, "nodes": nodes }))
+    common.print(
+        &text,
+        &json!({ "event": "ready", "brokers": brokers, "folder": folder, "nodes": nodes }),
+    )
 }
 
-async fn supervise(common: &GlobalOptions, args: &DevArgs, processes: &mut Processes) -> anyhow::Result<()> {
+async fn supervise(
+    common: &GlobalOptions,
+    args: &DevArgs,
+    processes: &mut Processes,
+) -> anyhow::Result<()> {
     let mut due = BTreeMap::new();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -120,7 +144,10 @@ async fn supervise(common: &GlobalOptions, args: &DevArgs, processes: &mut Proce
             let event = match due.get(&node) {
                 None if processes.pid(node).is_none() => {
                     processes.kill(node)?;
-                    due.insert(node, Instant::now() + Duration::from_secs(args.restart_after));
+                    due.insert(
+                        node,
+                        Instant::now() + Duration::from_secs(args.restart_after),
+                    );
                     "ended"
                 }
                 Some(at) if *at <= Instant::now() => {
@@ -135,7 +162,10 @@ async fn supervise(common: &GlobalOptions, args: &DevArgs, processes: &mut Proce
                 Some(pid) => format!("broker {node} has {event}: process {pid}\n"),
                 None => format!(
                     "broker {node} has exited. If you did not stop it yourself, see {}\n",
-                    processes.folder().join(format!("node-{node}.log")).display()
+                    processes
+                        .folder()
+                        .join(format!("node-{node}.log"))
+                        .display()
                 ),
             };
             common.print(&text, &json!({ "event": event, "node": node, "pid": pid }))?;

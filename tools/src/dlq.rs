@@ -60,8 +60,10 @@ pub async fn run(common: &GlobalOptions, command: DlqCommand) -> anyhow::Result<
 }
 
 async fn list_topics(common: &GlobalOptions, client: &Client) -> anyhow::Result<()> {
-    let (progress, mut topics) =
-        (RedriveProgress::read(common, client).await?, client.admin().cluster(Vec::new()).await?.topics);
+    let (progress, mut topics) = (
+        RedriveProgress::read(common, client).await?,
+        client.admin().cluster(Vec::new()).await?.topics,
+    );
     topics.retain(|topic| topic.name.starts_with(DEAD_LETTER_PREFIX));
     topics.sort_by(|one, other| one.name.cmp(&other.name));
     let (mut rows, mut documents) = (Vec::new(), Vec::new());
@@ -72,7 +74,10 @@ async fn list_topics(common: &GlobalOptions, client: &Client) -> anyhow::Result<
         documents.push(json!({ "topic": topic.name, "letters": letters, "not_redriven": waiting }));
         rows.push(vec![topic.name, letters.to_string(), waiting.to_string()]);
     }
-    common.print(&table(&["TOPIC", ">LETTERS", ">NOT REDRIVEN"], &rows), &documents.into())
+    common.print(
+        &table(&["TOPIC", ">LETTERS", ">NOT REDRIVEN"], &rows),
+        &documents.into(),
+    )
 }
 
 async fn list_letters(
@@ -82,10 +87,19 @@ async fn list_letters(
     args: &LetterListArgs,
 ) -> anyhow::Result<()> {
     let (mut rows, mut documents) = (Vec::new(), Vec::new());
-    'partitions: for found in RedriveProgress::read(common, client).await?.partitions(client, topic).await? {
+    'partitions: for found in RedriveProgress::read(common, client)
+        .await?
+        .partitions(client, topic)
+        .await?
+    {
         let offsets = if args.all { found.start } else { found.next }..found.end;
-        let mut reader =
-            RangeReader::new(common, client, &found.partition, offsets, Isolation::ReadUncommitted);
+        let mut reader = RangeReader::new(
+            common,
+            client,
+            &found.partition,
+            offsets,
+            Isolation::ReadUncommitted,
+        );
         while let Some(letter) = reader.next().await? {
             if args.group.is_some() && letter::header(&letter, "group") != args.group.as_deref() {
                 continue;
@@ -102,7 +116,15 @@ async fn list_letters(
             documents.push(letter_json(&letter, is_redriven));
         }
     }
-    let headings = ["LETTER", "TIME", "GROUP", "SOURCE", ">DELIVERIES", "REDRIVEN", "CAUSE"];
+    let headings = [
+        "LETTER",
+        "TIME",
+        "GROUP",
+        "SOURCE",
+        ">DELIVERIES",
+        "REDRIVEN",
+        "CAUSE",
+    ];
     common.print(&table(&headings, &rows), &documents.into())
 }
 

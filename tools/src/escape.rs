@@ -13,9 +13,14 @@ pub(crate) fn is_unsafe(character: char) -> bool {
 /// inside a JSON or Protobuf string. Tabs and line endings are kept.
 pub(crate) fn text(text: &str) -> Cow<'_, str> {
     let needs_escape = |position: usize, character: char| {
-        is_unsafe(character) && !matches!(character, '\n' | '\t') && !text[position..].starts_with("\r\n")
+        is_unsafe(character)
+            && !matches!(character, '\n' | '\t')
+            && !text[position..].starts_with("\r\n")
     };
-    if !text.char_indices().any(|(position, character)| needs_escape(position, character)) {
+    if !text
+        .char_indices()
+        .any(|(position, character)| needs_escape(position, character))
+    {
         return Cow::Borrowed(text);
     }
     let mut escaped = String::new();
@@ -44,7 +49,10 @@ mod tests {
     #[test]
     fn escapes_only_terminal_control_characters() {
         assert_eq!(text("Köln\t😀\r\n\\"), "Köln\t😀\r\n\\");
-        assert_eq!(text("\x1b[2J\u{9b}a\rb\x07\u{202e}"), r"\u001b[2J\u009ba\u000db\u0007\u202e");
+        assert_eq!(
+            text("\x1b[2J\u{9b}a\rb\x07\u{202e}"),
+            r"\u001b[2J\u009ba\u000db\u0007\u202e"
+        );
         let mut out = Vec::new();
         append_bytes(b"a\x9b\x1b\xc3\xb6", &mut out);
         assert_eq!(out, r"a\x9b\u001bö".as_bytes());
@@ -54,7 +62,10 @@ mod tests {
     fn escaping_preserves_json_values() {
         let document = serde_json::json!({ "name": "\\\u{9b}\x7f\x1b\u{202e}" });
         let escaped = text(&document.to_string()).into_owned();
-        assert!(escaped.is_ascii() && !escaped.contains(is_unsafe), "{escaped}");
+        assert!(
+            escaped.is_ascii() && !escaped.contains(is_unsafe),
+            "{escaped}"
+        );
         assert_eq!(escaped.parse::<serde_json::Value>().unwrap(), document);
     }
 }

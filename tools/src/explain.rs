@@ -73,8 +73,15 @@ pub async fn run(common: &GlobalOptions, command: ExplainCommand) -> anyhow::Res
         }
         ExplainCommand::Unhealthy => unhealthy(&take_snapshot(&admin, common.deadline()).await?),
     };
-    let evidence: String = found.evidence.iter().map(|line| format!("  {}\n", printable(line))).collect();
-    common.print(&format!("{}.\n{evidence}", printable(&found.sentence)), &serde_json::to_value(&found)?)
+    let evidence: String = found
+        .evidence
+        .iter()
+        .map(|line| format!("  {}\n", printable(line)))
+        .collect();
+    common.print(
+        &format!("{}.\n{evidence}", printable(&found.sentence)),
+        &serde_json::to_value(&found)?,
+    )
 }
 
 async fn of_partition(
@@ -104,11 +111,19 @@ fn unhealthy(sight: &ClusterSnapshot) -> Explanation {
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|it| (&*topic.name, it)))
         .collect();
-    let leaderless: Vec<_> = all.iter().filter(|(_, it)| it.leader_node.is_none()).collect();
-    let down: Vec<u32> =
-        sight.nodes.iter().filter(|(_, status)| status.is_err()).map(|(node, _)| *node).collect();
-    let (cause, sentence) = if let Some((topic, first)) =
-        leaderless.iter().min_by_key(|(topic, _)| topic.starts_with("__"))
+    let leaderless: Vec<_> = all
+        .iter()
+        .filter(|(_, it)| it.leader_node.is_none())
+        .collect();
+    let down: Vec<u32> = sight
+        .nodes
+        .iter()
+        .filter(|(_, status)| status.is_err())
+        .map(|(node, _)| *node)
+        .collect();
+    let (cause, sentence) = if let Some((topic, first)) = leaderless
+        .iter()
+        .min_by_key(|(topic, _)| topic.starts_with("__"))
     {
         (
             "no-leader",
@@ -120,7 +135,10 @@ fn unhealthy(sight: &ClusterSnapshot) -> Explanation {
             ),
         )
     } else if !down.is_empty() {
-        let lacking = all.iter().filter(|(_, it)| it.replicas.iter().any(|node| down.contains(node))).count();
+        let lacking = all
+            .iter()
+            .filter(|(_, it)| it.replicas.iter().any(|node| down.contains(node)))
+            .count();
         let (who, verb) = (brokers(&down), if down.len() == 1 { "is" } else { "are" });
         (
             "broker-down",
@@ -131,11 +149,20 @@ fn unhealthy(sight: &ClusterSnapshot) -> Explanation {
             ),
         )
     } else if let Some(first) = problems.first() {
-        ("broker-unwell", format!("Every broker is up and every partition has a leader, but {first}"))
+        (
+            "broker-unwell",
+            format!("Every broker is up and every partition has a leader, but {first}"),
+        )
     } else {
         ("none", "The cluster is healthy: every broker is up, and every partition has a leader and all its replicas".to_owned())
     };
-    let evidence =
-        problems.into_iter().chain(warnings.iter().map(|warning| format!("warning: {warning}"))).collect();
-    Explanation { cause, sentence, evidence }
+    let evidence = problems
+        .into_iter()
+        .chain(warnings.iter().map(|warning| format!("warning: {warning}")))
+        .collect();
+    Explanation {
+        cause,
+        sentence,
+        evidence,
+    }
 }

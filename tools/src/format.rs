@@ -93,7 +93,12 @@ impl Format {
         self.print_with(record, crate::escape::append_bytes, out);
     }
 
-    fn print_with(&self, record: &ConsumedRecord, append: impl Fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
+    fn print_with(
+        &self,
+        record: &ConsumedRecord,
+        append: impl Fn(&[u8], &mut Vec<u8>),
+        out: &mut Vec<u8>,
+    ) {
         for part in &self.parts {
             match part {
                 Part::Text(text) => out.extend_from_slice(text),
@@ -139,7 +144,10 @@ fn part_of(letter: char) -> Option<Part> {
 pub fn parse_delimiter(text: &str) -> Result<Bytes, String> {
     match Format::parse(&text.replace('%', "%%")).map(|mut format| format.parts.pop()) {
         Ok(Some(Part::Text(delimiter))) => Ok(delimiter.into()),
-        _ => Err(r"expected non-empty text, in which the only escapes are \n \r \t \0 \\ and \xHH".into()),
+        _ => Err(
+            r"expected non-empty text, in which the only escapes are \n \r \t \0 \\ and \xHH"
+                .into(),
+        ),
     }
 }
 
@@ -151,21 +159,36 @@ fn escaped(rest: &mut std::str::Chars<'_>) -> Result<u8, String> {
         Some('0') => Ok(0),
         Some('\\') => Ok(b'\\'),
         Some('x') => {
-            let digits: String = rest.by_ref().take(2).take_while(char::is_ascii_hexdigit).collect();
-            let byte = u8::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 2);
+            let digits: String = rest
+                .by_ref()
+                .take(2)
+                .take_while(char::is_ascii_hexdigit)
+                .collect();
+            let byte = u8::from_str_radix(&digits, 16)
+                .ok()
+                .filter(|_| digits.len() == 2);
             byte.ok_or_else(|| {
-                format!("`\\x{digits}` is incomplete: `\\x` needs two hexadecimal digits, as in `\\x1f`")
+                format!(
+                    "`\\x{digits}` is incomplete: `\\x` needs two hexadecimal digits, as in `\\x1f`"
+                )
             })
         }
-        Some(other) => Err(format!(r"`\{other}` is not a valid escape: use \n \r \t \0 \\ or \xHH")),
+        Some(other) => Err(format!(
+            r"`\{other}` is not a valid escape: use \n \r \t \0 \\ or \xHH"
+        )),
         None => Err(r"the format ends with a single `\`. To print a backslash, write \\".into()),
     }
 }
 
-const _: () = assert!(LINE_BYTES_MAX <= i32::MAX as usize, "a value's length fits %R");
+const _: () = assert!(
+    LINE_BYTES_MAX <= i32::MAX as usize,
+    "a value's length fits %R"
+);
 
 fn length(bytes: Option<&[u8]>) -> i64 {
-    bytes.map_or(-1, |bytes| i64::try_from(bytes.len()).expect("a record is no longer than a batch"))
+    bytes.map_or(-1, |bytes| {
+        i64::try_from(bytes.len()).expect("a record is no longer than a batch")
+    })
 }
 
 fn number(out: &mut Vec<u8>, number: i64) {
@@ -208,7 +231,8 @@ pub(crate) fn put_bytes(document: &mut Value, name: &str, bytes: Option<&[u8]>) 
         None => document[name] = Value::Null,
         Some(Ok(text)) => document[name] = text.into(),
         Some(Err(_)) => {
-            document[format!("{name}_base64")] = BASE64_STANDARD.encode(bytes.unwrap_or_default()).into()
+            document[format!("{name}_base64")] =
+                BASE64_STANDARD.encode(bytes.unwrap_or_default()).into()
         }
     }
 }
@@ -221,8 +245,10 @@ mod tests {
     use raftline_proto::time::Timestamp;
 
     fn record() -> ConsumedRecord {
-        let header =
-            |name: &str, value: &'static [u8]| Header { name: name.into(), value: Some(value.into()) };
+        let header = |name: &str, value: &'static [u8]| Header {
+            name: name.into(),
+            value: Some(value.into()),
+        };
         ConsumedRecord {
             topic: "orders".into(),
             partition: PartitionIndex(2),
@@ -236,7 +262,9 @@ mod tests {
 
     fn check(format: &str, expected: &[u8]) {
         let mut out = Vec::new();
-        Format::parse(format).expect(format).print(&record(), &mut out);
+        Format::parse(format)
+            .expect(format)
+            .print(&record(), &mut out);
         assert_eq!(out, expected, "{format}");
     }
 

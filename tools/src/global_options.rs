@@ -34,7 +34,14 @@ pub struct GlobalOptions {
     )]
     pub context: Option<String>,
     /// Output format. Diagnostics always go to stderr.
-    #[arg(short, long, global = true, help_heading = "Global options", value_enum, default_value_t)]
+    #[arg(
+        short,
+        long,
+        global = true,
+        help_heading = "Global options",
+        value_enum,
+        default_value_t
+    )]
     pub output: OutputFormat,
     /// How long to wait for the cluster: seconds, or a duration such as 2m. `produce` waits this long for each record.
     /// `consume` waits this long for a reachable broker, but indefinitely for new records.
@@ -61,7 +68,9 @@ impl GlobalOptions {
     /// Returns the time that remains of `--timeout`, but never less than half of it. Long-running commands use this as
     /// their timeout once they have connected.
     pub fn time_left(&self) -> Duration {
-        self.deadline().saturating_duration_since(Instant::now()).max(self.timeout() / 2)
+        self.deadline()
+            .saturating_duration_since(Instant::now())
+            .max(self.timeout() / 2)
     }
 
     /// Prints `text` or `document`, depending on the output format.
@@ -83,9 +92,15 @@ impl GlobalOptions {
         let timeout = self.timeout();
         let usual = self.login.client_config()?;
         let connect_timeout = request_timeout(timeout).min(usual.connect_timeout);
-        let config = usual.request_timeout(request_timeout(timeout)).connect_timeout(connect_timeout);
-        let problem =
-            || self.login.certificate_problem().map(|problem| format!("\n{problem}")).unwrap_or_default();
+        let config = usual
+            .request_timeout(request_timeout(timeout))
+            .connect_timeout(connect_timeout);
+        let problem = || {
+            self.login
+                .certificate_problem()
+                .map(|problem| format!("\n{problem}"))
+                .unwrap_or_default()
+        };
         Client::connect(self.brokers.clone(), config).await.map_err(|error| match error {
             // The broker is up in this case, and the message has its own advice.
             ConnectError::Unreachable { tried } if tried.to_string().contains("does not answer in TLS") => {
@@ -131,7 +146,8 @@ pub(crate) fn is_access_error(error: &anyhow::Error) -> bool {
 }
 
 fn parse_timeout(text: &str) -> Result<f64, String> {
-    let seconds = Some(crate::units::seconds(text)?).filter(|seconds| *seconds > 0.0 && *seconds <= 86_400.0);
+    let seconds =
+        Some(crate::units::seconds(text)?).filter(|seconds| *seconds > 0.0 && *seconds <= 86_400.0);
     seconds.ok_or_else(|| "expected more than 0 and at most 86400 seconds".into())
 }
 

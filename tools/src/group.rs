@@ -54,8 +54,15 @@ pub struct ListArgs {
 }
 
 /// The states that a group can be in.
-const STATES: [&str; 7] =
-    ["Stable", "Empty", "Assigning", "Reconciling", "PreparingRebalance", "CompletingRebalance", "Dead"];
+const STATES: [&str; 7] = [
+    "Stable",
+    "Empty",
+    "Assigning",
+    "Reconciling",
+    "PreparingRebalance",
+    "CompletingRebalance",
+    "Dead",
+];
 
 /// The options of `raftline group delete`.
 #[derive(Debug, Args)]
@@ -96,14 +103,21 @@ async fn list(common: &GlobalOptions, admin: &Admin, args: ListArgs) -> anyhow::
     }
     let (mut rows, mut documents) = (Vec::new(), Vec::new());
     for (group, described) in groups.iter().zip(&described) {
-        let members = described.as_ref().map(|described| described.members.len() as u64);
+        let members = described
+            .as_ref()
+            .map(|described| described.members.len() as u64);
         // Show no lag unless it is known for all partitions, since a partial sum would mislead.
-        let is_whole = |it: &&GroupDescription| it.partitions.iter().all(|partition| partition.end.is_some());
+        let is_whole = |it: &&GroupDescription| {
+            it.partitions
+                .iter()
+                .all(|partition| partition.end.is_some())
+        };
         let lag = described.as_ref().filter(is_whole).and_then(total_lag);
         let mut document = group_json(group);
         (document["members"], document["lag"]) = (json!(members), json!(lag));
         documents.push(document);
-        let [members, lag] = [members, lag].map(|count| count.map_or("-".into(), |count| count.to_string()));
+        let [members, lag] =
+            [members, lag].map(|count| count.map_or("-".into(), |count| count.to_string()));
         rows.push(vec![
             group.group.clone(),
             group.state.clone(),
@@ -114,7 +128,10 @@ async fn list(common: &GlobalOptions, admin: &Admin, args: ListArgs) -> anyhow::
         ]);
     }
     common.print(
-        &table(&["GROUP", "STATE", "TYPE", ">COORDINATOR", ">MEMBERS", ">LAG"], &rows),
+        &table(
+            &["GROUP", "STATE", "TYPE", ">COORDINATOR", ">MEMBERS", ">LAG"],
+            &rows,
+        ),
         &documents.into(),
     )
 }
@@ -132,7 +149,9 @@ async fn describe_each(
             let (admin, name) = (admin.clone(), group.group.clone());
             asked.spawn(async move { (place, admin.describe_group(&name).await) });
         }
-        let Some(Ok((place, answer))) = asked.join_next().await else { return };
+        let Some(Ok((place, answer))) = asked.join_next().await else {
+            return;
+        };
         described[place] = answer.ok();
     }
 }
@@ -162,13 +181,16 @@ async fn delete(common: &GlobalOptions, admin: &Admin, args: DeleteArgs) -> anyh
         .map(|offset| TopicPartition::new(offset.topic, PartitionIndex(offset.partition)))
         .collect();
     if of_topic.is_empty() {
-        bail!("group `{group}` has no offsets in topic `{topic}`: see `raftline group describe {group}`");
+        bail!(
+            "group `{group}` has no offsets in topic `{topic}`: see `raftline group describe {group}`"
+        );
     }
     admin.delete_offsets(&group, &of_topic).await?;
     let count = of_topic.len();
     match common.output {
         OutputFormat::Json => {
-            let document = json!({ "group": group, "topic": topic, "deleted": true, "partitions": count });
+            let document =
+                json!({ "group": group, "topic": topic, "deleted": true, "partitions": count });
             Ok(print_json(&document)?)
         }
         OutputFormat::Text => Ok(print(&format!(
@@ -179,13 +201,27 @@ async fn delete(common: &GlobalOptions, admin: &Admin, args: DeleteArgs) -> anyh
 
 /// Returns the lag summed over all partitions, or `None` if no partition's lag is known.
 fn total_lag(described: &GroupDescription) -> Option<u64> {
-    described.partitions.iter().filter_map(GroupPartition::lag).reduce(u64::saturating_add)
+    described
+        .partitions
+        .iter()
+        .filter_map(GroupPartition::lag)
+        .reduce(u64::saturating_add)
 }
 
 fn describe_text(described: &GroupDescription) -> String {
-    let GroupDescription { group, assignor, members, partitions, .. } = described;
+    let GroupDescription {
+        group,
+        assignor,
+        members,
+        partitions,
+        ..
+    } = described;
     let lag = total_lag(described).map_or_else(|| "unknown".to_owned(), output::count);
-    let assignor = if assignor.is_empty() { String::new() } else { format!(", assignor {assignor}") };
+    let assignor = if assignor.is_empty() {
+        String::new()
+    } else {
+        format!(", assignor {assignor}")
+    };
     let mut text = output::printable(&format!(
         "group {} ({}): {}, members: {}, lag: {lag}, coordinator: broker {}{assignor}",
         group.group,
@@ -207,7 +243,10 @@ fn describe_text(described: &GroupDescription) -> String {
                 (None, None) => "-".to_owned(),
             };
             let member = found.member_id.as_deref();
-            let host = members.iter().find(|one| Some(one.member_id.as_str()) == member).map(host);
+            let host = members
+                .iter()
+                .find(|one| Some(one.member_id.as_str()) == member)
+                .map(host);
             vec![
                 found.partition.topic.to_string(),
                 found.partition.partition.to_string(),
@@ -219,14 +258,33 @@ fn describe_text(described: &GroupDescription) -> String {
             ]
         };
         let rows: Vec<Vec<String>> = partitions.iter().map(row).collect();
-        let headings = ["TOPIC", ">PARTITION", ">COMMITTED", ">LOG END", ">LAG", "MEMBER", "HOST"];
+        let headings = [
+            "TOPIC",
+            ">PARTITION",
+            ">COMMITTED",
+            ">LOG END",
+            ">LAG",
+            "MEMBER",
+            "HOST",
+        ];
         text.push('\n');
         text.push_str(&table(&headings, &rows));
     }
     let idle: Vec<String> = members
         .iter()
-        .filter(|member| member.assignment.iter().all(|topic| topic.partitions.is_empty()))
-        .map(|member| format!("  {} {}\n", output::printable(&member.member_id), host(member)))
+        .filter(|member| {
+            member
+                .assignment
+                .iter()
+                .all(|topic| topic.partitions.is_empty())
+        })
+        .map(|member| {
+            format!(
+                "  {} {}\n",
+                output::printable(&member.member_id),
+                host(member)
+            )
+        })
         .collect();
     if !idle.is_empty() {
         text.push_str("\nmembers without partitions:\n");
@@ -277,7 +335,9 @@ fn describe_json(described: &GroupDescription) -> Value {
 
 fn member_json(member: &ConsumerGroupMember) -> Value {
     let topics = |topics: &[TopicPartitions]| -> Value {
-        let topics = topics.iter().map(|of| json!({ "topic": of.topic, "partitions": of.partitions }));
+        let topics = topics
+            .iter()
+            .map(|of| json!({ "topic": of.topic, "partitions": of.partitions }));
         topics.collect()
     };
     json!({

@@ -11,7 +11,11 @@ pub(crate) const STDIN: &str = "-";
 
 /// Returns the name by which error messages refer to an input file or stdin.
 pub(crate) fn name(file: &Path) -> String {
-    if file.as_os_str() == STDIN { "stdin".to_owned() } else { file.display().to_string() }
+    if file.as_os_str() == STDIN {
+        "stdin".to_owned()
+    } else {
+        file.display().to_string()
+    }
 }
 
 /// Blocks until the input ends, and decodes it with [`text::decode`].
@@ -46,7 +50,9 @@ pub(crate) async fn confirm_deletion(summary: &str) -> anyhow::Result<()> {
         io::stdin().is_terminal() && io::stderr().is_terminal(),
         "nothing was deleted, because there is no terminal on which to confirm: add --yes, or preview with --dry-run"
     );
-    note(&format!("{summary}\nThis cannot be undone. Continue? [y/N]"));
+    note(&format!(
+        "{summary}\nThis cannot be undone. Continue? [y/N]"
+    ));
     let answer = tokio::task::spawn_blocking(read_line).await??;
     ensure!(
         ["y", "yes"].contains(&&*answer.trim().to_ascii_lowercase()),

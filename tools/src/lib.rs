@@ -67,7 +67,9 @@ pub const NOT_HEALTHY: u8 = 10;
 /// Runs the command that the process was started with.
 #[must_use]
 pub fn run() -> ExitCode {
-    let matches = Cli::command().try_get_matches().unwrap_or_else(|error| cli::with_kafka_hint(error).exit());
+    let matches = Cli::command()
+        .try_get_matches()
+        .unwrap_or_else(|error| cli::with_kafka_hint(error).exit());
     let Cli { common, command } = match parse(&matches) {
         Ok(cli) => cli,
         Err(error) => return fail(&error),
@@ -81,7 +83,10 @@ pub fn run() -> ExitCode {
     for line in raftline_broker::config::unknown_variable_warnings() {
         output::note(&format!("warning: {line}"));
     }
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+    let runtime = match tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+    {
         Ok(runtime) => runtime,
         Err(error) => {
             return fail(&anyhow::anyhow!(
@@ -100,51 +105,86 @@ pub fn run() -> ExitCode {
 fn parse(matches: &ArgMatches) -> anyhow::Result<Cli> {
     use Command::{Broker, Cert, Context, Demo, Dev, Generate, Log};
     let cli = Cli::from_arg_matches(matches)?;
-    if matches!(cli.command, Broker(_) | Cert(_) | Context(_) | Demo(_) | Dev(_) | Generate(_) | Log(_)) {
+    if matches!(
+        cli.command,
+        Broker(_) | Cert(_) | Context(_) | Demo(_) | Dev(_) | Generate(_) | Log(_)
+    ) {
         return Ok(cli);
     }
-    let Some(grammar) = context::command_with_defaults(&cli.common, matches)? else { return Ok(cli) };
+    let Some(grammar) = context::command_with_defaults(&cli.common, matches)? else {
+        return Ok(cli);
+    };
     let mut cli = Cli::from_arg_matches(&grammar.get_matches())?;
     cli.common.login.is_from_context = true;
     Ok(cli)
 }
 
-async fn dispatch(common: GlobalOptions, command: Command, matches: &ArgMatches) -> anyhow::Result<ExitCode> {
+async fn dispatch(
+    common: GlobalOptions,
+    command: Command,
+    matches: &ArgMatches,
+) -> anyhow::Result<ExitCode> {
     match command {
         Command::Demo(args) => demo::run(&common, args).await,
         // These have no overall timeout, since they copy data or wait for a confirmation. Each request has its own.
-        Command::Partition(command @ (PartitionCommand::Move(_) | PartitionCommand::Recover { .. })) => {
-            partition::run(&common, command).await.map(|()| ExitCode::SUCCESS)
+        Command::Partition(
+            command @ (PartitionCommand::Move(_) | PartitionCommand::Recover { .. }),
+        ) => partition::run(&common, command)
+            .await
+            .map(|()| ExitCode::SUCCESS),
+        Command::Topic(command) if command.has_own_timeouts() => topic::run(&common, command)
+            .await
+            .map(|()| ExitCode::SUCCESS),
+        Command::Topic(command) => {
+            run_bounded(&common, Box::pin(topic::run(&common, command))).await
         }
-        Command::Topic(command) if command.has_own_timeouts() => {
-            topic::run(&common, command).await.map(|()| ExitCode::SUCCESS)
-        }
-        Command::Topic(command) => run_bounded(&common, Box::pin(topic::run(&common, command))).await,
-        Command::Produce(args) => produce::run(&common, args).await.map(|()| ExitCode::SUCCESS),
-        Command::Consume(args) => consume::run(&common, args).await.map(|()| ExitCode::SUCCESS),
+        Command::Produce(args) => produce::run(&common, args)
+            .await
+            .map(|()| ExitCode::SUCCESS),
+        Command::Consume(args) => consume::run(&common, args)
+            .await
+            .map(|()| ExitCode::SUCCESS),
         Command::Cluster(command) => cluster::run(&common, command).await,
         Command::Partition(command) => run_bounded(&common, partition::run(&common, command)).await,
         // The timeout starts after the input has been read.
-        Command::Group(command @ group::GroupCommand::Import(_)) => {
-            group::run(&common, command).await.map(|()| ExitCode::SUCCESS)
-        }
+        Command::Group(command @ group::GroupCommand::Import(_)) => group::run(&common, command)
+            .await
+            .map(|()| ExitCode::SUCCESS),
         Command::Group(command) => run_bounded(&common, group::run(&common, command)).await,
-        Command::Share(command) => share::run(&common, command).await.map(|()| ExitCode::SUCCESS),
+        Command::Share(command) => share::run(&common, command)
+            .await
+            .map(|()| ExitCode::SUCCESS),
         Command::Dlq(command) => dlq::run(&common, command).await.map(|()| ExitCode::SUCCESS),
-        Command::Transaction(command) => run_bounded(&common, transaction::run(&common, command)).await,
+        Command::Transaction(command) => {
+            run_bounded(&common, transaction::run(&common, command)).await
+        }
         Command::Schema(command) => run_bounded(&common, schema::run(&common, command)).await,
-        Command::Table(command) => table::run(&common, command).await.map(|()| ExitCode::SUCCESS),
+        Command::Table(command) => table::run(&common, command)
+            .await
+            .map(|()| ExitCode::SUCCESS),
         Command::Lock(args) => Box::pin(lock::run(&common, args)).await,
-        Command::Explain(command) => explain::run(&common, command).await.map(|()| ExitCode::SUCCESS),
+        Command::Explain(command) => explain::run(&common, command)
+            .await
+            .map(|()| ExitCode::SUCCESS),
         Command::Top(args) => top::run(&common, args).await.map(|()| ExitCode::SUCCESS),
-        Command::Trace(command) => trace::run(&common, command).await.map(|()| ExitCode::SUCCESS),
-        Command::Debug(command) => debug::run(&common, command).await.map(|()| ExitCode::SUCCESS),
-        Command::Bench(command) => bench::run(&common, command).await.map(|()| ExitCode::SUCCESS),
-        Command::User(command) => user::run(&common, command, matches).await.map(|()| ExitCode::SUCCESS),
+        Command::Trace(command) => trace::run(&common, command)
+            .await
+            .map(|()| ExitCode::SUCCESS),
+        Command::Debug(command) => debug::run(&common, command)
+            .await
+            .map(|()| ExitCode::SUCCESS),
+        Command::Bench(command) => bench::run(&common, command)
+            .await
+            .map(|()| ExitCode::SUCCESS),
+        Command::User(command) => user::run(&common, command, matches)
+            .await
+            .map(|()| ExitCode::SUCCESS),
         Command::Acl(command) => timeouts::bounded(&common, acl::run(&common, command)).await,
         Command::Quota(command) => run_bounded(&common, quota::run(&common, command)).await,
         Command::Cert(command) => cert::run(&common, command).map(|()| ExitCode::SUCCESS),
-        Command::Context(command) => context::run(&common, command, matches).map(|()| ExitCode::SUCCESS),
+        Command::Context(command) => {
+            context::run(&common, command, matches).map(|()| ExitCode::SUCCESS)
+        }
         Command::Dev(args) => dev::run(&common, args).await.map(|()| ExitCode::SUCCESS),
         Command::Generate(command) => generate::run(command).map(|()| ExitCode::SUCCESS),
         Command::Log(command) => log::run(&common, command),
@@ -157,7 +197,9 @@ async fn run_bounded(
     common: &GlobalOptions,
     command: impl Future<Output = anyhow::Result<()>>,
 ) -> anyhow::Result<ExitCode> {
-    timeouts::bounded(common, command).await.map(|()| ExitCode::SUCCESS)
+    timeouts::bounded(common, command)
+        .await
+        .map(|()| ExitCode::SUCCESS)
 }
 
 /// The exit code after a broken pipe, as shells show it (128 + SIGPIPE).
@@ -165,7 +207,9 @@ const BROKEN_PIPE: u8 = 141;
 
 fn fail(error: &anyhow::Error) -> ExitCode {
     let gone = |cause: &(dyn std::error::Error + 'static)| {
-        cause.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
+        cause
+            .downcast_ref::<io::Error>()
+            .is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
     };
     if error.chain().any(gone) {
         return ExitCode::from(BROKEN_PIPE);

@@ -29,7 +29,14 @@ impl<R: Read> Lines<R> {
     /// Splits `source` at `delimiter`, which must not be empty.
     pub fn ending_in(delimiter: Bytes, source: R) -> Self {
         assert!(!delimiter.is_empty());
-        Self { source, delimiter, buffer: BytesMut::new(), searched: 0, ended: false, found_delimiter: false }
+        Self {
+            source,
+            delimiter,
+            buffer: BytesMut::new(),
+            searched: 0,
+            ended: false,
+            found_delimiter: false,
+        }
     }
 
     pub(crate) fn splits_at_newlines(&self) -> bool {
@@ -44,7 +51,8 @@ impl<R: Read> Lines<R> {
     fn fill(&mut self) -> io::Result<()> {
         const STEP: usize = 256 << 10;
         if self.buffer.len() > LINE_BYTES_MAX {
-            let message = format!("a line is longer than {LINE_BYTES_MAX} bytes, the maximum record size");
+            let message =
+                format!("a line is longer than {LINE_BYTES_MAX} bytes, the maximum record size");
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
         let held = self.buffer.len();
@@ -66,8 +74,12 @@ impl<R: Read> Iterator for Lines<R> {
 
     fn next(&mut self) -> Option<io::Result<Bytes>> {
         loop {
-            if let Some(found) = memchr::memmem::find(&self.buffer[self.searched..], &self.delimiter) {
-                let mut line = self.buffer.split_to(self.searched + found + self.delimiter.len());
+            if let Some(found) =
+                memchr::memmem::find(&self.buffer[self.searched..], &self.delimiter)
+            {
+                let mut line = self
+                    .buffer
+                    .split_to(self.searched + found + self.delimiter.len());
                 line.truncate(self.searched + found);
                 (self.searched, self.found_delimiter) = (0, true);
                 return Some(Ok(line.freeze()));
@@ -105,8 +117,9 @@ mod tests {
 
     fn check(input: &[u8], expected: &[&[u8]]) {
         for step in [1, 2, 3, 1000] {
-            let lines: Vec<Bytes> =
-                Lines::new(Slow(input, step)).map(|line| line.expect("readable")).collect();
+            let lines: Vec<Bytes> = Lines::new(Slow(input, step))
+                .map(|line| line.expect("readable"))
+                .collect();
             assert_eq!(lines, expected, "{input:?} in steps of {step}");
         }
     }
@@ -117,14 +130,18 @@ mod tests {
         check(b"\n", &[b""]);
         check(b"a\r\nb\n", &[b"a\r", b"b"]);
         check(b"a\n\nlast", &[b"a", b"", b"last"]);
-        check(b"\xff\xfe\0\n\x0b\x0c\xe2\x80\xa8", &[b"\xff\xfe\0", b"\x0b\x0c\xe2\x80\xa8"]);
+        check(
+            b"\xff\xfe\0\n\x0b\x0c\xe2\x80\xa8",
+            &[b"\xff\xfe\0", b"\x0b\x0c\xe2\x80\xa8"],
+        );
     }
 
     #[test]
     fn finds_a_delimiter_split_across_reads() {
         for step in 1..5 {
-            let lines: Vec<_> =
-                Lines::ending_in("-->".into(), Slow(b"a--->-->b\n--", step)).flatten().collect();
+            let lines: Vec<_> = Lines::ending_in("-->".into(), Slow(b"a--->-->b\n--", step))
+                .flatten()
+                .collect();
             assert_eq!(lines, ["a-", "", "b\n--"]);
         }
     }

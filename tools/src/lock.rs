@@ -58,7 +58,9 @@ pub async fn run(common: &GlobalOptions, args: LockArgs) -> anyhow::Result<ExitC
     // This future is first polled once the lock has turned out to be taken.
     let give_up = async {
         if !args.no_wait {
-            note(&format!("Waiting for lock `{name}`, which another process holds"));
+            note(&format!(
+                "Waiting for lock `{name}`, which another process holds"
+            ));
             interruption = Some(signals.stop_requested().await);
         }
     };
@@ -91,31 +93,46 @@ pub async fn run(common: &GlobalOptions, args: LockArgs) -> anyhow::Result<ExitC
 /// Creates the table if it is missing. A user who may only use an existing table needs no permission to create one.
 async fn ensure_table(client: &Client, table: &str) -> anyhow::Result<()> {
     match client.table(table).revision().await {
-        Err(TableError::NotFound { .. }) => match client.admin().create_table(&NewTable::new(table)).await {
-            Err(error) if error.code() != Some(ErrorCode::TopicExists) => Err(anyhow::anyhow!(
-                "the command was not run, because the setup of topic `{table}` failed. Locks are stored in \
+        Err(TableError::NotFound { .. }) => {
+            match client.admin().create_table(&NewTable::new(table)).await {
+                Err(error) if error.code() != Some(ErrorCode::TopicExists) => Err(anyhow::anyhow!(
+                    "the command was not run, because the setup of topic `{table}` failed. Locks are stored in \
                  that topic. It is safe to try again.\nCause: {error}"
-            )),
-            _ => Ok(()),
-        },
+                )),
+                _ => Ok(()),
+            }
+        }
         result => Ok(result.map(drop)?),
     }
 }
 
 /// Runs the command until it exits or the lock is lost, and returns the exit code for this process.
-async fn supervise(args: &LockArgs, lock: &Lock, signals: &mut ForwardedSignals) -> anyhow::Result<u8> {
+async fn supervise(
+    args: &LockArgs,
+    lock: &Lock,
+    signals: &mut ForwardedSignals,
+) -> anyhow::Result<u8> {
     let mut command = Command::new(&args.command[0]);
     command.args(&args.command[1..]);
     // The prefix RAFTLINE_ would make a nested `raftline` warn about unknown settings.
-    command.env("LOCK_TABLE", &args.table).env("LOCK_KEY", lock.key());
+    command
+        .env("LOCK_TABLE", &args.table)
+        .env("LOCK_KEY", lock.key());
     command.env("LOCK_FENCING_TOKEN", lock.token().to_string());
     let mut tree = ProcessTree::new().context(
         "the command was not run, because raftline may not supervise child processes here. Run it outside the \
          sandbox, or allow the `prctl` system call. The system reported",
     )?;
     if let Err(error) = tree.spawn(&mut command) {
-        note(&format!("error: cannot run `{}`: {error}", args.command[0].display()));
-        return Ok(if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE });
+        note(&format!(
+            "error: cannot run `{}`: {error}",
+            args.command[0].display()
+        ));
+        return Ok(if error.kind() == ErrorKind::NotFound {
+            NOT_FOUND
+        } else {
+            NOT_EXECUTABLE
+        });
     }
     let grace = Duration::from_secs(args.kill_after);
     let mut is_stopping = false;

@@ -111,10 +111,13 @@ fn dump_entries(
     for entry in entries.take(args.number.unwrap_or(usize::MAX)) {
         let (header, payload) = entry?;
         let info = EntryInfo::decode(header, &payload).map_err(|error| {
-            anyhow::anyhow!("cannot decode {}. {}. Detail: {error}", entry_name(&header), error.advice())
+            anyhow::anyhow!(
+                "cannot decode {}. {}. Detail: {error}",
+                entry_name(&header),
+                error.advice()
+            )
         })?;
-        let has_records =
-            matches!(info.body, EntryBody::Data(batch) if !matches!(batch.role, BatchRole::Marker(_)));
+        let has_records = matches!(info.body, EntryBody::Data(batch) if !matches!(batch.role, BatchRole::Marker(_)));
         let view = has_records.then(|| BatchView::open(&payload)).transpose();
         let view = view.map_err(|error| anyhow::anyhow!("{}: {error:#}", entry_name(&header)))?;
         match common.output {
@@ -132,8 +135,8 @@ fn dump_entries(
                 writeln!(out, "{}", entry_text(&header, &info.body, view.as_ref()))?;
                 if let Some(view) = view.as_ref().filter(|_| args.records) {
                     for record in view.records() {
-                        let record =
-                            record.map_err(|error| anyhow::anyhow!("{}: {error}", entry_name(&header)))?;
+                        let record = record
+                            .map_err(|error| anyhow::anyhow!("{}: {error}", entry_name(&header)))?;
                         let lossy = |bytes: Option<&[u8]>| {
                             bytes.map_or("null".into(), |bytes| {
                                 format!("{:?}", String::from_utf8_lossy(bytes))
@@ -156,7 +159,11 @@ fn dump_entries(
 
 /// Names a log entry in a message, for example "entry 120 of term 3".
 fn entry_name(header: &EntryHeader) -> String {
-    format!("entry {} of term {}", header.id.index.get(), header.id.term.get())
+    format!(
+        "entry {} of term {}",
+        header.id.index.get(),
+        header.id.term.get()
+    )
 }
 
 /// Formats an entry as one line. For a compacted batch, includes the number of remaining records.
@@ -164,7 +171,11 @@ fn entry_text(header: &EntryHeader, body: &EntryBody, view: Option<&BatchView>) 
     let place = format!("Raft group {}, {}:", header.group, entry_name(header));
     match body {
         EntryBody::NoOp => format!("{place} no-op"),
-        EntryBody::Data(BatchInfo { role: BatchRole::Marker(marker), producer: Some(producer), .. }) => {
+        EntryBody::Data(BatchInfo {
+            role: BatchRole::Marker(marker),
+            producer: Some(producer),
+            ..
+        }) => {
             format!(
                 "{place} offset {}, {} marker of producer {} (epoch {}), transaction number {} of its \
                  transactional id, coordinator epoch {}",
@@ -179,7 +190,9 @@ fn entry_text(header: &EntryHeader, body: &EntryBody, view: Option<&BatchView>) 
         EntryBody::Data(batch) => {
             let producer = batch.producer.map_or(String::new(), |producer| {
                 let transactional = match batch.role {
-                    BatchRole::Transactional => format!(", transactional, epoch {}", producer.epoch),
+                    BatchRole::Transactional => {
+                        format!(", transactional, epoch {}", producer.epoch)
+                    }
                     BatchRole::Plain | BatchRole::Marker(_) => String::new(),
                 };
                 format!(
@@ -188,9 +201,12 @@ fn entry_text(header: &EntryHeader, body: &EntryBody, view: Option<&BatchView>) 
                 )
             });
             let last = header.base_offset + u64::from(header.record_count - 1);
-            let left = view.map(|view| view.header().record_count).filter(|left| *left < header.record_count);
-            let left =
-                left.map_or(String::new(), |left| format!(" with {left} records left after compaction"));
+            let left = view
+                .map(|view| view.header().record_count)
+                .filter(|left| *left < header.record_count);
+            let left = left.map_or(String::new(), |left| {
+                format!(" with {left} records left after compaction")
+            });
             format!(
                 "{place} offsets {} to {last}{left}, {} bytes{producer}",
                 header.base_offset, header.payload_bytes
@@ -199,13 +215,21 @@ fn entry_text(header: &EntryHeader, body: &EntryBody, view: Option<&BatchView>) 
         EntryBody::Membership(membership) => {
             let voters: Vec<u32> = membership.voters.iter().map(|node| node.get()).collect();
             let learners: Vec<u32> = membership.learners.iter().map(|node| node.get()).collect();
-            format!("{place} voters {}, learners {}", output::nodes(&voters), output::nodes(&learners))
+            format!(
+                "{place} voters {}, learners {}",
+                output::nodes(&voters),
+                output::nodes(&learners)
+            )
         }
         EntryBody::Metadata(records) => {
             let records: Vec<String> = records.iter().map(|record| format!("{record:?}")).collect();
             format!("{place} {}", records.join("; "))
         }
-        EntryBody::Snapshot(SnapshotPart { part, is_last, records }) => {
+        EntryBody::Snapshot(SnapshotPart {
+            part,
+            is_last,
+            records,
+        }) => {
             let end = if *is_last { " (the last)" } else { "" };
             format!(
                 "{place} cluster metadata snapshot, part {part}{end}, with {} metadata items",
@@ -218,7 +242,10 @@ fn entry_text(header: &EntryHeader, body: &EntryBody, view: Option<&BatchView>) 
         }
         EntryBody::Gap { offsets } => {
             let last = header.base_offset + u64::from(offsets - 1);
-            format!("{place} offsets {} to {last} dropped by topic compaction", header.base_offset)
+            format!(
+                "{place} offsets {} to {last} dropped by topic compaction",
+                header.base_offset
+            )
         }
     }
 }
@@ -232,7 +259,12 @@ const fn outcome_name(outcome: Outcome) -> &'static str {
 
 fn command_text(command: &Command) -> String {
     match command {
-        Command::Compact { through, end_offset, tombstones_before, start_offset } => format!(
+        Command::Compact {
+            through,
+            end_offset,
+            tombstones_before,
+            start_offset,
+        } => format!(
             "command for the replicas to compact the records below offset {end_offset} (those in entries up \
              to {through}), and to remove tombstones below offset {tombstones_before}; log start offset \
              {start_offset}"
@@ -260,22 +292,39 @@ fn command_text(command: &Command) -> String {
             let producers: Vec<String> = producers.iter().map(describe).collect();
             format!("snapshot of idempotent producers: {}", producers.join(", "))
         }
-        Command::MachineSnapshot { part, is_last, state } => {
+        Command::MachineSnapshot {
+            part,
+            is_last,
+            state,
+        } => {
             let end = if *is_last { " (the last)" } else { "" };
-            format!("state machine snapshot, part {part}{end}, {} bytes", state.len())
+            format!(
+                "state machine snapshot, part {part}{end}, {} bytes",
+                state.len()
+            )
         }
     }
 }
 
 fn last_sequence(producer: &ProducerState) -> impl std::fmt::Display {
-    producer.batches.last().map_or(0, |batch| batch.last_sequence)
+    producer
+        .batches
+        .last()
+        .map_or(0, |batch| batch.last_sequence)
 }
 
 /// Returns the value of the JSON field `command`. Scripts may parse it, so its format must not change.
 fn command_json(command: &Command) -> String {
-    let Command::Producers { producers } = command else { return format!("{command:?}") };
+    let Command::Producers { producers } = command else {
+        return format!("{command:?}");
+    };
     let last = |producer: &ProducerState| {
-        format!("{} epoch {} through sequence {}", producer.id, producer.epoch, last_sequence(producer))
+        format!(
+            "{} epoch {} through sequence {}",
+            producer.id,
+            producer.epoch,
+            last_sequence(producer)
+        )
     };
     let producers: Vec<String> = producers.iter().map(last).collect();
     format!("Producers {{ {} }}", producers.join(", "))
@@ -292,7 +341,11 @@ fn entry_json(header: &EntryHeader, body: &EntryBody) -> Value {
     });
     match body {
         EntryBody::NoOp => document["kind"] = "no-op".into(),
-        EntryBody::Data(BatchInfo { role: BatchRole::Marker(marker), producer: Some(producer), .. }) => {
+        EntryBody::Data(BatchInfo {
+            role: BatchRole::Marker(marker),
+            producer: Some(producer),
+            ..
+        }) => {
             document["kind"] = "marker".into();
             document["outcome"] = outcome_name(marker.outcome).into();
             document["producer_id"] = producer.id.get().into();
@@ -305,7 +358,8 @@ fn entry_json(header: &EntryHeader, body: &EntryBody) -> Value {
             document["transactional"] = (batch.role == BatchRole::Transactional).into();
             document["max_timestamp"] = batch.max_timestamp.get().into();
             document["producer_id"] = batch.producer.map(|producer| producer.id.get()).into();
-            document["base_sequence"] = batch.producer.map(|producer| producer.base_sequence).into();
+            document["base_sequence"] =
+                batch.producer.map(|producer| producer.base_sequence).into();
         }
         EntryBody::Membership(membership) => {
             document["kind"] = "membership".into();
@@ -320,7 +374,11 @@ fn entry_json(header: &EntryHeader, body: &EntryBody) -> Value {
             document["kind"] = "command".into();
             document["command"] = command_json(command).into();
         }
-        EntryBody::Snapshot(SnapshotPart { part, is_last, records }) => {
+        EntryBody::Snapshot(SnapshotPart {
+            part,
+            is_last,
+            records,
+        }) => {
             document["kind"] = "snapshot".into();
             document["part"] = (*part).into();
             document["is_last"] = (*is_last).into();
@@ -349,7 +407,10 @@ fn records_json(view: &BatchView) -> anyhow::Result<Value> {
 /// Returns the last entry index covered by the compaction that wrote this segment, or `None` if the segment is not
 /// compacted.
 fn clean_through(segment: &SegmentReport) -> Option<u64> {
-    segment.header?.compacted.map(|range| range.clean_through.get())
+    segment
+        .header?
+        .compacted
+        .map(|range| range.clean_through.get())
 }
 
 fn dump_segments(common: &GlobalOptions, place: &LogLocation) -> anyhow::Result<()> {
@@ -379,9 +440,13 @@ fn dump_segments(common: &GlobalOptions, place: &LogLocation) -> anyhow::Result<
             vec![
                 segment.file.display().to_string(),
                 output::bytes(segment.bytes),
-                segment.header.map_or_else(dash, |header| header.base_index().to_string()),
+                segment
+                    .header
+                    .map_or_else(dash, |header| header.base_index().to_string()),
                 segment.end.map_or_else(dash, |end| end.0.to_string()),
-                segment.header.map_or_else(dash, |header| header.base_offset.to_string()),
+                segment
+                    .header
+                    .map_or_else(dash, |header| header.base_offset.to_string()),
                 segment.end.map_or_else(dash, |end| output::bytes(end.1)),
                 match (segment.live, clean_through(segment)) {
                     (false, _) if segment.blank => "empty".into(),
@@ -394,6 +459,18 @@ fn dump_segments(common: &GlobalOptions, place: &LogLocation) -> anyhow::Result<
             ]
         })
         .collect();
-    let headings = ["FILE", ">SIZE", ">BASE INDEX", ">END INDEX", ">BASE OFFSET", ">USED", "STATE"];
-    Ok(print(&format!("Raft group {}\n{}\n", place.group, table(&headings, &rows)))?)
+    let headings = [
+        "FILE",
+        ">SIZE",
+        ">BASE INDEX",
+        ">END INDEX",
+        ">BASE OFFSET",
+        ">USED",
+        "STATE",
+    ];
+    Ok(print(&format!(
+        "Raft group {}\n{}\n",
+        place.group,
+        table(&headings, &rows)
+    ))?)
 }

@@ -51,7 +51,10 @@ impl LoginArgs {
     /// # Errors
     /// A file cannot be used, or the user has no password.
     pub fn client_config(&self) -> anyhow::Result<ClientConfig> {
-        let key = self.client_key.clone().or_else(|| Some(self.client_cert.as_ref()?.with_extension("key")));
+        let key = self
+            .client_key
+            .clone()
+            .or_else(|| Some(self.client_cert.as_ref()?.with_extension("key")));
         let own = self.client_cert.as_deref().zip(key.as_deref());
         let tls = (self.tls || self.ca_cert.is_some() || key.is_some())
             .then(|| TlsConfig::from_files(self.ca_cert.as_deref(), own));
@@ -75,14 +78,21 @@ impl LoginArgs {
         let hint = if failure.contains("needs a login") {
             "\nLog in with --username, --token-file or --client-cert"
         } else if failure.contains("requires a valid client certificate") {
-            if self.client_cert.is_none() { "\nGive a client certificate with --client-cert" } else { "" }
+            if self.client_cert.is_none() {
+                "\nGive a client certificate with --client-cert"
+            } else {
+                ""
+            }
         } else if failure.contains("UnknownIssuer") {
             "\n--ca-cert must name a file with the broker's certificate, or with the CA that issued it"
         } else {
             ""
         };
         // "other error" is rustls's prefix for a custom certificate error.
-        failure.replace("other error: ", "").replace("the trust file", "the --ca-cert file") + hint
+        failure
+            .replace("other error: ", "")
+            .replace("the trust file", "the --ca-cert file")
+            + hint
     }
 
     fn credentials(&self) -> anyhow::Result<Option<Credentials>> {
@@ -94,9 +104,14 @@ impl LoginArgs {
                 .map(read_secret)
                 .transpose()?
                 .or_else(|| variable("RAFTLINE_PASSWORD"));
-            let password = password
-                .context("--username needs a password: set RAFTLINE_PASSWORD, or give --password-file")?;
-            return Ok(Some(Credentials::Scram { user, password, mechanism: self.sasl_mechanism }));
+            let password = password.context(
+                "--username needs a password: set RAFTLINE_PASSWORD, or give --password-file",
+            )?;
+            return Ok(Some(Credentials::Scram {
+                user,
+                password,
+                mechanism: self.sasl_mechanism,
+            }));
         }
         if let Some(file) = self.token_file.clone() {
             read_secret(&file)?;

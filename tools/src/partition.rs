@@ -90,7 +90,14 @@ impl FromStr for PartitionArg {
         let error = || "expected TOPIC/PARTITION, for example orders/0".to_owned();
         let (topic, partition) = text.rsplit_once('/').ok_or_else(error)?;
         let partition = partition.parse().map(PartitionIndex).map_err(|_| error())?;
-        if topic.is_empty() { Err(error()) } else { Ok(Self { topic: topic.to_owned(), partition }) }
+        if topic.is_empty() {
+            Err(error())
+        } else {
+            Ok(Self {
+                topic: topic.to_owned(),
+                partition,
+            })
+        }
     }
 }
 
@@ -104,11 +111,21 @@ pub async fn run(common: &GlobalOptions, command: PartitionCommand) -> anyhow::R
         PartitionCommand::List { topic } => list(common, &admin, topic).await,
         PartitionCommand::Describe { partition } => describe(common, &admin, &partition).await,
         PartitionCommand::Transfer(args) => transfer(common, &admin, &args).await,
-        PartitionCommand::Change { partition, id } => reassign::outcome(common, &admin, &partition, id).await,
-        PartitionCommand::Recover { partition: None, args, empty, .. } => {
-            recovery::partitions(common, None, args, empty).await
+        PartitionCommand::Change { partition, id } => {
+            reassign::outcome(common, &admin, &partition, id).await
         }
-        PartitionCommand::Recover { partition: Some(one), args, empty, .. } => {
+        PartitionCommand::Recover {
+            partition: None,
+            args,
+            empty,
+            ..
+        } => recovery::partitions(common, None, args, empty).await,
+        PartitionCommand::Recover {
+            partition: Some(one),
+            args,
+            empty,
+            ..
+        } => {
             recovery::partitions(common, Some(lookup(&admin, &one).await?.group), args, empty).await
         }
         PartitionCommand::Move(args) => reassign::run(common, &admin, &args).await,
@@ -118,12 +135,21 @@ pub async fn run(common: &GlobalOptions, command: PartitionCommand) -> anyhow::R
 async fn list(common: &GlobalOptions, admin: &Admin, topic: Option<String>) -> anyhow::Result<()> {
     let metadata = admin.overview(topic.into_iter().collect()).await?;
     ensure_formed(&metadata)?;
-    if let Some(error) = metadata.topics.iter().find_map(|topic| topic.error.as_ref()) {
+    if let Some(error) = metadata
+        .topics
+        .iter()
+        .find_map(|topic| topic.error.as_ref())
+    {
         bail!("{}", error.message);
     }
     let backlogs = Backlogs::fetch(admin, &metadata).await;
     let topics = metadata.topics.iter();
-    let all = topics.flat_map(|topic| topic.partitions.iter().map(move |partition| (&topic.name, partition)));
+    let all = topics.flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .map(move |partition| (&topic.name, partition))
+    });
     match common.output {
         OutputFormat::Json => {
             let documents: Vec<Value> = all.map(|(topic, partition)| json!({
@@ -156,7 +182,15 @@ async fn list(common: &GlobalOptions, admin: &Admin, topic: Option<String>) -> a
                 })
                 .collect();
             Ok(print(&table(
-                &["PARTITION", ">LEADER", ">TERM", "REPLICAS", "IN SYNC", "STATE", ">RAFT GROUP"],
+                &[
+                    "PARTITION",
+                    ">LEADER",
+                    ">TERM",
+                    "REPLICAS",
+                    "IN SYNC",
+                    "STATE",
+                    ">RAFT GROUP",
+                ],
                 &rows,
             ))?)
         }
@@ -165,12 +199,18 @@ async fn list(common: &GlobalOptions, admin: &Admin, topic: Option<String>) -> a
 
 /// Formats a partition's list of replicas. A witness (a voter that stores no records) is listed last.
 fn replicas(partition: &PartitionInfo) -> String {
-    let (witnesses, others): (Vec<u32>, Vec<u32>) =
-        partition.replicas.iter().partition(|node| partition.witnesses.contains(node));
+    let (witnesses, others): (Vec<u32>, Vec<u32>) = partition
+        .replicas
+        .iter()
+        .partition(|node| partition.witnesses.contains(node));
     if witnesses.is_empty() {
         output::nodes(&others)
     } else {
-        format!("{}, witness {}", output::nodes(&others), output::nodes(&witnesses))
+        format!(
+            "{}, witness {}",
+            output::nodes(&others),
+            output::nodes(&witnesses)
+        )
     }
 }
 
@@ -184,11 +224,22 @@ fn state(partition: &PartitionInfo) -> &'static str {
 }
 
 fn find(sight: &ClusterSnapshot, wanted: &PartitionArg) -> anyhow::Result<PartitionInfo> {
-    let topic = sight.metadata.topics.iter().find(|topic| topic.name == wanted.topic);
+    let topic = sight
+        .metadata
+        .topics
+        .iter()
+        .find(|topic| topic.name == wanted.topic);
     let Some(topic) = topic else {
-        bail!("topic `{}` does not exist: see `raftline topic list`", wanted.topic);
+        bail!(
+            "topic `{}` does not exist: see `raftline topic list`",
+            wanted.topic
+        );
     };
-    match topic.partitions.iter().find(|partition| partition.partition == wanted.partition.get()) {
+    match topic
+        .partitions
+        .iter()
+        .find(|partition| partition.partition == wanted.partition.get())
+    {
         Some(partition) => Ok(partition.clone()),
         None => bail!(
             "topic `{}` has no partition {}: it has {}, numbered from 0",
@@ -199,22 +250,34 @@ fn find(sight: &ClusterSnapshot, wanted: &PartitionArg) -> anyhow::Result<Partit
     }
 }
 
-async fn describe(common: &GlobalOptions, admin: &Admin, wanted: &PartitionArg) -> anyhow::Result<()> {
+async fn describe(
+    common: &GlobalOptions,
+    admin: &Admin,
+    wanted: &PartitionArg,
+) -> anyhow::Result<()> {
     let sight = take_snapshot(admin, common.deadline()).await?;
     let partition = find(&sight, wanted)?;
     let replicas: Vec<(u32, Option<&ReplicaStatus>)> = partition
         .replicas
         .iter()
         .map(|node| {
-            let status = sight.nodes.get(node).and_then(|status| status.as_ref().ok());
+            let status = sight
+                .nodes
+                .get(node)
+                .and_then(|status| status.as_ref().ok());
             let of_group = |replica: &&ReplicaStatus| replica.group == partition.group;
-            (*node, status.and_then(|status| status.replicas.iter().find(of_group)))
+            (
+                *node,
+                status.and_then(|status| status.replicas.iter().find(of_group)),
+            )
         })
         .collect();
     match common.output {
         OutputFormat::Json => {
-            let documents: Vec<Value> =
-                replicas.iter().map(|(node, replica)| replica_json(*node, *replica)).collect();
+            let documents: Vec<Value> = replicas
+                .iter()
+                .map(|(node, replica)| replica_json(*node, *replica))
+                .collect();
             Ok(print_json(&json!({
                 "topic": wanted.topic, "partition": wanted.partition.get(), "group": partition.group,
                 "leader": partition.leader_node, "term": partition.term, "replicas": documents,
@@ -251,7 +314,9 @@ async fn describe(common: &GlobalOptions, admin: &Admin, wanted: &PartitionArg) 
 }
 
 fn replica_json(node: u32, replica: Option<&ReplicaStatus>) -> Value {
-    let Some(replica) = replica else { return json!({ "node": node, "role": null }) };
+    let Some(replica) = replica else {
+        return json!({ "node": node, "role": null });
+    };
     json!({
         "node": node,
         "role": replica.role,
@@ -291,16 +356,31 @@ fn replica_row(node: u32, replica: Option<&ReplicaStatus>) -> Vec<String> {
     ]
 }
 
-async fn transfer(common: &GlobalOptions, admin: &Admin, args: &TransferArgs) -> anyhow::Result<()> {
+async fn transfer(
+    common: &GlobalOptions,
+    admin: &Admin,
+    args: &TransferArgs,
+) -> anyhow::Result<()> {
     let PartitionArg { topic, partition } = &args.partition;
-    let PartitionInfo { leader_node: before, term: term_before, .. } = lookup(admin, &args.partition).await?;
+    let PartitionInfo {
+        leader_node: before,
+        term: term_before,
+        ..
+    } = lookup(admin, &args.partition).await?;
     // No transfer is needed if the target already leads.
     if args.to.is_none() || args.to != before {
-        admin.transfer(topic, *partition, args.to.map(NodeId)).await?;
+        admin
+            .transfer(topic, *partition, args.to.map(NodeId))
+            .await?;
     }
     let begun = Instant::now();
     loop {
-        let PartitionInfo { leader_node: now, term, replicas, .. } = lookup(admin, &args.partition).await?;
+        let PartitionInfo {
+            leader_node: now,
+            term,
+            replicas,
+            ..
+        } = lookup(admin, &args.partition).await?;
         let preferred = replicas.first().copied();
         let arrived = match args.to {
             Some(to) => now == Some(to),
@@ -321,7 +401,9 @@ async fn transfer(common: &GlobalOptions, admin: &Admin, args: &TransferArgs) ->
                              NODE,...` and put broker {to} at the start of the list"
                         )
                     });
-                    print(&format!("{topic}/{partition} is led by broker {to} now{hint}\n"))?;
+                    print(&format!(
+                        "{topic}/{partition} is led by broker {to} now{hint}\n"
+                    ))?;
                 }
             }
             return Ok(());
@@ -358,8 +440,16 @@ const POLL: Duration = Duration::from_millis(50);
 
 async fn lookup(admin: &Admin, wanted: &PartitionArg) -> anyhow::Result<PartitionInfo> {
     let metadata = admin.overview(vec![wanted.topic.clone()]).await?;
-    let sight = ClusterSnapshot { metadata, nodes: std::collections::BTreeMap::new() };
-    if let Some(error) = sight.metadata.topics.iter().find_map(|topic| topic.error.as_ref()) {
+    let sight = ClusterSnapshot {
+        metadata,
+        nodes: std::collections::BTreeMap::new(),
+    };
+    if let Some(error) = sight
+        .metadata
+        .topics
+        .iter()
+        .find_map(|topic| topic.error.as_ref())
+    {
         bail!("{}", error.message);
     }
     find(&sight, wanted)
@@ -374,7 +464,10 @@ pub async fn offset_ranges(
     partitions: &[TopicPartition],
 ) -> anyhow::Result<Vec<(Offset, Offset)>> {
     let firsts = admin.list_offsets(partitions, StartAt::Start).await?;
-    Ok(firsts.into_iter().zip(admin.list_offsets(partitions, StartAt::End).await?).collect())
+    Ok(firsts
+        .into_iter()
+        .zip(admin.list_offsets(partitions, StartAt::End).await?)
+        .collect())
 }
 
 #[cfg(test)]
@@ -384,7 +477,10 @@ mod tests {
     #[test]
     fn parses_topic_and_partition() {
         let place = "or.ders/12".parse::<PartitionArg>().expect("a place");
-        assert_eq!((place.topic.as_str(), place.partition), ("or.ders", PartitionIndex(12)));
+        assert_eq!(
+            (place.topic.as_str(), place.partition),
+            ("or.ders", PartitionIndex(12))
+        );
         for text in ["orders", "orders/", "/1", "orders/x", "orders/-1"] {
             assert!(text.parse::<PartitionArg>().is_err(), "{text}");
         }

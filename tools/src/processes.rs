@@ -48,10 +48,12 @@ impl Processes {
     /// # Errors
     /// The directory cannot be created, or a process cannot be started.
     pub fn start(count: u32) -> anyhow::Result<Self> {
-        let addresses = free_addresses(count as usize).context("cannot reserve ports for the brokers")?;
+        let addresses =
+            free_addresses(count as usize).context("cannot reserve ports for the brokers")?;
         let (http, mut flags) = (free_http(), vec![Vec::new(); addresses.len()]);
         flags[0].extend(http.as_ref().map(|_| format!("--http={HTTP}")));
-        let mut processes = Self::start_at("demo", None, addresses.into_iter().zip(flags).collect())?;
+        let mut processes =
+            Self::start_at("demo", None, addresses.into_iter().zip(flags).collect())?;
         processes.http = http;
         Ok(processes)
     }
@@ -77,15 +79,27 @@ impl Processes {
                 let folder = TempDir::with_prefix(format!("raftline-{name}-"))
                     .context("cannot create a temporary directory")?;
                 (
-                    folder.path().file_name().unwrap_or_default().display().to_string(),
+                    folder
+                        .path()
+                        .file_name()
+                        .unwrap_or_default()
+                        .display()
+                        .to_string(),
                     folder.path().to_owned(),
                     Some(folder),
                 )
             }
         };
         let (addresses, flags) = nodes.into_iter().unzip();
-        let mut processes =
-            Self { folder, path, cluster, addresses, flags, http: None, children: Vec::new() };
+        let mut processes = Self {
+            folder,
+            path,
+            cluster,
+            addresses,
+            flags,
+            http: None,
+            children: Vec::new(),
+        };
         for node in (1..).take(processes.addresses.len()) {
             let child = processes.spawn(node)?;
             processes.children.push(Some(child));
@@ -173,7 +187,11 @@ impl Processes {
             self.check_running()?;
             if let Ok(client) = Client::connect(self.addresses.clone(), config.clone()).await {
                 let metadata = client.admin().cluster(vec!["!".into()]).await?;
-                let alive = metadata.brokers.iter().filter(|broker| broker.alive).count();
+                let alive = metadata
+                    .brokers
+                    .iter()
+                    .filter(|broker| broker.alive)
+                    .count();
                 if alive >= self.addresses.len() && metadata.coordinator_node.is_some() {
                     return Ok(client);
                 }
@@ -195,7 +213,13 @@ impl Processes {
 
     /// Kills all processes. The directory stays until `self` is dropped.
     pub fn kill_all(&mut self) {
-        for child in self.children.iter_mut().filter_map(Option::take).collect::<Vec<_>>().iter_mut() {
+        for child in self
+            .children
+            .iter_mut()
+            .filter_map(Option::take)
+            .collect::<Vec<_>>()
+            .iter_mut()
+        {
             kill_child(child);
         }
     }
@@ -206,8 +230,17 @@ impl Processes {
              /proc is mounted. The system reported",
         )?;
         let log = log_path(&self.path, node as usize);
-        let unwritable = || format!("cannot write broker {node}'s log output to {}", log.display());
-        let log = File::options().create(true).append(true).open(&log).with_context(unwritable)?;
+        let unwritable = || {
+            format!(
+                "cannot write broker {node}'s log output to {}",
+                log.display()
+            )
+        };
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(&log)
+            .with_context(unwritable)?;
         let mut command = Command::new(executable);
         command.args(["broker", "--exit-with-stdin"]);
         command.args(["--node-id", &node.to_string(), "--cluster", &self.cluster]);
@@ -217,14 +250,20 @@ impl Processes {
         for (index, address) in self.addresses.iter().enumerate() {
             command.args(["--peer", &format!("{}={address}", index + 1)]);
         }
-        command.stdin(Stdio::piped()).stdout(log.try_clone().with_context(unwritable)?).stderr(log);
+        command
+            .stdin(Stdio::piped())
+            .stdout(log.try_clone().with_context(unwritable)?)
+            .stderr(log);
         // Use a separate process group, so that Ctrl-C reaches only this process, which then kills the brokers.
         command.process_group(0);
         let child = command.spawn().context(
             "cannot start a broker process. Check the free memory and the process limit (ulimit -u). The \
              system reported",
         )?;
-        RUNNING.lock().unwrap_or_else(PoisonError::into_inner).push(child.id());
+        RUNNING
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .push(child.id());
         Ok(child)
     }
 }
@@ -247,7 +286,10 @@ fn kill_child(child: &mut Child) {
     // An error means that the process has already exited.
     let _ = child.kill();
     let _ = child.wait();
-    RUNNING.lock().unwrap_or_else(PoisonError::into_inner).retain(|id| *id != child.id());
+    RUNNING
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .retain(|id| *id != child.id());
 }
 
 /// Installs a panic hook that kills the brokers, because the release profile aborts without running destructors.
@@ -256,8 +298,14 @@ fn kill_on_panic() {
     ONCE.call_once(|| {
         let before = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            for id in RUNNING.try_lock().map(|running| running.clone()).unwrap_or_default() {
-                let id = i32::try_from(id).ok().and_then(rustix::process::Pid::from_raw);
+            for id in RUNNING
+                .try_lock()
+                .map(|running| running.clone())
+                .unwrap_or_default()
+            {
+                let id = i32::try_from(id)
+                    .ok()
+                    .and_then(rustix::process::Pid::from_raw);
                 if let Some(id) = id {
                     let _ = rustix::process::kill_process(id, rustix::process::Signal::KILL);
                 }

@@ -120,22 +120,44 @@ pub async fn run(common: &GlobalOptions, args: ProduceArgs) -> anyhow::Result<()
             .durability(args.acks.into())
             .compression(args.compression.into())
             .linger(Duration::from_millis(args.linger_ms))
-            .idempotence(if args.no_idempotence { Idempotence::Off } else { Idempotence::On })
+            .idempotence(if args.no_idempotence {
+                Idempotence::Off
+            } else {
+                Idempotence::On
+            })
             .missing_topic(MissingTopic::Create)
             .delivery_timeout(common.time_left()),
     );
     let codec = async {
-        let Some(subject) = &args.schema else { return Ok(None) };
-        Codec::of_subject(&client.admin(), subject, args.schema_message.as_deref()).await.map(Some)
+        let Some(subject) = &args.schema else {
+            return Ok(None);
+        };
+        Codec::of_subject(&client.admin(), subject, args.schema_message.as_deref())
+            .await
+            .map(Some)
     };
     let codec = timeouts::bounded(common, codec).await?;
     let began = clock::monotonic();
-    let content = if args.shape.json || codec.is_some() { LineContent::Json } else { LineContent::Record };
+    let content = if args.shape.json || codec.is_some() {
+        LineContent::Json
+    } else {
+        LineContent::Record
+    };
     let mut lines = args.input.read_in_background(content)?;
     let report = (args.report || args.input.is_typed()).then_some(common.output);
-    let mut settled = DeliveryTotals { report, ..DeliveryTotals::default() };
+    let mut settled = DeliveryTotals {
+        report,
+        ..DeliveryTotals::default()
+    };
     let mut tickets = VecDeque::new();
-    let result = send_all((&args, codec.as_ref()), &producer, &mut lines, &mut tickets, &mut settled).await;
+    let result = send_all(
+        (&args, codec.as_ref()),
+        &producer,
+        &mut lines,
+        &mut tickets,
+        &mut settled,
+    )
+    .await;
     // Even after a failure, wait for the records already queued and count them.
     while let Some((line, ticket)) = tickets.pop_front() {
         settled.note(line, ticket.await);
@@ -154,7 +176,11 @@ pub async fn run(common: &GlobalOptions, args: ProduceArgs) -> anyhow::Result<()
             }))?;
         }
         OutputFormat::Text => {
-            let plural = if settled.records == 1 { "record" } else { "records" };
+            let plural = if settled.records == 1 {
+                "record"
+            } else {
+                "records"
+            };
             let place = match settled.partitions.iter().next() {
                 Some((partition, range)) if settled.records == 1 => {
                     format!("partition {partition}, offset {}", range.first)
@@ -163,7 +189,10 @@ pub async fn run(common: &GlobalOptions, args: ProduceArgs) -> anyhow::Result<()
                 None => "no partition".into(),
             };
             let records = output::count(settled.records);
-            print(&format!("{records} {plural} stored in {}, {place}, {seconds:.2} s\n", args.topic))?;
+            print(&format!(
+                "{records} {plural} stored in {}, {place}, {seconds:.2} s\n",
+                args.topic
+            ))?;
         }
     }
     Ok(())
@@ -187,10 +216,16 @@ async fn send_all(
                 continue;
             }
         };
-        let Some(input::InputLine { bytes, position }) = line else { break };
+        let Some(input::InputLine { bytes, position }) = line else {
+            break;
+        };
         number += 1;
         let place = || args.input.describe(position);
-        let earlier = if number > 1 { " (earlier lines were sent)" } else { "" };
+        let earlier = if number > 1 {
+            " (earlier lines were sent)"
+        } else {
+            ""
+        };
         let not_sent = || format!("{} was not sent{earlier}", place());
         let line = bytes.with_context(not_sent)?;
         if args.shape.skips(&line, codec) {
@@ -198,18 +233,29 @@ async fn send_all(
         }
         if !has_warned_of_blank && args.shape.is_stray_blank(&line) {
             has_warned_of_blank = true;
-            output::note(&format!("warning: {} is blank, and is sent as a record", place()));
+            output::note(&format!(
+                "warning: {} is blank, and is sent as a record",
+                place()
+            ));
         }
         settled.bytes += line.len() as u64;
-        let record = args.shape.record(&topic, line, &args.input, codec).with_context(not_sent)?;
+        let record = args
+            .shape
+            .record(&topic, line, &args.input, codec)
+            .with_context(not_sent)?;
         if !has_warned_of_time && let Some(doubt) = args.shape.timestamp_warning(&record) {
             has_warned_of_time = true;
             output::note(&format!("warning: {}: {doubt}", place()));
         }
-        let ticket = producer.send(record).await.with_context(|| format!("{} was not sent", place()))?;
+        let ticket = producer
+            .send(record)
+            .await
+            .with_context(|| format!("{} was not sent", place()))?;
         tickets.push_back((number, ticket));
         while let Some(outcome) = tickets.front().and_then(|(_, ticket)| ticket.outcome_now()) {
-            let Some((line, _)) = tickets.pop_front() else { break };
+            let Some((line, _)) = tickets.pop_front() else {
+                break;
+            };
             settled.note(line, outcome);
         }
     }
@@ -217,7 +263,9 @@ async fn send_all(
 }
 
 /// Waits for the delivery result of the oldest pending record, and removes that record. Cancel safe.
-async fn oldest(tickets: &mut VecDeque<(u64, Ticket)>) -> Option<(u64, Result<Delivery, DeliveryError>)> {
+async fn oldest(
+    tickets: &mut VecDeque<(u64, Ticket)>,
+) -> Option<(u64, Result<Delivery, DeliveryError>)> {
     let outcome = (&mut tickets.front_mut()?.1).await;
     Some((tickets.pop_front()?.0, outcome))
 }
@@ -250,18 +298,22 @@ impl DeliveryTotals {
                 self.records += 1;
                 let offset = delivery.offset.get();
                 let range = self.partitions.entry(delivery.partition.get());
-                let range = range.or_insert(Range { records: 0, first: offset, last: offset });
+                let range = range.or_insert(Range {
+                    records: 0,
+                    first: offset,
+                    last: offset,
+                });
                 range.records += 1;
                 range.first = range.first.min(offset);
                 range.last = range.last.max(offset);
                 let partition = delivery.partition.get();
                 let told = self.report.map(|format| match format {
-                    OutputFormat::Text => {
-                        print(&format!("line {line} is stored in partition {partition}, offset {offset}\n"))
-                    }
-                    OutputFormat::Json => {
-                        print_json(&json!({ "line": line, "partition": partition, "offset": offset }))
-                    }
+                    OutputFormat::Text => print(&format!(
+                        "line {line} is stored in partition {partition}, offset {offset}\n"
+                    )),
+                    OutputFormat::Json => print_json(
+                        &json!({ "line": line, "partition": partition, "offset": offset }),
+                    ),
                 });
                 if matches!(told, Some(Err(_))) {
                     // Keep producing even if stdout is closed.
@@ -277,7 +329,9 @@ impl DeliveryTotals {
     }
 
     fn check(&mut self) -> anyhow::Result<()> {
-        let Some((line, error)) = self.failure.take() else { return Ok(()) };
+        let Some((line, error)) = self.failure.take() else {
+            return Ok(());
+        };
         let (records, failed) = (self.records, self.failed);
         let unknown = match self.unknown {
             0 => String::new(),

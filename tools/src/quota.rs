@@ -66,48 +66,83 @@ pub async fn run(common: &GlobalOptions, command: QuotaCommand) -> anyhow::Resul
         QuotaCommand::Create { rates, .. } => {
             quotas = rates
                 .iter()
-                .map(|(kind, rate)| Quota { entity: entity.clone(), kind: *kind, rate: Some(*rate) })
+                .map(|(kind, rate)| Quota {
+                    entity: entity.clone(),
+                    kind: *kind,
+                    rate: Some(*rate),
+                })
                 .collect();
             admin.alter_quotas(&quotas).await?;
         }
-        QuotaCommand::List(_) => {
-            quotas.retain(|quota| entity.parts().all(|part| quota.entity.parts().any(|own| own == part)))
-        }
+        QuotaCommand::List(_) => quotas.retain(|quota| {
+            entity
+                .parts()
+                .all(|part| quota.entity.parts().any(|own| own == part))
+        }),
         QuotaCommand::Delete { keys, .. } => {
-            quotas.retain(|quota| quota.entity == entity && (keys.is_empty() || keys.contains(&quota.kind)));
-            ensure!(!quotas.is_empty(), "no such quota is set for {entity}: see `raftline quota list`");
+            quotas.retain(|quota| {
+                quota.entity == entity && (keys.is_empty() || keys.contains(&quota.kind))
+            });
+            ensure!(
+                !quotas.is_empty(),
+                "no such quota is set for {entity}: see `raftline quota list`"
+            );
             admin
                 .alter_quotas(
-                    &quotas.iter().cloned().map(|quota| Quota { rate: None, ..quota }).collect::<Vec<_>>(),
+                    &quotas
+                        .iter()
+                        .cloned()
+                        .map(|quota| Quota {
+                            rate: None,
+                            ..quota
+                        })
+                        .collect::<Vec<_>>(),
                 )
                 .await?;
         }
     }
     common.print(
-        &table(&["ENTITY", "QUOTA", "RATE"], &quotas.iter().map(row).collect::<Vec<_>>()),
+        &table(
+            &["ENTITY", "QUOTA", "RATE"],
+            &quotas.iter().map(row).collect::<Vec<_>>(),
+        ),
         &quotas.iter().map(document).collect(),
     )
 }
 
 impl EntityArgs {
     fn parts(&self) -> anyhow::Result<QuotaEntity> {
-        let user = self.user.as_deref().map(|user| user.strip_prefix("User:").unwrap_or(user));
+        let user = self
+            .user
+            .as_deref()
+            .map(|user| user.strip_prefix("User:").unwrap_or(user));
         let named = QuotaEntity::TYPES
             .into_iter()
             .zip([user, self.client_id.as_deref(), self.ip.as_deref()])
             .filter(|(_, name)| name.is_some());
-        let defaults = self.default.iter().map(|entity_type| (entity_type.as_str(), None));
+        let defaults = self
+            .default
+            .iter()
+            .map(|entity_type| (entity_type.as_str(), None));
         QuotaEntity::from_parts(named.chain(defaults)).map_err(anyhow::Error::msg)
     }
 }
 
 fn row(quota: &Quota) -> Vec<String> {
-    vec![quota.entity.to_string(), quota.kind.to_string(), quota.rate.map_or(0.0, QuotaRate::get).to_string()]
+    vec![
+        quota.entity.to_string(),
+        quota.kind.to_string(),
+        quota.rate.map_or(0.0, QuotaRate::get).to_string(),
+    ]
 }
 
 /// Converts a quota to JSON. For a default quota, the name of the user, client id or address is null.
 fn document(quota: &Quota) -> Value {
-    let entity: Value = quota.entity.parts().map(|(entity_type, name)| (entity_type, name.name())).collect();
+    let entity: Value = quota
+        .entity
+        .parts()
+        .map(|(entity_type, name)| (entity_type, name.name()))
+        .collect();
     json!({ "entity": entity, "key": quota.kind.name(), "rate": quota.rate.map(QuotaRate::get) })
 }
 
@@ -115,6 +150,9 @@ fn rate(text: &str) -> Result<(QuotaKind, QuotaRate), String> {
     const EXPECTED: &str =
         "expected KEY=RATE, such as producer_byte_rate=1048576 or consumer_byte_rate=10MiB";
     let (key, rate) = text.split_once('=').ok_or(EXPECTED)?;
-    let rate = rate.parse().ok().or_else(|| Some(rate.parse::<bytesize::ByteSize>().ok()?.as_u64() as f64));
+    let rate = rate
+        .parse()
+        .ok()
+        .or_else(|| Some(rate.parse::<bytesize::ByteSize>().ok()?.as_u64() as f64));
     Ok((key.parse()?, QuotaRate::new(rate.ok_or(EXPECTED)?)?))
 }

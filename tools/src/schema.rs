@@ -153,8 +153,13 @@ impl SchemaType {
     /// in the text is distinctive.
     fn guess(text: &str) -> Option<Self> {
         let Ok(json) = text.parse::<Value>() else {
-            let is_protobuf = |line: &str| line.starts_with("syntax") || line.starts_with("message ");
-            return text.lines().map(str::trim_start).any(is_protobuf).then_some(Self::Protobuf);
+            let is_protobuf =
+                |line: &str| line.starts_with("syntax") || line.starts_with("message ");
+            return text
+                .lines()
+                .map(str::trim_start)
+                .any(is_protobuf)
+                .then_some(Self::Protobuf);
         };
         match json["type"].as_str() {
             Some("record" | "enum" | "fixed" | "map") => Some(Self::Avro),
@@ -178,7 +183,12 @@ fn parse_reference(text: &str) -> Result<SchemaReference, String> {
     let parts = text.rsplit_once('=').and_then(|(name, version)| {
         let (subject, version) = version.rsplit_once(':')?;
         let version = version.parse().ok().filter(|version| *version > 0)?;
-        Some(SchemaReference::default().name(name.to_owned()).subject(subject.to_owned()).version(version))
+        Some(
+            SchemaReference::default()
+                .name(name.to_owned())
+                .subject(subject.to_owned())
+                .version(version),
+        )
     });
     parts.ok_or_else(|| {
         format!("`{text}` is not a valid reference: use NAME=SUBJECT:VERSION, for example item.proto=items:2")
@@ -195,14 +205,23 @@ impl SchemaArgs {
         let schema = self.read()?;
         let guessed = SchemaType::guess(&schema.text).filter(|_| self.r#type.is_none());
         request(schema).await.map_err(|error| {
-            if !matches!(error.code(), Some(ErrorCode::SchemaRefused | ErrorCode::InvalidRequest)) {
+            if !matches!(
+                error.code(),
+                Some(ErrorCode::SchemaRefused | ErrorCode::InvalidRequest)
+            ) {
                 return error.into();
             }
             let (name, assumed) = (input::name(&self.file), SchemaType::of(&self.file));
-            let Some((language, flag)) = guessed.filter(|guessed| *guessed != assumed).map(SchemaType::names)
+            let Some((language, flag)) = guessed
+                .filter(|guessed| *guessed != assumed)
+                .map(SchemaType::names)
             else {
                 let is_file = self.file.as_os_str() != input::STDIN;
-                return if is_file { anyhow::Error::new(error).context(name) } else { error.into() };
+                return if is_file {
+                    anyhow::Error::new(error).context(name)
+                } else {
+                    error.into()
+                };
             };
             let reason = match assumed {
                 SchemaType::Avro => "the default is Avro",
@@ -216,14 +235,20 @@ impl SchemaArgs {
     fn read(&self) -> anyhow::Result<SchemaText> {
         let text = input::read_text(&self.file)?;
         if text.trim().is_empty() {
-            bail!("there is no schema in {}, because it is empty", input::name(&self.file));
+            bail!(
+                "there is no schema in {}, because it is empty",
+                input::name(&self.file)
+            );
         }
         let language = match self.r#type.unwrap_or_else(|| SchemaType::of(&self.file)) {
             SchemaType::Avro => "AVRO",
             SchemaType::Json => "JSON",
             SchemaType::Protobuf => "PROTOBUF",
         };
-        Ok(SchemaText::default().language(language.to_owned()).text(text).references(self.references.clone()))
+        Ok(SchemaText::default()
+            .language(language.to_owned())
+            .text(text)
+            .references(self.references.clone()))
     }
 }
 
@@ -234,7 +259,11 @@ impl SchemaArgs {
 pub async fn run(common: &GlobalOptions, command: SchemaCommand) -> anyhow::Result<()> {
     let admin = common.client().await?.admin();
     let (document, text) = match command {
-        SchemaCommand::Register { subject, schema, normalize } => {
+        SchemaCommand::Register {
+            subject,
+            schema,
+            normalize,
+        } => {
             let register = |schema| {
                 admin
                     .register_schema(&subject, schema, normalize)
@@ -242,24 +271,42 @@ pub async fn run(common: &GlobalOptions, command: SchemaCommand) -> anyhow::Resu
             };
             let found = schema.send(register).await?;
             let (version, id) = (found.version, found.id);
-            let text =
-                format!("The schema is registered as version {version} of {subject}, with schema id {id}\n");
-            (json!({ "subject": subject, "version": version, "id": id }), text)
+            let text = format!(
+                "The schema is registered as version {version} of {subject}, with schema id {id}\n"
+            );
+            (
+                json!({ "subject": subject, "version": version, "id": id }),
+                text,
+            )
         }
         SchemaCommand::List { prefix, deleted } => list(&admin, &prefix, deleted).await?,
         SchemaCommand::Describe { subject } => describe(&admin, &subject).await?,
-        SchemaCommand::Get { subject, version, id } => {
+        SchemaCommand::Get {
+            subject,
+            version,
+            id,
+        } => {
             let name = match (id, subject.unwrap_or_default(), version) {
                 (Some(id), _, _) => SchemaName::Id(SchemaId(id)),
                 (None, subject, None) => SchemaName::Latest(subject),
                 (None, subject, Some(version)) => SchemaName::Version(subject, version),
             };
             let found = admin.schema(&name).await?;
-            let text = found.schema.as_ref().map(|schema| schema.text.trim_end()).unwrap_or_default();
+            let text = found
+                .schema
+                .as_ref()
+                .map(|schema| schema.text.trim_end())
+                .unwrap_or_default();
             (schema_json(&found), format!("{text}\n"))
         }
-        SchemaCommand::Check { subject, schema, version } => {
-            let misfits = schema.send(|schema| admin.check_schema(&subject, schema, version)).await?;
+        SchemaCommand::Check {
+            subject,
+            schema,
+            version,
+        } => {
+            let misfits = schema
+                .send(|schema| admin.check_schema(&subject, schema, version))
+                .await?;
             let document = json!({ "compatible": misfits.is_empty(), "reasons": misfits });
             if !misfits.is_empty() {
                 if common.output == OutputFormat::Json {
@@ -267,11 +314,22 @@ pub async fn run(common: &GlobalOptions, command: SchemaCommand) -> anyhow::Resu
                 }
                 bail!(incompatibility::describe(&subject, &misfits.join(", ")));
             }
-            (document, format!("the schema is compatible with {subject}\n"))
+            (
+                document,
+                format!("the schema is compatible with {subject}\n"),
+            )
         }
-        SchemaCommand::Delete { subject, version, permanent } => {
+        SchemaCommand::Delete {
+            subject,
+            version,
+            permanent,
+        } => {
             let versions = admin.delete_schema(&subject, version, permanent).await?;
-            let (noun, it) = if versions.len() == 1 { ("version", "it") } else { ("versions", "them") };
+            let (noun, it) = if versions.len() == 1 {
+                ("version", "it")
+            } else {
+                ("versions", "them")
+            };
             let numbers = numbers(&versions);
             let text = match permanent {
                 true => format!("Permanently deleted {noun} {numbers} of {subject}\n"),
@@ -279,9 +337,16 @@ pub async fn run(common: &GlobalOptions, command: SchemaCommand) -> anyhow::Resu
                     "Soft-deleted {noun} {numbers} of {subject}; repeat with --permanent to remove {it}\n"
                 ),
             };
-            (json!({ "subject": subject, "versions": versions, "permanent": permanent }), text)
+            (
+                json!({ "subject": subject, "versions": versions, "permanent": permanent }),
+                text,
+            )
         }
-        SchemaCommand::Config { subject, set, reset } => {
+        SchemaCommand::Config {
+            subject,
+            set,
+            reset,
+        } => {
             let subject = subject.unwrap_or_default();
             let request = SubjectChange::default()
                 .subject(subject.clone())
@@ -294,7 +359,12 @@ pub async fn run(common: &GlobalOptions, command: SchemaCommand) -> anyhow::Resu
                 text,
             )
         }
-        SchemaCommand::Mode { subject, set, reset, force } => {
+        SchemaCommand::Mode {
+            subject,
+            set,
+            reset,
+            force,
+        } => {
             let subject = subject.unwrap_or_default();
             let request = SubjectChange::default()
                 .subject(subject.clone())
@@ -303,7 +373,10 @@ pub async fn run(common: &GlobalOptions, command: SchemaCommand) -> anyhow::Resu
                 .force(force);
             let found = alter_and_describe(&admin, request).await?;
             let text = setting(&subject, &found.mode, found.own_mode);
-            (json!({ "subject": subject, "mode": found.mode, "own": found.own_mode }), text)
+            (
+                json!({ "subject": subject, "mode": found.mode, "own": found.own_mode }),
+                text,
+            )
         }
     };
     match common.output {
@@ -315,7 +388,10 @@ pub async fn run(common: &GlobalOptions, command: SchemaCommand) -> anyhow::Resu
 
 /// Applies a change to a subject's compatibility level or mode, if the request contains one. Returns the subject's
 /// resulting settings.
-async fn alter_and_describe(admin: &Admin, request: SubjectChange) -> anyhow::Result<SubjectSettings> {
+async fn alter_and_describe(
+    admin: &Admin,
+    request: SubjectChange,
+) -> anyhow::Result<SubjectSettings> {
     let subject = request.subject.clone();
     if request != (SubjectChange::default().subject(subject.clone())) {
         admin.alter_subject(request).await?;
@@ -328,15 +404,19 @@ fn setting(subject: &str, value: &str, is_own: bool) -> String {
         ("", _) => format!("{value} (global default)\n"),
         (_, true) => format!("{value}\n"),
         (_, false) => {
-            format!("{value} (inherited from the global or context default; not set for {subject} itself)\n")
+            format!(
+                "{value} (inherited from the global or context default; not set for {subject} itself)\n"
+            )
         }
     }
 }
 
 async fn list(admin: &Admin, prefix: &str, deleted: bool) -> anyhow::Result<(Value, String)> {
     let subjects = admin.subjects(prefix, deleted).await?;
-    let rows: Vec<Vec<String>> =
-        subjects.iter().map(|subject| vec![subject.name.clone(), numbers(&subject.versions)]).collect();
+    let rows: Vec<Vec<String>> = subjects
+        .iter()
+        .map(|subject| vec![subject.name.clone(), numbers(&subject.versions)])
+        .collect();
     let document = subjects
         .iter()
         .map(|subject| json!({ "subject": subject.name, "versions": subject.versions }))
@@ -345,10 +425,16 @@ async fn list(admin: &Admin, prefix: &str, deleted: bool) -> anyhow::Result<(Val
 }
 
 async fn describe(admin: &Admin, subject: &str) -> anyhow::Result<(Value, String)> {
-    let latest = admin.schema(&SchemaName::Latest(subject.to_owned())).await?;
+    let latest = admin
+        .schema(&SchemaName::Latest(subject.to_owned()))
+        .await?;
     let settings = admin.describe_subject(subject).await?;
     let all = admin.subjects(subject, false).await?;
-    let versions = all.into_iter().find(|found| found.name == subject).unwrap_or_default().versions;
+    let versions = all
+        .into_iter()
+        .find(|found| found.name == subject)
+        .unwrap_or_default()
+        .versions;
     let document = json!({
         "subject": subject,
         "versions": versions,
@@ -365,9 +451,17 @@ async fn describe(admin: &Admin, subject: &str) -> anyhow::Result<(Value, String
         latest.id,
         schema.language,
     );
-    for SchemaReference { name, subject, version, .. } in &schema.references {
+    for SchemaReference {
+        name,
+        subject,
+        version,
+        ..
+    } in &schema.references
+    {
         let (name, subject) = (printable(name), printable(subject));
-        text.push_str(&format!("references     {name} (version {version} of subject {subject})\n"));
+        text.push_str(&format!(
+            "references     {name} (version {version} of subject {subject})\n"
+        ));
     }
     text.push_str(&format!("\n{}\n", schema.text.trim_end()));
     Ok((document, text))
@@ -379,8 +473,7 @@ fn schema_json(found: &RegisteredSchema) -> Value {
         json!({ "name": reference.name, "subject": reference.subject, "version": reference.version })
     });
     let references: Value = references.collect();
-    let mut document =
-        json!({ "id": found.id, "type": schema.language, "schema": schema.text, "references": references });
+    let mut document = json!({ "id": found.id, "type": schema.language, "schema": schema.text, "references": references });
     // A lookup by id has no subject, since several subjects can share a schema.
     if !found.subject.is_empty() {
         document["subject"] = found.subject.as_str().into();
@@ -394,8 +487,14 @@ fn numbers(versions: &[u32]) -> String {
     let mut text = String::new();
     let runs = versions.chunk_by(|one, next| one + 1 == *next);
     for run in runs {
-        let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
-        let run = if first == last { first.to_string() } else { format!("{first}-{last}") };
+        let (Some(first), Some(last)) = (run.first(), run.last()) else {
+            continue;
+        };
+        let run = if first == last {
+            first.to_string()
+        } else {
+            format!("{first}-{last}")
+        };
         text.push_str(if text.is_empty() { "" } else { ", " });
         text.push_str(&run);
     }
@@ -415,8 +514,16 @@ mod tests {
     #[test]
     fn reference_requires_a_valid_version() {
         let found = parse_reference("shop/item.proto=:.shop:items:2").expect("a reference");
-        assert_eq!((&*found.name, &*found.subject, found.version), ("shop/item.proto", ":.shop:items", 2));
-        for wrong in ["item.proto", "item.proto=items", "item.proto=items:0", "item.proto=items:x"] {
+        assert_eq!(
+            (&*found.name, &*found.subject, found.version),
+            ("shop/item.proto", ":.shop:items", 2)
+        );
+        for wrong in [
+            "item.proto",
+            "item.proto=items",
+            "item.proto=items:0",
+            "item.proto=items:x",
+        ] {
             assert!(parse_reference(wrong).is_err(), "{wrong}");
         }
     }
@@ -426,7 +533,12 @@ mod tests {
         let of = |name| SchemaType::of(Path::new(name));
         assert_eq!(
             [of("a.proto"), of("a.json"), of("a.avsc"), of("-")],
-            [SchemaType::Protobuf, SchemaType::Json, SchemaType::Avro, SchemaType::Avro]
+            [
+                SchemaType::Protobuf,
+                SchemaType::Json,
+                SchemaType::Avro,
+                SchemaType::Avro
+            ]
         );
     }
 }

@@ -28,15 +28,32 @@ pub(crate) struct ScrapeInterval<'a> {
 }
 
 /// Scrapes all live brokers, and omits those that fail. Returns an error only if permission is denied.
-pub(crate) async fn scrape_all(admin: &Admin, cluster: &ClusterMetadata) -> anyhow::Result<Scrapes> {
-    let asked = cluster.brokers.iter().filter(|broker| broker.alive).map(|broker| {
-        let (admin, node) = (admin.clone(), broker.node);
-        async move { (node, admin.node_metrics(NodeId(node)).await.map(|text| Scrape::parse(&text))) }
-    });
+pub(crate) async fn scrape_all(
+    admin: &Admin,
+    cluster: &ClusterMetadata,
+) -> anyhow::Result<Scrapes> {
+    let asked = cluster
+        .brokers
+        .iter()
+        .filter(|broker| broker.alive)
+        .map(|broker| {
+            let (admin, node) = (admin.clone(), broker.node);
+            async move {
+                (
+                    node,
+                    admin
+                        .node_metrics(NodeId(node))
+                        .await
+                        .map(|text| Scrape::parse(&text)),
+                )
+            }
+        });
     let mut readings = Scrapes::new();
     for (node, reading) in asked.collect::<JoinSet<_>>().join_all().await {
         match reading {
-            Err(denied) if denied.code() == Some(ErrorCode::NotAuthorized) => return Err(denied.into()),
+            Err(denied) if denied.code() == Some(ErrorCode::NotAuthorized) => {
+                return Err(denied.into());
+            }
             reading => readings.extend(reading.map(|reading| (node, reading))),
         }
     }
@@ -44,11 +61,21 @@ pub(crate) async fn scrape_all(admin: &Admin, cluster: &ClusterMetadata) -> anyh
 }
 
 /// Pairs each broker's two scrapes. Omits brokers that restarted in between.
-pub(crate) fn intervals<'a>(before: &'a Scrapes, after: &'a Scrapes) -> BTreeMap<u32, ScrapeInterval<'a>> {
-    let both = after
-        .iter()
-        .filter_map(|(node, after)| Some((*node, ScrapeInterval { before: before.get(node)?, after })));
-    both.filter(|(_, interval)| interval.increase("process_start_time_seconds", None) == 0.0).collect()
+pub(crate) fn intervals<'a>(
+    before: &'a Scrapes,
+    after: &'a Scrapes,
+) -> BTreeMap<u32, ScrapeInterval<'a>> {
+    let both = after.iter().filter_map(|(node, after)| {
+        Some((
+            *node,
+            ScrapeInterval {
+                before: before.get(node)?,
+                after,
+            },
+        ))
+    });
+    both.filter(|(_, interval)| interval.increase("process_start_time_seconds", None) == 0.0)
+        .collect()
 }
 
 impl Scrape {
@@ -58,14 +85,22 @@ impl Scrape {
                 .expect("it is a pattern")
         });
         let mut values: BTreeMap<String, BTreeMap<String, f64>> = BTreeMap::new();
-        for found in
-            text.lines().filter(|line| !line.contains("_bucket{")).filter_map(|line| SAMPLE.captures(line))
+        for found in text
+            .lines()
+            .filter(|line| !line.contains("_bucket{"))
+            .filter_map(|line| SAMPLE.captures(line))
         {
             let label = found.get(2).map_or("", |label| label.as_str());
-            *values.entry(found[1].to_owned()).or_default().entry(label.to_owned()).or_default() +=
-                found[3].parse().unwrap_or(0.0);
+            *values
+                .entry(found[1].to_owned())
+                .or_default()
+                .entry(label.to_owned())
+                .or_default() += found[3].parse().unwrap_or(0.0);
         }
-        Self { at: Instant::now(), values }
+        Self {
+            at: Instant::now(),
+            values,
+        }
     }
 
     /// Returns a metric's value for the series with this label value, or the sum of all its series if `label` is
@@ -77,7 +112,11 @@ impl Scrape {
     }
 
     pub(crate) fn labels(&self, name: &str) -> impl Iterator<Item = &str> {
-        self.values.get(name).into_iter().flat_map(BTreeMap::keys).map(String::as_str)
+        self.values
+            .get(name)
+            .into_iter()
+            .flat_map(BTreeMap::keys)
+            .map(String::as_str)
     }
 }
 
@@ -93,7 +132,8 @@ impl ScrapeInterval<'_> {
 
     /// Returns a histogram's mean in seconds over the interval, or `None` if it has no new samples.
     pub(crate) fn mean(self, name: &str, label: Option<&str>) -> Option<f64> {
-        let [sum, count] = ["sum", "count"].map(|part| self.increase(&format!("{name}_{part}"), label));
+        let [sum, count] =
+            ["sum", "count"].map(|part| self.increase(&format!("{name}_{part}"), label));
         (count > 0.0).then(|| sum / count)
     }
 }
@@ -102,6 +142,12 @@ impl ScrapeInterval<'_> {
 pub(crate) fn milliseconds(seconds: impl Into<Option<f64>>) -> String {
     seconds.into().map_or_else(
         || "-".to_owned(),
-        |seconds| format!("{:.*} ms", if seconds < 0.01 { 2 } else { 0 }, seconds * 1e3),
+        |seconds| {
+            format!(
+                "{:.*} ms",
+                if seconds < 0.01 { 2 } else { 0 },
+                seconds * 1e3
+            )
+        },
     )
 }

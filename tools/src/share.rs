@@ -54,7 +54,12 @@ pub struct ShareResetArgs {
     /// The share group id.
     group: String,
     /// Topic in which to reset the group. May be repeated.
-    #[arg(long, value_name = "TOPIC", value_delimiter = ',', required_unless_present = "all_topics")]
+    #[arg(
+        long,
+        value_name = "TOPIC",
+        value_delimiter = ',',
+        required_unless_present = "all_topics"
+    )]
     topic: Vec<String>,
     /// Every topic in which the group has progress.
     #[arg(long, conflicts_with_all = ["topic", "partition"])]
@@ -110,8 +115,12 @@ pub async fn run(common: &GlobalOptions, command: ShareCommand) -> anyhow::Resul
         ShareCommand::List => list(common, admin).await,
         ShareCommand::Describe { group } => bounded(common, describe(common, admin, &group)).await,
         ShareCommand::Reset(args) => bounded(common, reset(common, admin, args)).await,
-        ShareCommand::Delete { group, topic } => bounded(common, delete(common, admin, &group, topic)).await,
-        ShareCommand::Configs { group } => bounded(common, configs::show(common, admin, &group)).await,
+        ShareCommand::Delete { group, topic } => {
+            bounded(common, delete(common, admin, &group, topic)).await
+        }
+        ShareCommand::Configs { group } => {
+            bounded(common, configs::show(common, admin, &group)).await
+        }
         ShareCommand::Alter(args) => configs::alter(common, admin, args).await,
     }
 }
@@ -127,85 +136,163 @@ async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
     let groups = bounded(common, listing).await?;
     // The names are listed even if there are too many groups to describe in time.
     let describe = |group| timeouts::within(common, admin.describe_share_group(group));
-    let described = stream::iter(&groups).map(|info| describe(&info.group)).buffered(DESCRIPTIONS_AT_ONCE);
+    let described = stream::iter(&groups)
+        .map(|info| describe(&info.group))
+        .buffered(DESCRIPTIONS_AT_ONCE);
     let (mut rows, mut documents) = (Vec::new(), Vec::new());
     for (info, described) in groups.iter().zip(described.collect::<Vec<_>>().await) {
-        let backlog = described.and_then(Result::ok).map(|described| ShareBacklog::of(&described.partitions));
-        let cells =
-            backlog.as_ref().map_or_else(|| vec!["?".into(); BACKLOG_HEADINGS.len()], ShareBacklog::cells);
+        let backlog = described
+            .and_then(Result::ok)
+            .map(|described| ShareBacklog::of(&described.partitions));
+        let cells = backlog.as_ref().map_or_else(
+            || vec!["?".into(); BACKLOG_HEADINGS.len()],
+            ShareBacklog::cells,
+        );
         rows.push([vec![info.group.clone(), info.members.to_string()], cells].concat());
-        documents
-            .push(with_backlog(json!({ "group": info.group, "members": info.members }), backlog.as_ref()));
+        documents.push(with_backlog(
+            json!({ "group": info.group, "members": info.members }),
+            backlog.as_ref(),
+        ));
     }
-    common.print(&table(&[&["GROUP", ">MEMBERS"][..], &BACKLOG_HEADINGS].concat(), &rows), &documents.into())
+    common.print(
+        &table(
+            &[&["GROUP", ">MEMBERS"][..], &BACKLOG_HEADINGS].concat(),
+            &rows,
+        ),
+        &documents.into(),
+    )
 }
 
 async fn describe(common: &GlobalOptions, admin: &Admin, group: &str) -> anyhow::Result<()> {
-    let ShareGroupDescription { members, partitions, .. } = admin.describe_share_group(group).await?;
+    let ShareGroupDescription {
+        members,
+        partitions,
+        ..
+    } = admin.describe_share_group(group).await?;
     let total = ShareBacklog::of(&partitions);
     if total.pending_dead_letters > 0
         && let Some(problem) = configs::dead_letter_problem(admin, group).await
     {
-        let warning = format!("warning: the group cannot write its dead-letter records, because {problem}");
+        let warning =
+            format!("warning: the group cannot write its dead-letter records, because {problem}");
         output::note(&output::printable(&warning));
     }
-    let backlog = total.records.map_or_else(|| "unknown".to_owned(), output::count);
-    let mut text =
-        output::printable(&format!("share group {group}, members: {}, backlog: {backlog}", members.len()))
-            + "\n\n";
+    let backlog = total
+        .records
+        .map_or_else(|| "unknown".to_owned(), output::count);
+    let mut text = output::printable(&format!(
+        "share group {group}, members: {}, backlog: {backlog}",
+        members.len()
+    )) + "\n\n";
     let mut document = with_backlog(json!({ "group": group }), Some(&total));
 
     let described = partitions.iter().map(|found| {
         let (topic, index) = (&*found.partition.topic, found.partition.partition.0);
         let backlog = ShareBacklog::of(std::slice::from_ref(found));
-        let place = vec![topic.to_owned(), index.to_string(), found.start_offset.to_string()];
+        let place = vec![
+            topic.to_owned(),
+            index.to_string(),
+            found.start_offset.to_string(),
+        ];
         let document =
             json!({ "topic": topic, "partition": index, "start_offset": found.start_offset.get() });
-        ([place, backlog.cells()].concat(), with_backlog(document, Some(&backlog)))
+        (
+            [place, backlog.cells()].concat(),
+            with_backlog(document, Some(&backlog)),
+        )
     });
     let (rows, documents): (Vec<_>, Vec<_>) = described.unzip();
     document["partitions"] = documents.into();
     text += &match rows.is_empty() {
         true => "The group has not read any topic.\n".to_owned(),
-        false => table(&[&["TOPIC", ">PARTITION", ">START"][..], &BACKLOG_HEADINGS].concat(), &rows),
+        false => table(
+            &[&["TOPIC", ">PARTITION", ">START"][..], &BACKLOG_HEADINGS].concat(),
+            &rows,
+        ),
     };
 
     let described = members.iter().map(|member| {
-        let (id, client, host) =
-            (&member.member_id, &member.client_id, member.client_host.trim_start_matches('/'));
-        let document = json!({ "member_id": id, "client_id": client, "host": host, "topics": member.topics });
-        (vec![id.clone(), client.clone(), host.to_owned(), member.topics.join(", ")], document)
+        let (id, client, host) = (
+            &member.member_id,
+            &member.client_id,
+            member.client_host.trim_start_matches('/'),
+        );
+        let document =
+            json!({ "member_id": id, "client_id": client, "host": host, "topics": member.topics });
+        (
+            vec![
+                id.clone(),
+                client.clone(),
+                host.to_owned(),
+                member.topics.join(", "),
+            ],
+            document,
+        )
     });
     let (rows, documents): (Vec<_>, Vec<_>) = described.unzip();
     document["members"] = documents.into();
     if !rows.is_empty() {
-        text += &format!("\n{}", table(&["MEMBER", "CLIENT ID", "HOST", "TOPICS"], &rows));
+        text += &format!(
+            "\n{}",
+            table(&["MEMBER", "CLIENT ID", "HOST", "TOPICS"], &rows)
+        );
     }
     common.print(&text, &document)
 }
 
 async fn reset(common: &GlobalOptions, admin: &Admin, args: ShareResetArgs) -> anyhow::Result<()> {
-    let ShareResetArgs { group, topic, all_topics, partition, to, dry_run, new } = args;
+    let ShareResetArgs {
+        group,
+        topic,
+        all_topics,
+        partition,
+        to,
+        dry_run,
+        new,
+    } = args;
     let (members, progress) = match admin.describe_share_group(&group).await {
         Err(error) if error.code() == Some(ErrorCode::GroupNotFound) => {
             // A mistyped name would otherwise create a group.
-            ensure!(new, "{error}. To create the group with these offsets, add --new");
+            ensure!(
+                new,
+                "{error}. To create the group with these offsets, add --new"
+            );
             (0, Vec::new())
         }
         described => described.map(|found| (found.members.len(), found.partitions))?,
     };
     if dry_run && members > 0 {
-        output::note("warning: the group has members. Stop them first, or the reset will be refused");
+        output::note(
+            "warning: the group has members. Stop them first, or the reset will be refused",
+        );
     }
     let mut topics = BTreeSet::from_iter(topic);
-    topics.extend(progress.iter().filter(|_| all_topics).map(|found| found.partition.topic.to_string()));
-    ensure!(!topics.is_empty(), "share group `{group}` has not read any topic: name one with --topic");
-    let (partitions, mut resets) = (Vec::from_iter(partition.into_iter().map(PartitionIndex)), Vec::new());
+    topics.extend(
+        progress
+            .iter()
+            .filter(|_| all_topics)
+            .map(|found| found.partition.topic.to_string()),
+    );
+    ensure!(
+        !topics.is_empty(),
+        "share group `{group}` has not read any topic: name one with --topic"
+    );
+    let (partitions, mut resets) = (
+        Vec::from_iter(partition.into_iter().map(PartitionIndex)),
+        Vec::new(),
+    );
     for topic in &topics {
-        resets.extend(admin.plan_share_reset(&group, topic, &partitions, to.start_at()).await?);
+        resets.extend(
+            admin
+                .plan_share_reset(&group, topic, &partitions, to.start_at())
+                .await?,
+        );
     }
     if !dry_run {
-        let offsets = resets.iter().map(|reset| (reset.partition.clone(), reset.to)).collect();
+        let offsets = resets
+            .iter()
+            .map(|reset| (reset.partition.clone(), reset.to))
+            .collect();
         admin.reset_share_group(&group, &offsets).await?;
     }
     let partitions: Vec<Value> = resets.iter().map(reset_json).collect();
@@ -221,8 +308,10 @@ async fn delete(
 ) -> anyhow::Result<()> {
     let Some(topic) = topic else {
         admin.delete_share_group(group).await?;
-        return common
-            .print(&format!("Deleted share group {group}\n"), &json!({ "group": group, "deleted": true }));
+        return common.print(
+            &format!("Deleted share group {group}\n"),
+            &json!({ "group": group, "deleted": true }),
+        );
     };
     ensure!(
         admin
@@ -233,9 +322,14 @@ async fn delete(
             .any(|found| *found.partition.topic == topic),
         "share group `{group}` has no progress in topic `{topic}`: see `raftline share describe {group}`"
     );
-    admin.delete_share_group_offsets(group, vec![topic.clone()]).await?;
+    admin
+        .delete_share_group_offsets(group, vec![topic.clone()])
+        .await?;
     let text = format!("Deleted the progress of share group {group} in topic {topic}\n");
-    common.print(&text, &json!({ "group": group, "topic": topic, "deleted": true }))
+    common.print(
+        &text,
+        &json!({ "group": group, "topic": topic, "deleted": true }),
+    )
 }
 
 impl StartTarget {
@@ -251,8 +345,9 @@ impl StartTarget {
 
 impl ShareBacklog {
     fn of(partitions: &[ShareGroupPartition]) -> Self {
-        let sum =
-            |count: fn(&ShareGroupPartition) -> u32| partitions.iter().map(|it| u64::from(count(it))).sum();
+        let sum = |count: fn(&ShareGroupPartition) -> u32| {
+            partitions.iter().map(|it| u64::from(count(it))).sum()
+        };
         Self {
             records: partitions.iter().map(|found| found.backlog).sum(),
             in_flight: sum(|found| found.in_flight),
@@ -264,9 +359,12 @@ impl ShareBacklog {
 
     /// Returns the cells for [`BACKLOG_HEADINGS`].
     fn cells(&self) -> Vec<String> {
-        let age = self.oldest_age.map(|age| units::format_millis(age.as_secs().saturating_mul(1000)));
+        let age = self
+            .oldest_age
+            .map(|age| units::format_millis(age.as_secs().saturating_mul(1000)));
         vec![
-            self.records.map_or_else(|| "?".into(), |records| records.to_string()),
+            self.records
+                .map_or_else(|| "?".into(), |records| records.to_string()),
             self.in_flight.to_string(),
             self.delayed.to_string(),
             self.pending_dead_letters.to_string(),
@@ -281,9 +379,16 @@ fn with_backlog(mut document: Value, backlog: Option<&ShareBacklog>) -> Value {
     document["in_flight"] = json!(backlog.map(|it| it.in_flight));
     document["delayed"] = json!(backlog.map(|it| it.delayed));
     document["pending_dead_letters"] = json!(backlog.map(|it| it.pending_dead_letters));
-    document["oldest_age_ms"] = json!(backlog.and_then(|it| u64::try_from(it.oldest_age?.as_millis()).ok()));
+    document["oldest_age_ms"] =
+        json!(backlog.and_then(|it| u64::try_from(it.oldest_age?.as_millis()).ok()));
     document
 }
 
-const BACKLOG_HEADINGS: [&str; 5] = [">BACKLOG", ">IN FLIGHT", ">DELAYED", ">AWAITING DLQ", ">OLDEST"];
+const BACKLOG_HEADINGS: [&str; 5] = [
+    ">BACKLOG",
+    ">IN FLIGHT",
+    ">DELAYED",
+    ">AWAITING DLQ",
+    ">OLDEST",
+];
 const DESCRIPTIONS_AT_ONCE: usize = 16;

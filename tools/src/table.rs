@@ -112,10 +112,21 @@ pub async fn run(common: &GlobalOptions, command: TableCommand) -> anyhow::Resul
         TableCommand::Create(args) => bounded(common, Box::pin(create(common, args))).await,
         TableCommand::List => bounded(common, Box::pin(list(common))).await,
         TableCommand::Describe { table } => {
-            bounded(common, either(describe(common, &table), regions::describe(common, &table))).await
+            bounded(
+                common,
+                either(describe(common, &table), regions::describe(common, &table)),
+            )
+            .await
         }
         TableCommand::Get(args) => {
-            bounded(common, either(reads::get(common, args.clone()), redis_keys::get(common, args))).await
+            bounded(
+                common,
+                either(
+                    reads::get(common, args.clone()),
+                    redis_keys::get(common, args),
+                ),
+            )
+            .await
         }
         // A write ends by its request's timeout, whose error says whether the write may have taken effect.
         TableCommand::Put(mut args) => {
@@ -123,16 +134,32 @@ pub async fn run(common: &GlobalOptions, command: TableCommand) -> anyhow::Resul
             let is_large = args.may_need_redis(&value);
             let etcd = writes::put(common, &args, value.clone());
             let redis = redis_keys::put(common, &args, value);
-            if is_large { either(redis, etcd).await } else { either(etcd, redis).await }
+            if is_large {
+                either(redis, etcd).await
+            } else {
+                either(etcd, redis).await
+            }
         }
         TableCommand::Delete(args) => {
-            either(writes::delete(common, args.clone()), redis_keys::delete(common, args)).await
+            either(
+                writes::delete(common, args.clone()),
+                redis_keys::delete(common, args),
+            )
+            .await
         }
         TableCommand::Scan(args) => {
-            either(reads::scan(common, args.clone()), redis_keys::scan(common, args)).await
+            either(
+                reads::scan(common, args.clone()),
+                redis_keys::scan(common, args),
+            )
+            .await
         }
         TableCommand::Watch(args) => {
-            either(reads::watch(common, args.clone()), redis_watch::watch(common, args)).await
+            either(
+                reads::watch(common, args.clone()),
+                redis_watch::watch(common, args),
+            )
+            .await
         }
         TableCommand::Split(args) => Box::pin(regions::split(common, args)).await,
     }
@@ -161,36 +188,54 @@ fn either(
 
 async fn create(common: &GlobalOptions, args: CreateTableArgs) -> anyhow::Result<()> {
     let CreateTableArgs {
-        table: name, regions, region_size, replication, quota, configs, if_not_exists, ..
+        table: name,
+        regions,
+        region_size,
+        replication,
+        quota,
+        configs,
+        if_not_exists,
+        ..
     } = args;
     let kind = match (args.sharded, args.redis) {
         (true, _) => TableKind::ShardedRedis { regions },
         (false, true) => TableKind::Redis,
         (false, false) => TableKind::Etcd,
     };
-    let region_size = region_size.map(|bytes| ("raftline.table.region.bytes".to_owned(), bytes.to_string()));
+    let region_size =
+        region_size.map(|bytes| ("raftline.table.region.bytes".to_owned(), bytes.to_string()));
     let table = NewTable::new(&name)
         .kind(kind)
         .replication(replication.unwrap_or(0))
         .quota_bytes(quota)
-        .configs(crate::units::topic_configs(configs)?.into_iter().chain(region_size).collect());
+        .configs(
+            crate::units::topic_configs(configs)?
+                .into_iter()
+                .chain(region_size)
+                .collect(),
+        );
     let client = common.client().await?;
     match client.admin().create_table(&table).await {
-        Ok(()) => {
-            common.print(&format!("Created table {name}\n"), &json!({ "table": name, "created": true }))
-        }
+        Ok(()) => common.print(
+            &format!("Created table {name}\n"),
+            &json!({ "table": name, "created": true }),
+        ),
         Err(error) if if_not_exists && error.code() == Some(ErrorCode::TopicExists) => {
             let topics = client.admin().overview(vec![name.clone()]).await?.topics;
             let Some(found) = topics.first().and_then(TableKind::of) else {
-                bail!("cannot create table `{name}`: an ordinary topic has that name. Choose another name");
+                bail!(
+                    "cannot create table `{name}`: an ordinary topic has that name. Choose another name"
+                );
             };
             let (found, wanted) = (found.name(), kind.name());
             ensure!(
                 found == wanted,
                 "table `{name}` already exists, but its kind is {found}, not {wanted}: choose another name"
             );
-            common
-                .print(&format!("Table {name} already exists\n"), &json!({ "table": name, "created": false }))
+            common.print(
+                &format!("Table {name} already exists\n"),
+                &json!({ "table": name, "created": false }),
+            )
         }
         Err(error) => Err(error.into()),
     }
@@ -203,13 +248,23 @@ async fn list(common: &GlobalOptions) -> anyhow::Result<()> {
         ensure_formed(&admin.cluster(Vec::new()).await?)?;
     }
     let described = tables.iter().map(|topic| {
-        let (kind, regions) = (TableKind::of(topic).unwrap_or_default().name(), topic.partitions.len());
-        let leader =
-            topic.partitions.first().filter(|_| regions == 1).and_then(|partition| partition.leader_node);
+        let (kind, regions) = (
+            TableKind::of(topic).unwrap_or_default().name(),
+            topic.partitions.len(),
+        );
+        let leader = topic
+            .partitions
+            .first()
+            .filter(|_| regions == 1)
+            .and_then(|partition| partition.leader_node);
         let (replicas, in_sync) = replicas(topic);
         let row = vec![
             topic.name.clone(),
-            if regions == 1 { output::node(leader) } else { format!("{regions} regions") },
+            if regions == 1 {
+                output::node(leader)
+            } else {
+                format!("{regions} regions")
+            },
             output::nodes(&replicas),
             output::nodes(&in_sync),
             kind.to_owned(),
@@ -225,8 +280,10 @@ async fn list(common: &GlobalOptions) -> anyhow::Result<()> {
         (row, document)
     });
     let (rows, documents): (Vec<_>, Vec<_>) = described.unzip();
-    common
-        .print(&output::table(&["TABLE", ">LEADER", "REPLICAS", "IN SYNC", "KIND"], &rows), &documents.into())
+    common.print(
+        &output::table(&["TABLE", ">LEADER", "REPLICAS", "IN SYNC", "KIND"], &rows),
+        &documents.into(),
+    )
 }
 
 async fn describe(common: &GlobalOptions, name: &str) -> anyhow::Result<()> {
@@ -240,7 +297,14 @@ async fn describe(common: &GlobalOptions, name: &str) -> anyhow::Result<()> {
         ("table", name.to_owned()),
         ("revision", status.revision.to_string()),
         ("keys", output::count(keys)),
-        ("size", format!("{} of {}", output::bytes(status.size_bytes), output::bytes(status.quota_bytes))),
+        (
+            "size",
+            format!(
+                "{} of {}",
+                output::bytes(status.size_bytes),
+                output::bytes(status.quota_bytes)
+            ),
+        ),
         ("leader", output::node(leader)),
         ("replicas", output::nodes(&replicas)),
         ("in sync", output::nodes(&in_sync)),
@@ -256,7 +320,12 @@ async fn describe(common: &GlobalOptions, name: &str) -> anyhow::Result<()> {
         "replicas": replicas,
         "in_sync": in_sync,
     });
-    common.print(&lines.map(|(label, value)| format!("{label:10}{value}\n")).concat(), &document)
+    common.print(
+        &lines
+            .map(|(label, value)| format!("{label:10}{value}\n"))
+            .concat(),
+        &document,
+    )
 }
 
 /// Returns the brokers that hold a part of a table, and those of them whose replicas are all in sync.
@@ -266,13 +335,21 @@ fn replicas(topic: &TopicInfo) -> (Vec<u32>, Vec<u32>) {
     }
     let all: BTreeSet<u32> = topic.partitions.iter().flat_map(destination).collect();
     let is_in_sync = |node: &u32| {
-        topic.partitions.iter().all(|it| it.in_sync.contains(node) || !destination(it).contains(node))
+        topic
+            .partitions
+            .iter()
+            .all(|it| it.in_sync.contains(node) || !destination(it).contains(node))
     };
-    (all.iter().copied().collect(), all.into_iter().filter(is_in_sync).collect())
+    (
+        all.iter().copied().collect(),
+        all.into_iter().filter(is_in_sync).collect(),
+    )
 }
 
 fn parse_size(text: &str) -> anyhow::Result<u64> {
-    let bytes = text.parse::<bytesize::ByteSize>().map_or(0, |size| size.as_u64());
+    let bytes = text
+        .parse::<bytesize::ByteSize>()
+        .map_or(0, |size| size.as_u64());
     ensure!(bytes > 0, "expected a size such as 512MiB or 4GiB");
     Ok(bytes)
 }

@@ -31,7 +31,10 @@ pub fn parse(text: &str, now_ms: i64) -> Result<i64, String> {
 /// # Errors
 /// The text is not a valid time. The message gives examples.
 pub fn parse_flag(text: &str) -> Result<i64, String> {
-    parse(text.strip_prefix('@').unwrap_or(text), crate::clock::wall_ms())
+    parse(
+        text.strip_prefix('@').unwrap_or(text),
+        crate::clock::wall_ms(),
+    )
 }
 
 /// The smallest number that is read as a Unix time in milliseconds rather than seconds. Read as seconds it would be in
@@ -41,13 +44,24 @@ pub(crate) const MILLISECONDS_FROM: i64 = 100_000_000_000;
 /// Parses a Unix time, treating ten digits as seconds and thirteen as milliseconds.
 fn parse_number(text: &str) -> Option<i64> {
     let number: i64 = text.parse().ok()?;
-    if number < MILLISECONDS_FROM { number.checked_mul(1000) } else { Some(number) }
+    if number < MILLISECONDS_FROM {
+        number.checked_mul(1000)
+    } else {
+        Some(number)
+    }
 }
 
 /// Parses a relative time. Days and months follow the UTC calendar.
 fn parse_ago(text: &str, now_ms: i64) -> Option<i64> {
-    let now = Timestamp::from_millisecond(now_ms).ok()?.to_zoned_datetime(TimeZone::UTC);
-    Some(now.checked_add(text.parse::<Span>().ok()?).ok()?.timestamp().as_millisecond())
+    let now = Timestamp::from_millisecond(now_ms)
+        .ok()?
+        .to_zoned_datetime(TimeZone::UTC);
+    Some(
+        now.checked_add(text.parse::<Span>().ok()?)
+            .ok()?
+            .timestamp()
+            .as_millisecond(),
+    )
 }
 
 /// Parses a date with an optional time, in UTC unless it names an offset or a zone.
@@ -56,16 +70,27 @@ fn parse_date(text: &str) -> Option<i64> {
         return Some(instant.as_millisecond());
     }
     if text.contains('[') {
-        return Some(text.parse::<ZonedDateTime>().ok()?.timestamp().as_millisecond());
+        return Some(
+            text.parse::<ZonedDateTime>()
+                .ok()?
+                .timestamp()
+                .as_millisecond(),
+        );
     }
-    let plain = text.strip_suffix('Z').unwrap_or(text).parse::<DateTime>().ok()?;
+    let plain = text
+        .strip_suffix('Z')
+        .unwrap_or(text)
+        .parse::<DateTime>()
+        .ok()?;
     Some(TimeZone::UTC.to_timestamp(plain).ok()?.as_millisecond())
 }
 
 /// Formats a time as RFC 3339 in UTC, to the second.
 pub fn format_time(ms: i64) -> String {
-    Timestamp::from_millisecond(ms)
-        .map_or_else(|_| format!("{ms} ms since 1970"), |time| format!("{time:.0}"))
+    Timestamp::from_millisecond(ms).map_or_else(
+        |_| format!("{ms} ms since 1970"),
+        |time| format!("{time:.0}"),
+    )
 }
 
 #[cfg(test)]

@@ -31,7 +31,9 @@ pub async fn bounded<T>(
 
 /// Runs a future until the deadline, and returns `None` if it times out.
 pub async fn within<T>(common: &GlobalOptions, command: impl Future<Output = T>) -> Option<T> {
-    tokio::time::timeout_at(common.deadline(), command).await.ok()
+    tokio::time::timeout_at(common.deadline(), command)
+        .await
+        .ok()
 }
 
 /// The minimum time allowed for a reachability probe, however little of the timeout remains.
@@ -56,7 +58,10 @@ impl Source {
             Self::Group(group, partitions) => {
                 let admin = admin.clone();
                 asked.spawn(async move {
-                    (format!("group `{group}`"), admin.group_members(&group).await.map(drop))
+                    (
+                        format!("group `{group}`"),
+                        admin.group_members(&group).await.map(drop),
+                    )
                 });
                 partitions
             }

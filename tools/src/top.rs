@@ -41,10 +41,17 @@ pub struct TopArgs {
 /// # Errors
 /// No broker responded at the start, or the terminal cannot be used.
 pub async fn run(common: &GlobalOptions, args: TopArgs) -> anyhow::Result<()> {
-    let (admin, interval, mut readings) =
-        (common.client().await?.admin(), Duration::from_secs(args.interval), Scrapes::new());
+    let (admin, interval, mut readings) = (
+        common.client().await?.admin(),
+        Duration::from_secs(args.interval),
+        Scrapes::new(),
+    );
     let first = refresh(&admin, &mut readings).await?;
-    let view = TopView::new(&first, args.sort.as_deref(), args.filter.unwrap_or_default());
+    let view = TopView::new(
+        &first,
+        args.sort.as_deref(),
+        args.filter.unwrap_or_default(),
+    );
     if common.output == OutputFormat::Json || !io::stdout().is_terminal() {
         tokio::time::sleep(interval).await;
         return print_once(common, &refresh(&admin, &mut readings).await?, &view);
@@ -97,8 +104,13 @@ async fn follow_group(
     mut wanted: watch::Receiver<Option<String>>,
     latest: &watch::Sender<TopSnapshot>,
 ) {
-    while !matches!(tokio::time::timeout(interval, wanted.changed()).await, Ok(Err(_))) {
-        let Some(group) = wanted.borrow_and_update().clone() else { continue };
+    while !matches!(
+        tokio::time::timeout(interval, wanted.changed()).await,
+        Ok(Err(_))
+    ) {
+        let Some(group) = wanted.borrow_and_update().clone() else {
+            continue;
+        };
         let text = details::group(admin, &group)
             .await
             .unwrap_or_else(|error| format!("Cannot load the group's offsets: {error}"));
@@ -106,7 +118,11 @@ async fn follow_group(
     }
 }
 
-fn print_once(common: &GlobalOptions, snapshot: &TopSnapshot, view: &TopView) -> anyhow::Result<()> {
+fn print_once(
+    common: &GlobalOptions,
+    snapshot: &TopSnapshot,
+    view: &TopView,
+) -> anyhow::Result<()> {
     let (mut text, mut document) = (format!("{}\n", snapshot.headline), Value::Null);
     for (nth, table) in snapshot.tables.iter().enumerate() {
         let rows = view.rows(snapshot, nth);
@@ -132,7 +148,11 @@ fn interact(
             if view.press(key, &latest.borrow()).is_break() {
                 break;
             }
-            let group = view.detail.clone().filter(|(table, _)| *table == GROUPS).map(|(_, name)| name);
+            let group = view
+                .detail
+                .clone()
+                .filter(|(table, _)| *table == GROUPS)
+                .map(|(_, name)| name);
             open_group.send_if_modified(|open| std::mem::replace(open, group.clone()) != group);
         }
     }

@@ -102,12 +102,22 @@ impl TopicCommand {
     /// Returns true if the command may wait for replicas to be copied.
     #[must_use]
     pub const fn moves_replicas(&self) -> bool {
-        matches!(self, Self::Alter(AlterArgs { replication: Some(_), .. }))
+        matches!(
+            self,
+            Self::Alter(AlterArgs {
+                replication: Some(_),
+                ..
+            })
+        )
     }
 
     /// Returns true if `--timeout` applies to the command's steps and not to the whole command.
     pub(crate) const fn has_own_timeouts(&self) -> bool {
-        self.moves_replicas() || matches!(self, Self::Create(_) | Self::Delete(_) | Self::DeleteRecords(_))
+        self.moves_replicas()
+            || matches!(
+                self,
+                Self::Create(_) | Self::Delete(_) | Self::DeleteRecords(_)
+            )
     }
 }
 
@@ -151,12 +161,19 @@ pub async fn run(common: &GlobalOptions, command: TopicCommand) -> anyhow::Resul
         TopicCommand::Configs { name: None } => list_config_keys(common),
         TopicCommand::Configs { name: Some(name) } => {
             let configs = admin.await?.describe_topic(&name).await?.configs;
-            common.print(&configs_text(&configs), &configs.iter().map(config_json).collect())
+            common.print(
+                &configs_text(&configs),
+                &configs.iter().map(config_json).collect(),
+            )
         }
         TopicCommand::Create(args) => lifecycle::create(common, args).await,
         TopicCommand::List => list(common, &admin.await?).await,
         TopicCommand::Describe { name, all } => {
-            let shown = if all { ConfigSelection::All } else { ConfigSelection::Changed };
+            let shown = if all {
+                ConfigSelection::All
+            } else {
+                ConfigSelection::Changed
+            };
             describe(common, &admin.await?, &name, shown).await
         }
         TopicCommand::Alter(args) => alter(common, &admin.await?, args).await,
@@ -168,8 +185,10 @@ pub async fn run(common: &GlobalOptions, command: TopicCommand) -> anyhow::Resul
 async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
     let metadata = admin.overview(Vec::new()).await?;
     ensure_formed(&metadata)?;
-    let (backlogs, usage) =
-        tokio::join!(Backlogs::fetch(admin, &metadata), TopicUsage::fetch(common, admin, &metadata));
+    let (backlogs, usage) = tokio::join!(
+        Backlogs::fetch(admin, &metadata),
+        TopicUsage::fetch(common, admin, &metadata)
+    );
     if common.output == OutputFormat::Json {
         let with_usage = |topic| {
             let mut document = topic_json(topic);
@@ -184,12 +203,24 @@ async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
         .topics
         .iter()
         .map(|topic| {
-            let replication =
-                topic.partitions.iter().map(|partition| destination(partition).len()).max().unwrap_or(0);
-            let leaderless =
-                topic.partitions.iter().filter(|partition| partition.leader_node.is_none()).count();
-            let led = topic.partitions.iter().filter(|partition| partition.leader_node.is_some());
-            let under_replicated = led.filter(|partition| is_under_replicated(partition)).count();
+            let replication = topic
+                .partitions
+                .iter()
+                .map(|partition| destination(partition).len())
+                .max()
+                .unwrap_or(0);
+            let leaderless = topic
+                .partitions
+                .iter()
+                .filter(|partition| partition.leader_node.is_none())
+                .count();
+            let led = topic
+                .partitions
+                .iter()
+                .filter(|partition| partition.leader_node.is_some());
+            let under_replicated = led
+                .filter(|partition| is_under_replicated(partition))
+                .count();
             let mut ills = Vec::new();
             if leaderless > 0 {
                 ills.push(format!("{leaderless} without a leader"));
@@ -200,23 +231,45 @@ async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
                     backlog_suffix(backlogs.of_partitions(&topic.partitions))
                 ));
             }
-            let moving = topic.partitions.iter().filter(|partition| is_moving(partition)).count();
+            let moving = topic
+                .partitions
+                .iter()
+                .filter(|partition| is_moving(partition))
+                .count();
             if moving > 0 {
                 // Print the backlog only once per topic.
-                let backlog = backlogs.of_partitions(&topic.partitions).filter(|_| under_replicated == 0);
+                let backlog = backlogs
+                    .of_partitions(&topic.partitions)
+                    .filter(|_| under_replicated == 0);
                 ills.push(format!("{moving} moving{}", backlog_suffix(backlog)));
             }
             vec![
                 topic.name.clone(),
                 topic.partitions.len().to_string(),
                 replication.to_string(),
-                usage.records(topic).map_or_else(|| "?".into(), output::count),
+                usage
+                    .records(topic)
+                    .map_or_else(|| "?".into(), output::count),
                 usage.bytes(topic).map_or_else(|| "?".into(), output::bytes),
-                if ills.is_empty() { "ok".into() } else { ills.join(", ") },
+                if ills.is_empty() {
+                    "ok".into()
+                } else {
+                    ills.join(", ")
+                },
             ]
         })
         .collect();
-    Ok(print(&table(&["TOPIC", ">PARTITIONS", ">REPLICAS", ">RECORDS", ">SIZE", "STATE"], &rows))?)
+    Ok(print(&table(
+        &[
+            "TOPIC",
+            ">PARTITIONS",
+            ">REPLICAS",
+            ">RECORDS",
+            ">SIZE",
+            "STATE",
+        ],
+        &rows,
+    ))?)
 }
 
 /// The configs that `topic describe` prints as text.
@@ -249,8 +302,10 @@ async fn describe(
         OutputFormat::Json => {
             let mut document = topic_json(&topic);
             for (partition, range) in ranges.iter().enumerate() {
-                document["partitions"][partition]["start_offset"] = json!(range.map(|range| range.0));
-                document["partitions"][partition]["high_watermark"] = json!(range.map(|range| range.1));
+                document["partitions"][partition]["start_offset"] =
+                    json!(range.map(|range| range.0));
+                document["partitions"][partition]["high_watermark"] =
+                    json!(range.map(|range| range.1));
             }
             document["configs"] = reply.configs.iter().map(config_json).collect();
             Ok(print_json(&document)?)
@@ -260,7 +315,10 @@ async fn describe(
                 ConfigSelection::Changed => changed_configs_text(&reply.configs),
                 ConfigSelection::All => configs_text(&reply.configs),
             };
-            Ok(print(&format!("{}\n{configs}", partitions_text(&topic, &ranges)))?)
+            Ok(print(&format!(
+                "{}\n{configs}",
+                partitions_text(&topic, &ranges)
+            ))?)
         }
     }
 }
@@ -269,11 +327,19 @@ async fn describe(
 const OFFSET_LOOKUPS_MAX: usize = 16;
 
 /// Returns each partition's start and end offsets, or `None` if it has no leader or the leader responds too slowly.
-async fn ranges(common: &GlobalOptions, admin: &Admin, topic: &TopicInfo) -> Vec<Option<(u64, u64)>> {
+async fn ranges(
+    common: &GlobalOptions,
+    admin: &Admin,
+    topic: &TopicInfo,
+) -> Vec<Option<(u64, u64)>> {
     let permits = Arc::new(Semaphore::new(OFFSET_LOOKUPS_MAX));
     let mut asked = JoinSet::new();
     for (place, partition) in topic.partitions.iter().enumerate() {
-        let (admin, name, of) = (admin.clone(), topic.name.clone(), PartitionIndex(partition.partition));
+        let (admin, name, of) = (
+            admin.clone(),
+            topic.name.clone(),
+            PartitionIndex(partition.partition),
+        );
         if partition.leader_node.is_some() {
             let permits = permits.clone();
             asked.spawn(async move {
@@ -303,7 +369,9 @@ fn partitions_text(topic: &TopicInfo, ranges: &[Option<(u64, u64)>]) -> String {
         .zip(ranges)
         .map(|(partition, range)| {
             let offset = |pick: fn(&(u64, u64)) -> u64| {
-                range.as_ref().map_or("?".into(), |range| pick(range).to_string())
+                range
+                    .as_ref()
+                    .map_or("?".into(), |range| pick(range).to_string())
             };
             vec![
                 partition.partition.to_string(),
@@ -327,7 +395,12 @@ fn partitions_text(topic: &TopicInfo, ranges: &[Option<(u64, u64)>]) -> String {
         ">HIGH WATERMARK",
         ">RAFT GROUP",
     ];
-    format!("topic {} ({})\n\n{}", topic.name, topic.id, table(&headings, &rows))
+    format!(
+        "topic {} ({})\n\n{}",
+        topic.name,
+        topic.id,
+        table(&headings, &rows)
+    )
 }
 
 fn changed_configs_text(configs: &[ConfigEntry]) -> String {
@@ -336,7 +409,11 @@ fn changed_configs_text(configs: &[ConfigEntry]) -> String {
             [&config.value, &config.default_value].map(|it| units::config_text(&config.name, it));
         vec![config.name.clone(), value, default]
     };
-    let rows: Vec<_> = configs.iter().filter(|config| !config.is_default).map(row).collect();
+    let rows: Vec<_> = configs
+        .iter()
+        .filter(|config| !config.is_default)
+        .map(row)
+        .collect();
     if rows.is_empty() {
         return "All configs have their default values. --all shows them.\n".to_owned();
     }
@@ -356,7 +433,10 @@ pub(crate) fn configs_text(configs: &[ConfigEntry]) -> String {
             config.documentation.clone(),
         ]
     });
-    table(&["CONFIG", "VALUE", "", "MEANING"], &rows.collect::<Vec<_>>())
+    table(
+        &["CONFIG", "VALUE", "", "MEANING"],
+        &rows.collect::<Vec<_>>(),
+    )
 }
 
 /// Prints the topic config keys that this version of the CLI knows. The defaults shown are those of a topic with three
@@ -370,20 +450,38 @@ fn list_config_keys(common: &GlobalOptions) -> anyhow::Result<()> {
         (vec![key.name.to_owned(), default, format!("{meaning} Valid values: {values}.")], document)
     });
     let (rows, documents): (Vec<_>, Vec<_>) = told.unzip();
-    common.print(&table(&["CONFIG", "DEFAULT", "MEANING"], &rows), &documents.into())
+    common.print(
+        &table(&["CONFIG", "DEFAULT", "MEANING"], &rows),
+        &documents.into(),
+    )
 }
 
 async fn alter(common: &GlobalOptions, admin: &Admin, args: AlterArgs) -> anyhow::Result<()> {
-    let AlterArgs { name, configs, reset, partitions, replication, no_wait } = args;
+    let AlterArgs {
+        name,
+        configs,
+        reset,
+        partitions,
+        replication,
+        no_wait,
+    } = args;
     if configs.is_empty() && reset.is_empty() && partitions.is_none() && replication.is_none() {
-        bail!("nothing to change: give --config NAME=VALUE, --reset NAME, --partitions N or --replication R");
+        bail!(
+            "nothing to change: give --config NAME=VALUE, --reset NAME, --partitions N or --replication R"
+        );
     }
     let is_configured = !configs.is_empty() || !reset.is_empty();
     if is_configured {
-        admin.alter_topic(&name, units::topic_configs(configs)?, reset).await?;
+        admin
+            .alter_topic(&name, units::topic_configs(configs)?, reset)
+            .await?;
     }
     if let Some(total) = partitions {
-        let there = admin.describe_topic(&name).await?.topic.map_or(0, |topic| topic.partitions.len());
+        let there = admin
+            .describe_topic(&name)
+            .await?
+            .topic
+            .map_or(0, |topic| topic.partitions.len());
         if u32::try_from(there) == Ok(total) && !is_configured && replication.is_none() {
             let text = format!("topic {name} already has {total} partitions: nothing was changed");
             return done(common, json!({ "topic": name, "altered": false }), &text);
@@ -395,7 +493,11 @@ async fn alter(common: &GlobalOptions, admin: &Admin, args: AlterArgs) -> anyhow
     if let Some(count) = replication {
         return reassign::replicate(common, admin, &name, count, no_wait).await;
     }
-    done(common, json!({ "topic": name, "altered": true }), &format!("Updated topic {name}"))
+    done(
+        common,
+        json!({ "topic": name, "altered": true }),
+        &format!("Updated topic {name}"),
+    )
 }
 
 fn done(common: &GlobalOptions, document: serde_json::Value, text: &str) -> anyhow::Result<()> {
@@ -409,7 +511,11 @@ fn done(common: &GlobalOptions, document: serde_json::Value, text: &str) -> anyh
 /// adding do not count.
 pub fn is_under_replicated(partition: &PartitionInfo) -> bool {
     let counts = |node: &&u32| !partition.adding.contains(node);
-    partition.replicas.iter().filter(counts).any(|node| !partition.in_sync.contains(node))
+    partition
+        .replicas
+        .iter()
+        .filter(counts)
+        .any(|node| !partition.in_sync.contains(node))
 }
 
 /// Returns the JSON form of a topic that all commands use.

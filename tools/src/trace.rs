@@ -45,7 +45,13 @@ pub enum TraceCommand {
 /// The record was rejected, or no broker responded.
 pub async fn run(
     common: &GlobalOptions,
-    TraceCommand::Produce { topic, partition, key, value, yes }: TraceCommand,
+    TraceCommand::Produce {
+        topic,
+        partition,
+        key,
+        value,
+        yes,
+    }: TraceCommand,
 ) -> anyhow::Result<()> {
     if !yes {
         confirm(common, &topic).await?;
@@ -53,14 +59,35 @@ pub async fn run(
     let record = Record {
         partition: partition.map(PartitionIndex),
         key: key.map(Into::into),
-        ..Record::to(&*topic).value(value).header("raftline-trace", "")
+        ..Record::to(&*topic)
+            .value(value)
+            .header("raftline-trace", "")
     };
     // The timeout starts after the confirmation.
-    let common = &GlobalOptions { began: Instant::now(), ..common.clone() };
-    let tracing = async { Ok(common.client().await?.admin().trace_produce(&record).await?) };
+    let common = &GlobalOptions {
+        began: Instant::now(),
+        ..common.clone()
+    };
+    let tracing = async {
+        Ok(common
+            .client()
+            .await?
+            .admin()
+            .trace_produce(&record)
+            .await?)
+    };
     let (partition, trace) = timeouts::bounded(common, tracing).await?;
-    let answered = trace.stages.iter().find(|stage| stage.name == "reply").and_then(|stage| stage.up_to_us);
-    let whole = trace.stages.iter().map(|stage| stage.up_to_us.unwrap_or(stage.from_us)).max().unwrap_or(0);
+    let answered = trace
+        .stages
+        .iter()
+        .find(|stage| stage.name == "reply")
+        .and_then(|stage| stage.up_to_us);
+    let whole = trace
+        .stages
+        .iter()
+        .map(|stage| stage.up_to_us.unwrap_or(stage.from_us))
+        .max()
+        .unwrap_or(0);
     let rows: Vec<_> = trace.stages.iter().map(|stage| row(stage, whole)).collect();
     let text = format!(
         "{topic}/{partition} offset {}: broker {} answered after {} ms (trace {})\n\n{}",
@@ -111,15 +138,22 @@ fn row(stage: &TraceStage, whole: u64) -> Vec<String> {
     let column = |micros: u64| (micros * BAR_WIDTH / whole.max(1)).min(BAR_WIDTH - 1);
     let (drawn, stroke) = (
         column(stage.from_us)..=column(stage.up_to_us.unwrap_or(whole)),
-        if stage.up_to_us.is_some() { '█' } else { '░' },
+        if stage.up_to_us.is_some() {
+            '█'
+        } else {
+            '░'
+        },
     );
     vec![
-        stage
-            .node
-            .map_or_else(|| label(stage).to_owned(), |node| format!("{} (broker {node})", label(stage))),
+        stage.node.map_or_else(
+            || label(stage).to_owned(),
+            |node| format!("{} (broker {node})", label(stage)),
+        ),
         millis(Some(stage.from_us)),
         millis(stage.up_to_us.map(|end| end.saturating_sub(stage.from_us))),
-        (0..BAR_WIDTH).map(|at| if drawn.contains(&at) { stroke } else { '·' }).collect(),
+        (0..BAR_WIDTH)
+            .map(|at| if drawn.contains(&at) { stroke } else { '·' })
+            .collect(),
     ]
 }
 
@@ -135,5 +169,8 @@ fn label(stage: &TraceStage) -> &str {
 }
 
 fn millis(micros: Option<u64>) -> String {
-    micros.map_or_else(|| "?".to_owned(), |micros| format!("{:.3}", micros as f64 / 1e3))
+    micros.map_or_else(
+        || "?".to_owned(),
+        |micros| format!("{:.3}", micros as f64 / 1e3),
+    )
 }

@@ -61,8 +61,14 @@ pub struct AbortArgs {
 }
 
 /// The states that a transaction can be in.
-const STATES: [&str; 6] =
-    ["Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort"];
+const STATES: [&str; 6] = [
+    "Empty",
+    "Ongoing",
+    "PrepareCommit",
+    "PrepareAbort",
+    "CompleteCommit",
+    "CompleteAbort",
+];
 
 /// Runs a transaction subcommand.
 ///
@@ -71,10 +77,14 @@ const STATES: [&str; 6] =
 pub async fn run(common: &GlobalOptions, command: TransactionCommand) -> anyhow::Result<()> {
     let admin = common.client().await?.admin();
     match command {
-        TransactionCommand::List { state, producer_id } => list(common, &admin, state, producer_id).await,
+        TransactionCommand::List { state, producer_id } => {
+            list(common, &admin, state, producer_id).await
+        }
         TransactionCommand::Describe { id } => describe(common, &admin, &id).await,
         TransactionCommand::Abort(args) => abort(common, &admin, args).await,
-        TransactionCommand::FindHanging { topic } => Box::pin(hanging::run(common, &admin, topic)).await,
+        TransactionCommand::FindHanging { topic } => {
+            Box::pin(hanging::run(common, &admin, topic)).await
+        }
     }
 }
 
@@ -92,11 +102,26 @@ async fn list(
     }
     let row = |it: &TransactionInfo| {
         let (producer, epoch) = (it.producer_id.to_string(), it.producer_epoch.to_string());
-        vec![it.transactional_id.clone(), it.state.clone(), producer, epoch, started(it)]
+        vec![
+            it.transactional_id.clone(),
+            it.state.clone(),
+            producer,
+            epoch,
+            started(it),
+        ]
     };
     let rows: Vec<_> = listed.transactions.iter().map(row).collect();
     common.print(
-        &table(&["TRANSACTIONAL ID", "STATE", ">PRODUCER ID", ">EPOCH", "STARTED"], &rows),
+        &table(
+            &[
+                "TRANSACTIONAL ID",
+                "STATE",
+                ">PRODUCER ID",
+                ">EPOCH",
+                "STARTED",
+            ],
+            &rows,
+        ),
         &listed.transactions.iter().map(document).collect(),
     )
 }
@@ -107,18 +132,34 @@ async fn describe(common: &GlobalOptions, admin: &Admin, id: &str) -> anyhow::Re
     let partitions: Vec<(&str, u32)> = described
         .partitions
         .iter()
-        .flat_map(|it| it.partitions.iter().map(|partition| (&*it.topic, *partition)))
+        .flat_map(|it| {
+            it.partitions
+                .iter()
+                .map(|partition| (&*it.topic, *partition))
+        })
         .collect();
-    let names: Vec<String> =
-        partitions.iter().map(|(topic, partition)| format!("{topic}/{partition}")).collect();
+    let names: Vec<String> = partitions
+        .iter()
+        .map(|(topic, partition)| format!("{topic}/{partition}"))
+        .collect();
     let lines = [
         ("Transactional id", printable(id)),
         ("State", info.state.clone()),
-        ("Producer", format!("id {}, epoch {}", info.producer_id, info.producer_epoch)),
+        (
+            "Producer",
+            format!("id {}, epoch {}", info.producer_id, info.producer_epoch),
+        ),
         ("Started", started(&info)),
         ("Timeout", format!("{} ms", described.timeout_ms)),
         ("Coordinator", output::node(described.coordinator_node)),
-        ("Partitions", if names.is_empty() { "-".to_owned() } else { names.join(", ") }),
+        (
+            "Partitions",
+            if names.is_empty() {
+                "-".to_owned()
+            } else {
+                names.join(", ")
+            },
+        ),
     ];
     let mut document = document(&info);
     document["timeout_ms"] = described.timeout_ms.into();
@@ -127,7 +168,12 @@ async fn describe(common: &GlobalOptions, admin: &Admin, id: &str) -> anyhow::Re
         .iter()
         .map(|(topic, partition)| json!({ "topic": topic, "partition": partition }))
         .collect();
-    common.print(&lines.map(|(name, value)| format!("{name:18}{value}\n")).concat(), &document)
+    common.print(
+        &lines
+            .map(|(name, value)| format!("{name:18}{value}\n"))
+            .concat(),
+        &document,
+    )
 }
 
 async fn abort(common: &GlobalOptions, admin: &Admin, args: AbortArgs) -> anyhow::Result<()> {
@@ -145,15 +191,25 @@ async fn abort(common: &GlobalOptions, admin: &Admin, args: AbortArgs) -> anyhow
             ..
         } => {
             match force {
-                true => admin.force_abort_transaction(&topic, PartitionIndex(partition), producer).await?,
-                false => admin.abort_hanging_transaction(&topic, PartitionIndex(partition), producer).await?,
+                true => {
+                    admin
+                        .force_abort_transaction(&topic, PartitionIndex(partition), producer)
+                        .await?
+                }
+                false => {
+                    admin
+                        .abort_hanging_transaction(&topic, PartitionIndex(partition), producer)
+                        .await?
+                }
             }
             common.print(
                 &format!("Aborted the transaction of producer {producer} in {topic}/{partition}\n"),
                 &json!({ "topic": topic, "partition": partition, "producer_id": producer, "aborted": true }),
             )
         }
-        AbortArgs { .. } => bail!("name a transactional id, or give --topic, --partition and --producer-id"),
+        AbortArgs { .. } => {
+            bail!("name a transactional id, or give --topic, --partition and --producer-id")
+        }
     }
 }
 

@@ -10,7 +10,11 @@ use std::time::Duration;
 
 /// Parses a number of seconds, which may have a fraction, or a duration with units.
 pub(crate) fn seconds(text: &str) -> Result<f64, String> {
-    let plain = text.trim().parse().ok().filter(|seconds| Duration::try_from_secs_f64(*seconds).is_ok());
+    let plain = text
+        .trim()
+        .parse()
+        .ok()
+        .filter(|seconds| Duration::try_from_secs_f64(*seconds).is_ok());
     plain
         .or_else(|| Some(Duration::from_millis(units::millis(text)?).as_secs_f64()))
         .ok_or_else(|| format!("expected a number of seconds, or {DURATION}"))
@@ -21,7 +25,11 @@ pub(crate) fn whole_seconds(
     range: RangeInclusive<u64>,
 ) -> impl Fn(&str) -> Result<u64, String> + Clone + Send + Sync + 'static {
     move |text| {
-        let with_unit = || units::millis(text).filter(|ms| ms.is_multiple_of(1000)).map(|ms| ms / 1000);
+        let with_unit = || {
+            units::millis(text)
+                .filter(|ms| ms.is_multiple_of(1000))
+                .map(|ms| ms / 1000)
+        };
         text.trim().parse().ok().or_else(with_unit).filter(|seconds| range.contains(seconds)).ok_or_else(
             || {
                 let (least, most) = (range.start(), range.end());
@@ -44,7 +52,10 @@ pub(crate) fn millis(text: &str) -> Result<u64, String> {
 pub(crate) fn bytes<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
     let text = text.trim();
     let with_unit = || {
-        let size = text.parse::<bytesize::ByteSize>().ok().filter(|_| text.ends_with(['b', 'B']))?;
+        let size = text
+            .parse::<bytesize::ByteSize>()
+            .ok()
+            .filter(|_| text.ends_with(['b', 'B']))?;
         // The library saturates on overflow.
         Some(size.as_u64()).filter(|bytes| *bytes < u64::MAX)
     };
@@ -57,7 +68,9 @@ pub(crate) fn bytes<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
 ///
 /// # Errors
 /// Such a value is neither an integer nor has a valid unit.
-pub(crate) fn topic_configs(configs: Vec<(String, String)>) -> anyhow::Result<BTreeMap<String, String>> {
+pub(crate) fn topic_configs(
+    configs: Vec<(String, String)>,
+) -> anyhow::Result<BTreeMap<String, String>> {
     let convert = |(name, value): (String, String)| {
         let is_plain = value.trim().parse::<i64>().is_ok() || ConfigKey::find(&name).is_none();
         let number = match name.rsplit('.').next() {
@@ -65,9 +78,13 @@ pub(crate) fn topic_configs(configs: Vec<(String, String)>) -> anyhow::Result<BT
             Some("bytes") if !is_plain => bytes(&value),
             _ => return Ok((name, value)),
         };
-        let hint = if name.starts_with("retention.") { ". For no limit, use -1" } else { "" };
-        let number =
-            number.map_err(|why| anyhow!("`{value}` is not a valid value for {name}: {why}{hint}"))?;
+        let hint = if name.starts_with("retention.") {
+            ". For no limit, use -1"
+        } else {
+            ""
+        };
+        let number = number
+            .map_err(|why| anyhow!("`{value}` is not a valid value for {name}: {why}{hint}"))?;
         Ok((name, number.to_string()))
     };
     configs.into_iter().map(convert).collect()
@@ -86,13 +103,23 @@ pub(crate) fn config_text(name: &str, value: &str) -> String {
 /// Formats a duration exactly, in a form that [`millis`] reads.
 pub(crate) fn format_millis(mut ms: u64) -> String {
     let mut text = String::new();
-    for (unit, length) in [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)] {
+    for (unit, length) in [
+        ("d", 86_400_000),
+        ("h", 3_600_000),
+        ("m", 60_000),
+        ("s", 1000),
+        ("ms", 1),
+    ] {
         if ms >= length {
             text += &format!("{}{unit}", ms / length);
             ms %= length;
         }
     }
-    if text.is_empty() { "0s".to_owned() } else { text }
+    if text.is_empty() {
+        "0s".to_owned()
+    } else {
+        text
+    }
 }
 
 const DURATION: &str = "a duration such as 500ms, 30s, 15m, 1h30m or 7d";
@@ -109,12 +136,19 @@ mod tests {
             ["60", "1m", "61", "1500ms"].map(|text| whole_seconds(1..=60)(text).ok()),
             [Some(60), Some(60), None, None]
         );
-        assert!(["-1", "nan", "inf", "1e99"].iter().all(|text| seconds(text).is_err()));
+        assert!(
+            ["-1", "nan", "inf", "1e99"]
+                .iter()
+                .all(|text| seconds(text).is_err())
+        );
     }
 
     #[test]
     fn ambiguous_sizes_are_rejected() {
-        assert_eq!(["1GB", "1 gib", "1.5KiB"].map(bytes::<u64>), [Ok(1_000_000_000), Ok(1 << 30), Ok(1536)]);
+        assert_eq!(
+            ["1GB", "1 gib", "1.5KiB"].map(bytes::<u64>),
+            [Ok(1_000_000_000), Ok(1 << 30), Ok(1536)]
+        );
         for text in ["1G", "1.000", "1,5GB", "GB", "-1GB", "99999999999EB"] {
             assert!(bytes::<u64>(text).is_err(), "{text}");
         }

@@ -63,29 +63,49 @@ pub struct PasswordArgs {
 ///
 /// # Errors
 /// The user to create already exists, the user to change does not exist, or the request fails.
-pub async fn run(common: &GlobalOptions, command: UserCommand, matches: &ArgMatches) -> anyhow::Result<()> {
+pub async fn run(
+    common: &GlobalOptions,
+    command: UserCommand,
+    matches: &ArgMatches,
+) -> anyhow::Result<()> {
     let password = match &command {
-        UserCommand::Create(args) | UserCommand::SetPassword(args) => args.password(common, matches)?,
+        UserCommand::Create(args) | UserCommand::SetPassword(args) => {
+            args.password(common, matches)?
+        }
         UserCommand::Import { .. }
         | UserCommand::List
         | UserCommand::Describe { .. }
         | UserCommand::Delete { .. } => None,
     };
-    let common = &GlobalOptions { began: Instant::now(), ..common.clone() };
+    let common = &GlobalOptions {
+        began: Instant::now(),
+        ..common.clone()
+    };
     bounded(common, execute(common, command, password)).await
 }
 
 impl PasswordArgs {
     /// Returns the password that the command line supplies, or `None` if one must be generated.
-    fn password(&self, common: &GlobalOptions, matches: &ArgMatches) -> anyhow::Result<Option<Secret>> {
+    fn password(
+        &self,
+        common: &GlobalOptions,
+        matches: &ArgMatches,
+    ) -> anyhow::Result<Option<Secret>> {
         if self.password_stdin {
             let line = input::read_line()?;
-            ensure!(!line.is_empty(), "--password-stdin: there is no password on stdin");
+            ensure!(
+                !line.is_empty(),
+                "--password-stdin: there is no password on stdin"
+            );
             return Ok(Some(Secret::new(line)));
         }
         // A file from the environment or a context holds the operator's own password.
         let is_flag = matches.value_source("password_file") == Some(ValueSource::CommandLine);
-        let file = match (&self.new_password_file, &common.login.password_file, &common.login.username) {
+        let file = match (
+            &self.new_password_file,
+            &common.login.password_file,
+            &common.login.username,
+        ) {
             (Some(file), ..) => file,
             (None, Some(file), None) if is_flag => file,
             (None, Some(_), Some(operator)) if is_flag => {
@@ -102,7 +122,11 @@ impl PasswordArgs {
     }
 }
 
-async fn execute(common: &GlobalOptions, command: UserCommand, given: Option<Secret>) -> anyhow::Result<()> {
+async fn execute(
+    common: &GlobalOptions,
+    command: UserCommand,
+    given: Option<Secret>,
+) -> anyhow::Result<()> {
     let admin = common.client().await?.admin();
     let users = admin.users().await?;
     let find = |name: &str| {
@@ -113,7 +137,9 @@ async fn execute(common: &GlobalOptions, command: UserCommand, given: Option<Sec
     };
     let (args, done) = match command {
         UserCommand::Import { directory } => return import(common, &admin, &directory).await,
-        UserCommand::List => return common.print(&rows(&users), &users.iter().map(document).collect()),
+        UserCommand::List => {
+            return common.print(&rows(&users), &users.iter().map(document).collect());
+        }
         UserCommand::Describe { name } => {
             return common.print(&rows([find(&name)?]), &document(find(&name)?));
         }
@@ -121,7 +147,9 @@ async fn execute(common: &GlobalOptions, command: UserCommand, given: Option<Sec
             admin.delete_user(&find(&name)?.name).await?;
             return common.print(&format!("Deleted user {name}\n"), &json!({ "name": name }));
         }
-        UserCommand::SetPassword(args) => find(&args.name).map(|_| (args, "Set the password of"))?,
+        UserCommand::SetPassword(args) => {
+            find(&args.name).map(|_| (args, "Set the password of"))?
+        }
         UserCommand::Create(args) => {
             ensure!(
                 find(&args.name).is_err(),
@@ -132,9 +160,17 @@ async fn execute(common: &GlobalOptions, command: UserCommand, given: Option<Sec
         }
     };
     let generated = Secret::new(format!("{:032x}", u128::from_le_bytes(random_bytes())));
-    admin.set_password(&args.name, given.as_ref().unwrap_or(&generated), args.iterations).await?;
+    admin
+        .set_password(
+            &args.name,
+            given.as_ref().unwrap_or(&generated),
+            args.iterations,
+        )
+        .await?;
     let made_up = given.is_none().then(|| generated.expose());
-    let line = made_up.map(|password| format!("password, shown only now: {password}\n")).unwrap_or_default();
+    let line = made_up
+        .map(|password| format!("password, shown only now: {password}\n"))
+        .unwrap_or_default();
     common.print(
         &format!("{done} user {}\n{line}", args.name),
         &json!({ "name": args.name, "password": made_up }),
@@ -144,7 +180,10 @@ async fn execute(common: &GlobalOptions, command: UserCommand, given: Option<Sec
 /// Reads every file before it changes a user, so that an unusable file changes nothing.
 async fn import(common: &GlobalOptions, admin: &Admin, directory: &Path) -> anyhow::Result<()> {
     let mut passwords = BTreeMap::new();
-    for entry in directory.read_dir().with_context(|| format!("cannot list {}", directory.display()))? {
+    for entry in directory
+        .read_dir()
+        .with_context(|| format!("cannot list {}", directory.display()))?
+    {
         let path = entry?.path();
         let name = path.file_name().and_then(|name| name.to_str());
         let name = name.with_context(|| format!("the name of {} is not UTF-8", path.display()))?;
@@ -167,16 +206,22 @@ async fn import(common: &GlobalOptions, admin: &Admin, directory: &Path) -> anyh
         })?;
     }
     let names: Vec<String> = passwords.into_keys().collect();
-    common.print(&format!("Imported users: {}\n", names.join(", ")), &json!({ "names": names }))
+    common.print(
+        &format!("Imported users: {}\n", names.join(", ")),
+        &json!({ "names": names }),
+    )
 }
 
 fn rows<'a>(users: impl IntoIterator<Item = &'a UserInfo>) -> String {
     let rows = users.into_iter().flat_map(|user| {
-        user.iterations
-            .iter()
-            .map(|(mechanism, iterations)| vec![user.name.clone(), mechanism.clone(), iterations.to_string()])
+        user.iterations.iter().map(|(mechanism, iterations)| {
+            vec![user.name.clone(), mechanism.clone(), iterations.to_string()]
+        })
     });
-    table(&["USER", "MECHANISM", "ITERATIONS"], &rows.collect::<Vec<_>>())
+    table(
+        &["USER", "MECHANISM", "ITERATIONS"],
+        &rows.collect::<Vec<_>>(),
+    )
 }
 
 fn document(user: &UserInfo) -> Value {

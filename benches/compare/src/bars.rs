@@ -5,7 +5,9 @@
 use crate::cases::{CONSUME_LARGE, CONSUME_SMALL, Case, FLAT, KEYED, PACED};
 use crate::limits::Limits;
 use crate::results::{Results, Turn, median, quotient, range};
-use crate::systems::System::{self, Kafka, KafkaFlush, Nats, NatsSync, Rabbitmq, Raftline, RaftlineNative};
+use crate::systems::System::{
+    self, Kafka, KafkaFlush, Nats, NatsSync, Rabbitmq, Raftline, RaftlineNative,
+};
 use crate::warm_up::COMPILING_SHARE_MAX;
 use Bound::{AtLeast, AtMost, Stated};
 use serde::Serialize;
@@ -47,7 +49,10 @@ pub enum Verdict {
 
 /// Evaluates all performance targets. The list and its order do not depend on which workloads were measured.
 pub fn bars(results: &Results) -> Vec<Bar> {
-    let mut judge = Judge { results, bars: Vec::new() };
+    let mut judge = Judge {
+        results,
+        bars: Vec::new(),
+    };
     judge.small_loads();
     judge.large_loads();
     judge.partitions();
@@ -75,7 +80,13 @@ impl Judge<'_> {
         self.against_system(PACED, Kafka, BROKER_CORES, AtMost(0.3));
         self.against_limit(PACED, RaftlineNative, P50, sync, AtMost(6.0));
         self.against_limit(PACED, RaftlineNative, P99, sync, AtMost(30.0));
-        self.against_limit(PACED, RaftlineNative, BROKER_CORES, ("one core", |_| 1.0), AtMost(0.35));
+        self.against_limit(
+            PACED,
+            RaftlineNative,
+            BROKER_CORES,
+            ("one core", |_| 1.0),
+            AtMost(0.35),
+        );
         for system in [Raftline, RaftlineNative] {
             self.against_limit(
                 Case::Single,
@@ -84,7 +95,9 @@ impl Judge<'_> {
                 ("the floor", |it| it.floor.one_record_ms),
                 AtMost(1.4),
             );
-            let cpu: Figure = ("brokers' CPU", |turn| quotient(1e6, turn.records_per_broker_second()?));
+            let cpu: Figure = ("brokers' CPU", |turn| {
+                quotient(1e6, turn.records_per_broker_second()?)
+            });
             self.against_limit(
                 Case::Single,
                 system,
@@ -93,13 +106,22 @@ impl Judge<'_> {
                 AtMost(1.8),
             );
         }
-        self.against_limit(KEYED, Raftline, P50, ("the floor", |it| it.floor.busy_ms), AtMost(4.0));
+        self.against_limit(
+            KEYED,
+            Raftline,
+            P50,
+            ("the floor", |it| it.floor.busy_ms),
+            AtMost(4.0),
+        );
         self.against_system(Case::Single, Kafka, P50, AtMost(0.8));
     }
 
     fn large_loads(&mut self) {
         let efficiency: Figure = ("records a CPU-second", Turn::records_per_cpu_second);
-        let of_brokers: Figure = ("records a broker CPU-second", Turn::records_per_broker_second);
+        let of_brokers: Figure = (
+            "records a broker CPU-second",
+            Turn::records_per_broker_second,
+        );
         let floor: Limit = ("the floor", |limits| limits.floor.records_per_cpu_second);
         self.against_limit(FLAT, Raftline, of_brokers, floor, AtLeast(0.65));
         self.against_system(FLAT, Kafka, efficiency, AtLeast(1.5));
@@ -108,7 +130,12 @@ impl Judge<'_> {
         self.against_system(FLAT, NatsSync, efficiency, Stated);
         self.against_system(FLAT, Rabbitmq, efficiency, AtLeast(12.0));
         self.against_system(Case::Half { of: Kafka }, Kafka, P99, AtMost(0.5));
-        self.against_system(Case::Half { of: KafkaFlush }, KafkaFlush, P99, AtMost(0.125));
+        self.against_system(
+            Case::Half { of: KafkaFlush },
+            KafkaFlush,
+            P99,
+            AtMost(0.125),
+        );
     }
 
     fn partitions(&mut self) {
@@ -121,38 +148,65 @@ impl Judge<'_> {
         ] {
             for system in [Raftline, RaftlineNative] {
                 let divisors = self.values(few, system, figure);
-                self.push((case, system, figure), "that over 16", divisors, system, bound);
+                self.push(
+                    (case, system, figure),
+                    "that over 16",
+                    divisors,
+                    system,
+                    bound,
+                );
             }
         }
     }
 
     fn consuming(&mut self) {
         let figure: Figure = ("MB a broker CPU-second", Turn::megabytes_per_broker_second);
-        let sendfile: Limit = ("sendfile of 64 KiB", |limits| limits.sendfile_mb_per_cpu_second);
+        let sendfile: Limit = ("sendfile of 64 KiB", |limits| {
+            limits.sendfile_mb_per_cpu_second
+        });
         self.against_limit(CONSUME_LARGE, Raftline, figure, sendfile, AtLeast(0.6));
-        let large: Limit = ("sendfile of 1 MiB", |limits| limits.sendfile_large_mb_per_cpu_second);
+        let large: Limit = ("sendfile of 1 MiB", |limits| {
+            limits.sendfile_large_mb_per_cpu_second
+        });
         self.against_limit(CONSUME_LARGE, Raftline, figure, large, Stated);
         self.against_limit(CONSUME_SMALL, Raftline, figure, sendfile, Stated);
     }
 
-    fn against_limit(&mut self, case: Case, system: System, figure: Figure, limit: Limit, bound: Bound) {
+    fn against_limit(
+        &mut self,
+        case: Case,
+        system: System,
+        figure: Figure,
+        limit: Limit,
+        bound: Bound,
+    ) {
         let divisors = self.results.limit(limit.1).into_iter().cycle();
         self.push((case, system, figure), limit.0, divisors, system, bound);
     }
 
     fn against_system(&mut self, case: Case, other: System, figure: Figure, bound: Bound) {
-        let ours = other.counterpart().expect("Raftline is not held against itself");
+        let ours = other
+            .counterpart()
+            .expect("Raftline is not held against itself");
         let divisors = self.values(case, other, figure);
         self.push((case, ours, figure), other.label(), divisors, other, bound);
     }
 
     fn values(&self, case: Case, system: System, figure: Figure) -> Vec<f64> {
-        self.results.row(case, system).iter().flat_map(|row| &row.turns).filter_map(figure.1).collect()
+        self.results
+            .row(case, system)
+            .iter()
+            .flat_map(|row| &row.turns)
+            .filter_map(figure.1)
+            .collect()
     }
 
     fn is_warm(&self, case: Case, system: System) -> bool {
         let share = |turn: &Turn| quotient(turn.cores.compiling, turn.cores.brokers);
-        let compiling = self.results.row(case, system).and_then(|row| row.median(share));
+        let compiling = self
+            .results
+            .row(case, system)
+            .and_then(|row| row.median(share));
         self.results.is_warm(system) && compiling.is_none_or(|share| share <= COMPILING_SHARE_MAX)
     }
 
@@ -165,10 +219,17 @@ impl Judge<'_> {
         bound: Bound,
     ) {
         let pairs = self.values(case, system, figure).into_iter().zip(divisors);
-        let ratios: Vec<f64> = pairs.filter_map(|(ours, divisor)| quotient(ours, divisor)).collect();
+        let ratios: Vec<f64> = pairs
+            .filter_map(|(ours, divisor)| quotient(ours, divisor))
+            .collect();
         let value = median(ratios.iter().copied());
         self.bars.push(Bar {
-            measure: format!("{}: {} of {} ÷ {against}", case.title(), figure.0, system.label()),
+            measure: format!(
+                "{}: {} of {} ÷ {against}",
+                case.title(),
+                figure.0,
+                system.label()
+            ),
             bound,
             value,
             range: range(ratios),
@@ -217,7 +278,12 @@ mod tests {
             latency: None,
             rates: Vec::new(),
         };
-        Row { system, acknowledgement: "", client: String::new(), turns: records.iter().map(turn).collect() }
+        Row {
+            system,
+            acknowledgement: "",
+            client: String::new(),
+            turns: records.iter().map(turn).collect(),
+        }
     }
 
     #[test]
@@ -226,21 +292,53 @@ mod tests {
             let (mut results, mut row) = (Results::default(), row(Kafka, &[100]));
             row.turns[0].cores.compiling = compiling;
             let (cluster, work) = (Kafka.cluster_kind().unwrap(), FLAT.work(&results).unwrap());
-            results.warm_ups.push(WarmUp { cluster, rounds: Vec::new(), is_level: true });
-            results.cases.push(Comparison { case: FLAT, work, rows: vec![row] });
-            assert_eq!(Judge { results: &results, bars: Vec::new() }.is_warm(FLAT, Kafka), is_warm);
+            results.warm_ups.push(WarmUp {
+                cluster,
+                rounds: Vec::new(),
+                is_level: true,
+            });
+            results.cases.push(Comparison {
+                case: FLAT,
+                work,
+                rows: vec![row],
+            });
+            assert_eq!(
+                Judge {
+                    results: &results,
+                    bars: Vec::new()
+                }
+                .is_warm(FLAT, Kafka),
+                is_warm
+            );
         }
     }
 
     #[test]
     fn a_bar_is_the_median_of_the_turns_ratios() {
-        let rows =
-            vec![row(Raftline, &[300, 100, 800]), row(Kafka, &[200, 100, 200]), row(KafkaFlush, &[100])];
+        let rows = vec![
+            row(Raftline, &[300, 100, 800]),
+            row(Kafka, &[200, 100, 200]),
+            row(KafkaFlush, &[100]),
+        ];
         let work = FLAT.work(&Results::default()).unwrap();
-        let results = Results { cases: vec![Comparison { case: FLAT, work, rows }], ..Results::default() };
-        let measured = bars(&results).into_iter().filter(|bar| bar.verdict != Verdict::NotMeasured);
-        let found: Vec<_> = measured.map(|bar| (bar.value, bar.range, bar.verdict, bar.is_warm)).collect();
+        let results = Results {
+            cases: vec![Comparison {
+                case: FLAT,
+                work,
+                rows,
+            }],
+            ..Results::default()
+        };
+        let measured = bars(&results)
+            .into_iter()
+            .filter(|bar| bar.verdict != Verdict::NotMeasured);
+        let found: Vec<_> = measured
+            .map(|bar| (bar.value, bar.range, bar.verdict, bar.is_warm))
+            .collect();
         let kafka = (Some(1.5), Some((1.0, 4.0)), Verdict::Met, false);
-        assert_eq!(found, [kafka, (Some(3.0), Some((3.0, 3.0)), Verdict::Missed, false)]);
+        assert_eq!(
+            found,
+            [kafka, (Some(3.0), Some((3.0, 3.0)), Verdict::Missed, false)]
+        );
     }
 }

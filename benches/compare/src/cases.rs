@@ -71,7 +71,11 @@ impl Case {
         }
         if has(&[Scenario::Keyed]) {
             cases.push(KEYED);
-            cases.extend(many_partitions.iter().map(|&partitions| Self::Keyed { partitions }));
+            cases.extend(
+                many_partitions
+                    .iter()
+                    .map(|&partitions| Self::Keyed { partitions }),
+            );
         }
         if has(&[Scenario::Consume]) {
             cases.extend([CONSUME_LARGE, CONSUME_SMALL]);
@@ -85,7 +89,9 @@ impl Case {
         let takes_part = |system: &System| {
             let is_raftline = matches!(system, System::Raftline | System::RaftlineNative);
             match self {
-                Self::Paced { partitions } | Self::Keyed { partitions } | Self::Flat { partitions }
+                Self::Paced { partitions }
+                | Self::Keyed { partitions }
+                | Self::Flat { partitions }
                     if partitions > PARTITIONS =>
                 {
                     // These bars compare Raftline with itself, and Kafka needs minutes for each such turn.
@@ -97,7 +103,9 @@ impl Case {
             }
         };
         let mut systems: Vec<System> = chosen.iter().copied().filter(takes_part).collect();
-        if matches!(self, Self::Flat { .. }) && systems.iter().any(|system| system.uses_librdkafka()) {
+        if matches!(self, Self::Flat { .. })
+            && systems.iter().any(|system| system.uses_librdkafka())
+        {
             systems.push(System::ClientAlone);
         }
         systems
@@ -107,16 +115,28 @@ impl Case {
     /// not measured.
     pub fn work(self, so_far: &Results) -> Option<Work> {
         let is_keyed = matches!(self, Self::Keyed { .. });
-        let produce =
-            |partitions, pace, linger_ms| Work::Produce(Load { partitions, is_keyed, pace, linger_ms });
+        let produce = |partitions, pace, linger_ms| {
+            Work::Produce(Load {
+                partitions,
+                is_keyed,
+                pace,
+                linger_ms,
+            })
+        };
         Some(match self {
             Self::Paced { partitions } => produce(partitions, Pace::Rate(PACED_RATE), 0),
             Self::Keyed { partitions } => produce(partitions, Pace::Rate(BUSY_RATE.into()), 0),
             Self::Single => produce(1, Pace::OneAtATime, 0),
             Self::Flat { partitions } => produce(partitions, Pace::FlatOut, LINGER_MS_DEFAULT),
             Self::Half { of } => {
-                let maximum = so_far.row(FLAT, of)?.median(|turn| Some(turn.records_per_second()))?;
-                produce(PARTITIONS, Pace::Rate((maximum / 2.0).ceil()), LINGER_MS_DEFAULT)
+                let maximum = so_far
+                    .row(FLAT, of)?
+                    .median(|turn| Some(turn.records_per_second()))?;
+                produce(
+                    PARTITIONS,
+                    Pace::Rate((maximum / 2.0).ceil()),
+                    LINGER_MS_DEFAULT,
+                )
             }
             Self::Consume { batch_records } => Work::Consume { batch_records },
         })
@@ -124,12 +144,18 @@ impl Case {
 
     pub fn title(self) -> String {
         match self {
-            Self::Paced { partitions } => format!("{PACED_RATE} records/s over {partitions} partitions"),
-            Self::Keyed { partitions } => format!("{BUSY_RATE} keyed records/s over {partitions} partitions"),
+            Self::Paced { partitions } => {
+                format!("{PACED_RATE} records/s over {partitions} partitions")
+            }
+            Self::Keyed { partitions } => {
+                format!("{BUSY_RATE} keyed records/s over {partitions} partitions")
+            }
             Self::Single => "One record at a time".into(),
             Self::Flat { partitions } => format!("Flat out over {partitions} partitions"),
             Self::Half { of } => format!("Half of the maximum of {}", of.label()),
-            Self::Consume { batch_records } => format!("Consume, warm, batches of {batch_records} KiB"),
+            Self::Consume { batch_records } => {
+                format!("Consume, warm, batches of {batch_records} KiB")
+            }
         }
     }
 }
@@ -137,11 +163,17 @@ impl Case {
 /// The default partition count. NATS uses this many streams, and RabbitMQ this many queues.
 pub const PARTITIONS: u32 = 16;
 /// The fixed-rate case with the default partition count. Latencies with many partitions are compared with it.
-pub const PACED: Case = Case::Paced { partitions: PARTITIONS };
+pub const PACED: Case = Case::Paced {
+    partitions: PARTITIONS,
+};
 /// The keyed case with the default partition count.
-pub const KEYED: Case = Case::Keyed { partitions: PARTITIONS };
+pub const KEYED: Case = Case::Keyed {
+    partitions: PARTITIONS,
+};
 /// The maximum-throughput case with the default partition count. Throughput with many partitions is compared with it.
-pub const FLAT: Case = Case::Flat { partitions: PARTITIONS };
+pub const FLAT: Case = Case::Flat {
+    partitions: PARTITIONS,
+};
 /// Consumption of 64 KiB batches, at 1 KiB per record.
 pub const CONSUME_LARGE: Case = Case::Consume { batch_records: 64 };
 /// Consumption of 4 KiB batches.

@@ -48,7 +48,9 @@ impl Topic<'_> {
 
     pub fn producer(&self, load: Load, tally: &Arc<Tally>) -> anyhow::Result<Box<dyn Producer>> {
         match self.cluster.kind {
-            ClusterKind::Raftline if self.system == System::RaftlineNative => native::producer(self, tally),
+            ClusterKind::Raftline if self.system == System::RaftlineNative => {
+                native::producer(self, tally)
+            }
             ClusterKind::Raftline | ClusterKind::Kafka => librdkafka::producer(
                 &librdkafka::producer_config(self.cluster.ports, load),
                 &self.name,
@@ -92,9 +94,12 @@ pub fn settings(system: System, load: Load) -> String {
             librdkafka::settings(load)
         }
         System::RaftlineNative => native::settings(),
-        System::Nats | System::NatsSync => "async-nats: no linger, no batches, sent to the leader".into(),
+        System::Nats | System::NatsSync => {
+            "async-nats: no linger, no batches, sent to the leader".into()
+        }
         System::Rabbitmq => {
-            "amqprs: no linger, no batches, persistent, confirms, a channel a queue, at its leader".into()
+            "amqprs: no linger, no batches, persistent, confirms, a channel a queue, at its leader"
+                .into()
         }
     };
     format!("{own}; records under way ≤ {}", window(system, load))
@@ -126,7 +131,8 @@ where
 
     fn push(&self, partition: u32, due: Due, answer: A) -> anyhow::Result<()> {
         let pushed = self.0[partition as usize].send((due, answer));
-        pushed
-            .map_err(|_| anyhow::anyhow!("the task that awaits the answers of partition {partition} is gone"))
+        pushed.map_err(|_| {
+            anyhow::anyhow!("the task that awaits the answers of partition {partition} is gone")
+        })
     }
 }

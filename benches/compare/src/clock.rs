@@ -4,7 +4,10 @@ use anyhow::Context as _;
 use std::time::{Duration, Instant};
 
 /// Reads the monotonic clock.
-#[allow(clippy::disallowed_methods, reason = "a tool is an edge: nobody hands it the time")]
+#[allow(
+    clippy::disallowed_methods,
+    reason = "a tool is an edge: nobody hands it the time"
+)]
 pub fn now() -> Instant {
     Instant::now()
 }
@@ -15,12 +18,17 @@ pub fn sleep_until(moment: Instant) {
 }
 
 /// Retries `attempt` until it succeeds. Returns its last error after [`PATIENCE`].
-pub fn wait_for<T>(what: &str, mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+pub fn wait_for<T>(
+    what: &str,
+    mut attempt: impl FnMut() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
     let deadline = now() + PATIENCE;
     loop {
         match attempt() {
             Err(_) if now() < deadline => std::thread::sleep(RETRY_AFTER),
-            last => return last.with_context(|| format!("waited {PATIENCE:?} in vain until {what}")),
+            last => {
+                return last.with_context(|| format!("waited {PATIENCE:?} in vain until {what}"));
+            }
         }
     }
 }

@@ -43,7 +43,9 @@ impl Cluster {
         let started = match kind {
             ClusterKind::Raftline => raftline::start(options, folders, folder),
             ClusterKind::Kafka => kafka::start(options, folders, folder),
-            ClusterKind::Nats | ClusterKind::NatsSync => nats::start(kind, options, folders, folder),
+            ClusterKind::Nats | ClusterKind::NatsSync => {
+                nats::start(kind, options, folders, folder)
+            }
             ClusterKind::Rabbitmq => rabbitmq::start(folders, folder),
         };
         let cluster = started.with_context(|| format!("{} cannot be started", kind.name()))?;
@@ -61,19 +63,31 @@ impl Cluster {
     /// other systems keep running: they use little CPU, and a pause would trigger elections.
     pub fn note_turn_of(&self, kind: Option<ClusterKind>) {
         if self.kind == ClusterKind::Kafka {
-            let signal = if kind == Some(self.kind) { Signal::CONT } else { Signal::STOP };
-            self.processes.iter().for_each(|process| process.signal(signal));
+            let signal = if kind == Some(self.kind) {
+                Signal::CONT
+            } else {
+                Signal::STOP
+            };
+            self.processes
+                .iter()
+                .for_each(|process| process.signal(signal));
         }
     }
 
     pub fn cpu_seconds(&self) -> anyhow::Result<f64> {
-        self.processes.iter().map(|process| usage::of_process(process.id)).sum()
+        self.processes
+            .iter()
+            .map(|process| usage::of_process(process.id))
+            .sum()
     }
 
     /// Returns the CPU-seconds that the brokers' JVMs spent on JIT compilation. [`Self::cpu_seconds`] includes this
     /// time.
     pub fn compiler_seconds(&self) -> f64 {
-        self.processes.iter().map(|process| usage::of_compilers(process.id)).sum()
+        self.processes
+            .iter()
+            .map(|process| usage::of_compilers(process.id))
+            .sum()
     }
 }
 
@@ -92,7 +106,10 @@ fn install(arguments: &[&dyn AsRef<OsStr>]) -> anyhow::Result<()> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("install");
     let status = Command::new(&script).args(arguments).status();
     let status = status.with_context(|| format!("cannot run {}", script.display()))?;
-    ensure!(status.success(), "it cannot be installed, as is said above; --systems can leave it out");
+    ensure!(
+        status.success(),
+        "it cannot be installed, as is said above; --systems can leave it out"
+    );
     Ok(())
 }
 

@@ -67,8 +67,14 @@ fn one_at_a_time(mut leader: &TcpStream) -> io::Result<Vec<f64>> {
 
 /// Returns the latency of each millisecond's records, counted from when they were due.
 fn at_busy_rate(mut leader: &TcpStream) -> io::Result<Vec<f64>> {
-    let (start, burst) = (clock::now(), vec![7; BUSY_RATE as usize / 1000 * RECORD_BYTES]);
-    let due = (0..).map(Duration::from_millis).take_while(|at| *at < SPAN).map(move |at| start + at);
+    let (start, burst) = (
+        clock::now(),
+        vec![7; BUSY_RATE as usize / 1000 * RECORD_BYTES],
+    );
+    let due = (0..)
+        .map(Duration::from_millis)
+        .take_while(|at| *at < SPAN)
+        .map(move |at| start + at);
     thread::scope(|scope| {
         let (mut schedule, burst) = (due.clone(), &burst);
         scope.spawn(move || {
@@ -111,26 +117,37 @@ fn replicate<T>(
     space: Space,
     client: fn(&TcpStream) -> io::Result<T>,
 ) -> anyhow::Result<(T, f64)> {
-    let [own, first, second] =
-        [Log::create(folder, space)?, Log::create(folder, space)?, Log::create(folder, space)?];
+    let [own, first, second] = [
+        Log::create(folder, space)?,
+        Log::create(folder, space)?,
+        Log::create(folder, space)?,
+    ];
     let ((to_leader, from_client), to_first, to_second) = (connect()?, connect()?, connect()?);
     // A replica ends with an error when its socket closes. An earlier error closes the client's socket.
     let timed = |run: Box<dyn FnOnce() -> io::Result<()> + Send>| {
-        thread::Builder::new().name("floor-replica".to_owned()).spawn(move || {
-            drop(run());
-            usage::of_thread()
-        })
+        thread::Builder::new()
+            .name("floor-replica".to_owned())
+            .spawn(move || {
+                drop(run());
+                usage::of_thread()
+            })
     };
     let replicas = [
-        timed(Box::new(move || lead(own, &from_client, [&to_first.0, &to_second.0])))?,
+        timed(Box::new(move || {
+            lead(own, &from_client, [&to_first.0, &to_second.0])
+        }))?,
         timed(Box::new(move || follow(first, &to_first.1)))?,
         timed(Box::new(move || follow(second, &to_second.1)))?,
     ];
     let result = client(&to_leader);
     to_leader.shutdown(Shutdown::Both)?;
-    let seconds =
-        replicas.into_iter().map(|replica| replica.join().map_err(|_| anyhow!("a replica panicked")));
-    Ok((result.context("a replica of the floor failed")?, seconds.sum::<anyhow::Result<f64>>()?))
+    let seconds = replicas
+        .into_iter()
+        .map(|replica| replica.join().map_err(|_| anyhow!("a replica panicked")));
+    Ok((
+        result.context("a replica of the floor failed")?,
+        seconds.sum::<anyhow::Result<f64>>()?,
+    ))
 }
 
 fn lead(mut log: Log, mut client: &TcpStream, followers: [&TcpStream; 2]) -> io::Result<()> {
@@ -140,7 +157,11 @@ fn lead(mut log: Log, mut client: &TcpStream, followers: [&TcpStream; 2]) -> io:
             [followers[0], followers[1], client].map(|socket| PollFd::new(socket, PollFlags::IN));
         poll(&mut sockets, None)?;
         let is_ready = sockets.map(|socket| !socket.revents().is_empty());
-        for (follower, _) in followers.iter().zip(is_ready).filter(|(_, is_ready)| *is_ready) {
+        for (follower, _) in followers
+            .iter()
+            .zip(is_ready)
+            .filter(|(_, is_ready)| *is_ready)
+        {
             on_a_follower = read_count(follower)?.max(on_a_follower);
         }
         if on_a_follower > answered {
@@ -148,7 +169,11 @@ fn lead(mut log: Log, mut client: &TcpStream, followers: [&TcpStream; 2]) -> io:
             client.write_all(&answered.to_le_bytes())?;
         }
         if is_ready[2] {
-            log.append(client, |bytes| followers.into_iter().try_for_each(|mut to| to.write_all(bytes)))?;
+            log.append(client, |bytes| {
+                followers
+                    .into_iter()
+                    .try_for_each(|mut to| to.write_all(bytes))
+            })?;
         }
     }
 }
@@ -181,14 +206,19 @@ impl Log {
     fn create(folder: &Path, space: Space) -> io::Result<Self> {
         let mut file = tempfile::tempfile_in(folder)?;
         match space {
-            Space::Recycled => {
-                (0..RECYCLED_BYTES / BLOCK_BYTES).try_for_each(|_| file.write_all(&[0; BLOCK_BYTES]))?
-            }
+            Space::Recycled => (0..RECYCLED_BYTES / BLOCK_BYTES)
+                .try_for_each(|_| file.write_all(&[0; BLOCK_BYTES]))?,
             Space::New => rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, NEW_FILE_BYTES)?,
         }
         file.sync_all()?;
-        let is_direct = space == Space::New && rustix::fs::fcntl_setfl(&file, OFlags::DIRECT).is_ok();
-        Ok(Self { file, is_direct, buffer: vec![1; READ_BYTES + 3 * BLOCK_BYTES], end: 0 })
+        let is_direct =
+            space == Space::New && rustix::fs::fcntl_setfl(&file, OFlags::DIRECT).is_ok();
+        Ok(Self {
+            file,
+            is_direct,
+            buffer: vec![1; READ_BYTES + 3 * BLOCK_BYTES],
+            end: 0,
+        })
     }
 
     /// Takes the bytes that `from` has, passes them to `forward`, and makes them durable.
@@ -207,9 +237,10 @@ impl Log {
         black_box(crc32c::crc32c(&buffer[start..end]));
         forward(&buffer[start..end])?;
         match self.is_direct {
-            true => self
-                .file
-                .write_all_at(&buffer[..end.next_multiple_of(BLOCK_BYTES)], self.end - start as u64)?,
+            true => self.file.write_all_at(
+                &buffer[..end.next_multiple_of(BLOCK_BYTES)],
+                self.end - start as u64,
+            )?,
             false => self.file.write_all_at(&buffer[start..end], self.end)?,
         }
         self.file.sync_data()?;
@@ -229,7 +260,10 @@ fn read_count(mut from: &TcpStream) -> io::Result<u64> {
 /// Returns both ends of a loopback connection.
 pub fn connect() -> io::Result<(TcpStream, TcpStream)> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-    let (near, far) = (TcpStream::connect(listener.local_addr()?)?, listener.accept()?.0);
+    let (near, far) = (
+        TcpStream::connect(listener.local_addr()?)?,
+        listener.accept()?.0,
+    );
     near.set_nodelay(true)?;
     far.set_nodelay(true)?;
     Ok((near, far))

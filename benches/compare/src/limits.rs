@@ -53,7 +53,9 @@ impl Limits {
             black_box(crc32c::crc32c(black_box(&bytes[..64 << 10])));
             Ok(())
         })?;
-        let writes = connected(drain, |mut stream| repeat(|_| stream.write_all(&bytes[..256 << 10])))?;
+        let writes = connected(drain, |mut stream| {
+            repeat(|_| stream.write_all(&bytes[..256 << 10]))
+        })?;
         Ok(Self {
             syncs_per_second: syncs.len() as f64 / syncs.iter().sum::<f64>(),
             sync_ms_p50: p50_ms(syncs),
@@ -70,16 +72,21 @@ impl Limits {
 }
 
 fn prepared(folder: &Path, bytes: &[u8], piece_bytes: usize) -> anyhow::Result<File> {
-    let mut file =
-        tempfile::tempfile_in(folder).with_context(|| format!("cannot write to {}", folder.display()))?;
-    bytes.chunks(piece_bytes).try_for_each(|piece| file.write_all(piece))?;
+    let mut file = tempfile::tempfile_in(folder)
+        .with_context(|| format!("cannot write to {}", folder.display()))?;
+    bytes
+        .chunks(piece_bytes)
+        .try_for_each(|piece| file.write_all(piece))?;
     file.sync_all()?;
     Ok(file)
 }
 
 fn overwrite(file: &File, bytes: &[u8], piece_bytes: usize) -> io::Result<Vec<f64>> {
     repeat(|number| {
-        file.write_all_at(&bytes[..piece_bytes], (number * piece_bytes % bytes.len()) as u64)?;
+        file.write_all_at(
+            &bytes[..piece_bytes],
+            (number * piece_bytes % bytes.len()) as u64,
+        )?;
         file.sync_data()
     })
 }
@@ -89,7 +96,11 @@ fn round_trips() -> anyhow::Result<Vec<f64>> {
         while stream.read_exact(&mut [0; 1024]).is_ok() && stream.write_all(&[0]).is_ok() {}
     };
     connected(echo, |mut stream| {
-        repeat(|_| stream.write_all(&[0; 1024]).and_then(|()| stream.read_exact(&mut [0])))
+        repeat(|_| {
+            stream
+                .write_all(&[0; 1024])
+                .and_then(|()| stream.read_exact(&mut [0]))
+        })
     })
 }
 
@@ -97,7 +108,12 @@ fn sendfile(file: &File, call_bytes: usize) -> anyhow::Result<f64> {
     connected(drain, |stream| {
         let (before, mut sent) = (usage::of_thread(), 0);
         repeat(|_| {
-            sent += rustix::fs::sendfile(stream, file, Some(&mut ((sent % FILE_BYTES) as u64)), call_bytes)?;
+            sent += rustix::fs::sendfile(
+                stream,
+                file,
+                Some(&mut ((sent % FILE_BYTES) as u64)),
+                call_bytes,
+            )?;
             Ok(())
         })?;
         Ok(sent as f64 / 1e6 / (usage::of_thread() - before))
@@ -110,9 +126,14 @@ fn drain(mut stream: &TcpStream) {
 }
 
 /// Runs `near` on one end of a loopback connection, and `far` on the other end in its own thread.
-fn connected<T>(far: fn(&TcpStream), near: impl FnOnce(&TcpStream) -> io::Result<T>) -> anyhow::Result<T> {
+fn connected<T>(
+    far: fn(&TcpStream),
+    near: impl FnOnce(&TcpStream) -> io::Result<T>,
+) -> anyhow::Result<T> {
     let (near_end, far_end) = connect()?;
-    let far = thread::Builder::new().name("far end".into()).spawn(move || far(&far_end))?;
+    let far = thread::Builder::new()
+        .name("far end".into())
+        .spawn(move || far(&far_end))?;
     let result = near(&near_end);
     drop(near_end);
     far.join().map_err(|_| anyhow!("the far end panicked"))?;

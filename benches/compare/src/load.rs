@@ -85,10 +85,15 @@ impl Tally {
             wake_at: 0,
             acknowledged: 0,
             measured: Due(0)..Due(0),
-            latencies_us: Histogram::new_with_bounds(1, LATENCY_US_MAX, 3).expect("the bounds are in range"),
+            latencies_us: Histogram::new_with_bounds(1, LATENCY_US_MAX, 3)
+                .expect("the bounds are in range"),
             failure: None,
         };
-        Self { origin: clock::now(), counts: Mutex::new(counts), room: Condvar::new() }
+        Self {
+            origin: clock::now(),
+            counts: Mutex::new(counts),
+            room: Condvar::new(),
+        }
     }
 
     /// Counts one record as acknowledged or failed. A failure ends the load, because omitting failed records would skew
@@ -118,7 +123,8 @@ impl Tally {
     }
 
     fn due(&self, moment: Instant) -> Due {
-        Due(usize::try_from((moment - self.origin).as_nanos()).expect("a load is shorter than 500 years"))
+        Due(usize::try_from((moment - self.origin).as_nanos())
+            .expect("a load is shorter than 500 years"))
     }
 
     /// Counts one more record in flight. If `window` records are in flight already, first waits until a sixteenth of
@@ -138,17 +144,28 @@ impl Tally {
         let mut counts = self.counts.lock();
         counts.wake_at = at_most;
         let is_full = |counts: &mut Counts| counts.under_way > at_most && counts.failure.is_none();
-        if self.room.wait_while_for(&mut counts, is_full, PATIENCE).timed_out() {
-            bail!("{} records have no answer after {PATIENCE:?}", counts.under_way);
+        if self
+            .room
+            .wait_while_for(&mut counts, is_full, PATIENCE)
+            .timed_out()
+        {
+            bail!(
+                "{} records have no answer after {PATIENCE:?}",
+                counts.under_way
+            );
         }
-        counts.failure.as_ref().map_or(Ok(()), |failure| Err(anyhow!("a record failed: {failure}")))
+        counts
+            .failure
+            .as_ref()
+            .map_or(Ok(()), |failure| Err(anyhow!("a record failed: {failure}")))
     }
 }
 
 impl Counts {
     fn note(&mut self, due: Due, now: Due) {
         if self.measured.contains(&due) {
-            self.latencies_us.saturating_record((now.0.saturating_sub(due.0) / 1000).max(1) as u64);
+            self.latencies_us
+                .saturating_record((now.0.saturating_sub(due.0) / 1000).max(1) as u64);
         }
     }
 }
@@ -165,10 +182,22 @@ pub struct Sender<'a> {
 }
 
 impl<'a> Sender<'a> {
-    pub fn new(producer: &'a mut dyn Producer, tally: &'a Tally, load: Load, window: usize) -> Self {
+    pub fn new(
+        producer: &'a mut dyn Producer,
+        tally: &'a Tally,
+        load: Load,
+        window: usize,
+    ) -> Self {
         let mut pool = vec![0; POOL_RECORDS * RECORD_BYTES];
         rand::rng().fill_bytes(&mut pool);
-        Self { producer, tally, load, window, pool: pool.into(), sent: 0 }
+        Self {
+            producer,
+            tally,
+            load,
+            window,
+            pool: pool.into(),
+            sent: 0,
+        }
     }
 
     /// Sends `records` records without measuring them, and waits for all acknowledgements.
@@ -186,7 +215,8 @@ impl<'a> Sender<'a> {
     pub fn run(&mut self, start: Instant, measured: Range<Instant>) -> anyhow::Result<u64> {
         // With the default timer slack, each sleep ends 50 µs late, which would count as latency.
         rustix::thread::set_current_timer_slack(NonZeroU64::new(1))?;
-        self.tally.counts.lock().measured = self.tally.due(measured.start)..self.tally.due(measured.end);
+        self.tally.counts.lock().measured =
+            self.tally.due(measured.start)..self.tally.due(measured.end);
         let unsent = match self.load.pace {
             Pace::Rate(rate) => self.run_open(rate, start..measured.end)?,
             Pace::OneAtATime | Pace::FlatOut => self.run_closed(measured.end).map(|()| 0)?,
@@ -196,12 +226,16 @@ impl<'a> Sender<'a> {
     }
 
     fn run_open(&mut self, rate: f64, span: Range<Instant>) -> anyhow::Result<u64> {
-        let schedule = (0_u64..).map(|number| span.start + Duration::from_secs_f64(number as f64 / rate));
+        let schedule =
+            (0_u64..).map(|number| span.start + Duration::from_secs_f64(number as f64 / rate));
         let mut unsent = 0;
         for due in schedule.take_while(|due| *due < span.end) {
             let now = clock::now();
             if now > span.end + CATCH_UP {
-                self.tally.counts.lock().note(self.tally.due(due), self.tally.due(now));
+                self.tally
+                    .counts
+                    .lock()
+                    .note(self.tally.due(due), self.tally.due(now));
                 unsent += 1;
                 continue;
             }
@@ -229,11 +263,17 @@ impl<'a> Sender<'a> {
         let position = self.sent % POOL_RECORDS * RECORD_BYTES;
         // The first records alternate, so that each partition gets one before the measurement.
         let partition = match self.load.is_keyed && self.sent >= self.load.partitions as usize {
-            true => u32::try_from(KEY_HASHER.hash_one(self.sent % KEYS) % u64::from(self.load.partitions))?,
+            true => u32::try_from(
+                KEY_HASHER.hash_one(self.sent % KEYS) % u64::from(self.load.partitions),
+            )?,
             false => u32::try_from(self.sent % self.load.partitions as usize)?,
         };
         self.sent += 1;
-        self.producer.send(partition, self.pool.slice(position..position + RECORD_BYTES), self.tally.due(due))
+        self.producer.send(
+            partition,
+            self.pool.slice(position..position + RECORD_BYTES),
+            self.tally.due(due),
+        )
     }
 }
 
@@ -263,15 +303,23 @@ mod tests {
         }
     }
 
-    const LOAD: Load = Load { partitions: 1, is_keyed: false, pace: Pace::Rate(1000.0), linger_ms: 0 };
+    const LOAD: Load = Load {
+        partitions: 1,
+        is_keyed: false,
+        pace: Pace::Rate(1000.0),
+        linger_ms: 0,
+    };
 
     /// Runs one second of load that starts `late` behind schedule. Returns the unsent count and the latencies.
     fn behind(late: Duration) -> (u64, Histogram<u64>) {
         let start = clock::now() - late;
-        let tally = Tally { origin: start, ..Tally::new() };
+        let tally = Tally {
+            origin: start,
+            ..Tally::new()
+        };
         let mut producer = AtOnce(&tally, Ok(()));
-        let unsent =
-            Sender::new(&mut producer, &tally, LOAD, 1).run(start, start..start + Duration::from_secs(1));
+        let unsent = Sender::new(&mut producer, &tally, LOAD, 1)
+            .run(start, start..start + Duration::from_secs(1));
         (unsent.unwrap(), tally.latencies_us())
     }
 
@@ -292,7 +340,9 @@ mod tests {
     #[test]
     fn a_record_that_fails_fails_the_load() {
         let tally = Tally::new();
-        let error = Sender::new(&mut AtOnce(&tally, Err("no room")), &tally, LOAD, 8).fill(3).unwrap_err();
+        let error = Sender::new(&mut AtOnce(&tally, Err("no room")), &tally, LOAD, 8)
+            .fill(3)
+            .unwrap_err();
         assert_eq!(error.to_string(), "a record failed: no room");
     }
 }

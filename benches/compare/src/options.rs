@@ -45,7 +45,12 @@ pub struct Options {
     #[arg(long, value_name = "FILE", env = "RAFTLINE")]
     pub raftline: Option<PathBuf>,
     /// Any 4.x version on Maven Central.
-    #[arg(long, value_name = "VERSION", env = "KAFKA_VERSION", default_value = "4.4.0")]
+    #[arg(
+        long,
+        value_name = "VERSION",
+        env = "KAFKA_VERSION",
+        default_value = "4.4.0"
+    )]
     pub kafka_version: String,
     /// Version of the NATS Go module, 2.11 or later.
     #[arg(long, value_name = "VERSION", default_value = "2.15.3")]
@@ -66,7 +71,10 @@ impl Options {
     }
 
     pub fn warm_up_max(&self) -> Duration {
-        Duration::from_secs(self.warm_up_max.unwrap_or(if self.small { 0 } else { 1200 }))
+        Duration::from_secs(
+            self.warm_up_max
+                .unwrap_or(if self.small { 0 } else { 1200 }),
+        )
     }
 
     pub fn timing(&self) -> Timing {
@@ -80,5 +88,9 @@ impl Options {
 
 /// Returns the selected values once each, in enum order, or all values if none is selected.
 fn chosen<T: ValueEnum + PartialEq>(named: &[T]) -> Vec<T> {
-    T::value_variants().iter().filter(|one| named.is_empty() || named.contains(one)).cloned().collect()
+    T::value_variants()
+        .iter()
+        .filter(|one| named.is_empty() || named.contains(one))
+        .cloned()
+        .collect()
 }

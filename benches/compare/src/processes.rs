@@ -23,10 +23,14 @@ impl Process {
     /// Prepares a command for [`Self::start`]. The kernel kills the child if this program is killed.
     pub fn command(program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("setpriv");
-        command.args(["--pdeathsig", "KILL"]).arg(program).stdin(Stdio::null()).process_group(0);
+        command
+            .args(["--pdeathsig", "KILL"])
+            .arg(program)
+            .stdin(Stdio::null())
+            .process_group(0);
         // Brokers would read these variables as settings.
-        for (name, _) in
-            std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"RAFTLINE_"))
+        for (name, _) in std::env::vars_os()
+            .filter(|(name, _)| name.as_encoded_bytes().starts_with(b"RAFTLINE_"))
         {
             command.env_remove(name);
         }
@@ -48,12 +52,20 @@ impl Process {
     /// Returns an error if the process has exited. The error quotes the end of the process's log.
     pub fn check_alive(&self) -> anyhow::Result<()> {
         let mut children = CHILDREN.lock();
-        let child = children.iter_mut().find(|child| child.id() == self.id).context("a broker is gone")?;
-        let Some(status) = child.try_wait()? else { return Ok(()) };
+        let child = children
+            .iter_mut()
+            .find(|child| child.id() == self.id)
+            .context("a broker is gone")?;
+        let Some(status) = child.try_wait()? else {
+            return Ok(());
+        };
         let log = fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         let tail = lines[lines.len().saturating_sub(15)..].join("\n");
-        bail!("a broker ended ({status}); {} ends with:\n{tail}", self.log.display())
+        bail!(
+            "a broker ended ({status}); {} ends with:\n{tail}",
+            self.log.display()
+        )
     }
 
     /// Signals the process group, unless the process has exited.
@@ -70,7 +82,10 @@ impl Process {
         while TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_err() {
             self.check_alive()?;
             if clock::now() > deadline {
-                bail!("nothing listens on port {port} after {PATIENCE:?}: see {}", self.log.display());
+                bail!(
+                    "nothing listens on port {port} after {PATIENCE:?}: see {}",
+                    self.log.display()
+                );
             }
             std::thread::sleep(RETRY_AFTER);
         }
@@ -81,7 +96,9 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         let mut children = CHILDREN.lock();
-        children.extract_if(.., |child| child.id() == self.id).for_each(kill);
+        children
+            .extract_if(.., |child| child.id() == self.id)
+            .for_each(kill);
     }
 }
 
@@ -100,7 +117,11 @@ fn send(child: &mut Child, signal: Signal) {
 /// Installs handlers for Ctrl-C, SIGTERM and SIGHUP that kill all brokers, remove `data` and exit.
 pub fn clean_up_on_signals(runtime: &Runtime, data: &Path) -> anyhow::Result<()> {
     let _context = runtime.enter();
-    for kind in [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()] {
+    for kind in [
+        SignalKind::interrupt(),
+        SignalKind::terminate(),
+        SignalKind::hangup(),
+    ] {
         let (mut arrivals, data) = (signal(kind)?, data.to_owned());
         runtime.spawn(async move {
             arrivals.recv().await;
@@ -116,10 +137,18 @@ pub fn clean_up_on_signals(runtime: &Runtime, data: &Path) -> anyhow::Result<()>
 
 /// Runs a short command to completion, and returns its stdout followed by its stderr.
 pub fn output_of(command: &mut Command) -> anyhow::Result<String> {
-    let output = command.output().with_context(|| format!("cannot start {command:?}"))?;
-    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).trim().to_owned();
+    let output = command
+        .output()
+        .with_context(|| format!("cannot start {command:?}"))?;
+    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
+        .trim()
+        .to_owned();
     if !output.status.success() {
-        bail!("{:?} failed ({}): {said}", command.get_program(), output.status);
+        bail!(
+            "{:?} failed ({}): {said}",
+            command.get_program(),
+            output.status
+        );
     }
     Ok(said)
 }
@@ -132,8 +161,11 @@ pub fn free_ports<const COUNT: usize>() -> anyhow::Result<[u16; COUNT]> {
         let is_free = TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
         is_free && twin.map(|twin| TWINS.lock().push(twin)).is_ok()
     };
-    let ports: Vec<u16> =
-        (0..1000).map(|_| rand::random_range(10_000..32_000)).filter(take).take(COUNT).collect();
+    let ports: Vec<u16> = (0..1000)
+        .map(|_| rand::random_range(10_000..32_000))
+        .filter(take)
+        .take(COUNT)
+        .collect();
     ports.try_into().ok().context("too few ports are free")
 }
 

@@ -23,9 +23,15 @@ pub fn write(results: &Results, folder: &Path) -> anyhow::Result<()> {
     }
     let bars = bars(results);
     let blocks = blocks(results, &bars);
-    let json = serde_json::to_string_pretty(&Document { bars: &bars, results })?;
-    for (kind, text) in [("json", json), ("md", render::markdown(&blocks)), ("html", render::html(&blocks)?)]
-    {
+    let json = serde_json::to_string_pretty(&Document {
+        bars: &bars,
+        results,
+    })?;
+    for (kind, text) in [
+        ("json", json),
+        ("md", render::markdown(&blocks)),
+        ("html", render::html(&blocks)?),
+    ] {
         let path = folder.join("report").with_extension(kind);
         std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
     }
@@ -42,7 +48,14 @@ enum Block {
 }
 
 fn blocks(results: &Results, bars: &[Bar]) -> Vec<Block> {
-    let Results { command, machine, lead_in_seconds, turn_seconds, run_seconds, .. } = results;
+    let Results {
+        command,
+        machine,
+        lead_in_seconds,
+        turn_seconds,
+        run_seconds,
+        ..
+    } = results;
     let mut blocks = vec![
         Block::Text(format!(
             "{command} took {run_seconds:.0} s on {machine}. {}.",
@@ -56,27 +69,46 @@ fn blocks(results: &Results, bars: &[Bar]) -> Vec<Block> {
              what kernel threads and other programs did."
         )),
     ];
-    blocks.extend(results.failures.iter().map(|failure| Block::Text(format!("FAILED: {failure}"))));
+    blocks.extend(
+        results
+            .failures
+            .iter()
+            .map(|failure| Block::Text(format!("FAILED: {failure}"))),
+    );
     blocks.extend(results.notes.iter().cloned().map(Block::Text));
     blocks.extend([Block::Heading("Bars".into()), tables::bars(bars)]);
     for comparison in &results.cases {
         blocks.push(Block::Heading(comparison.case.title()));
         blocks.extend(tables::comparison(comparison, results));
-        blocks.extend(charts::of_comparison(comparison).into_iter().map(Block::Chart));
+        blocks.extend(
+            charts::of_comparison(comparison)
+                .into_iter()
+                .map(Block::Chart),
+        );
     }
-    blocks.extend([Block::Heading("Limits of the machine".into()), tables::limits(results)]);
+    blocks.extend([
+        Block::Heading("Limits of the machine".into()),
+        tables::limits(results),
+    ]);
     blocks.extend([
         Block::Heading("Warm-up".into()),
         Block::Text(warm_up::RULE.into()),
         tables::warm_ups(results),
     ]);
-    blocks.extend(charts::of_warm_ups(&results.warm_ups).into_iter().map(Block::Chart));
+    blocks.extend(
+        charts::of_warm_ups(&results.warm_ups)
+            .into_iter()
+            .map(Block::Chart),
+    );
     blocks
 }
 
 /// Formats `value` with three significant digits and at most three decimals. Digits before the decimal point are never
 /// dropped.
 fn number(value: f64) -> String {
-    let decimals = [100.0, 10.0, 1.0].into_iter().filter(|step| value < *step).count();
+    let decimals = [100.0, 10.0, 1.0]
+        .into_iter()
+        .filter(|step| value < *step)
+        .count();
     format!("{value:.decimals$}")
 }

@@ -88,7 +88,10 @@ pub struct Latency {
 
 impl Results {
     pub fn row(&self, case: Case, system: System) -> Option<&Row> {
-        let comparison = self.cases.iter().find(|comparison| comparison.case == case)?;
+        let comparison = self
+            .cases
+            .iter()
+            .find(|comparison| comparison.case == case)?;
         comparison.rows.iter().find(|row| row.system == system)
     }
 
@@ -98,7 +101,9 @@ impl Results {
     }
 
     pub fn is_warm(&self, system: System) -> bool {
-        self.warm_ups.iter().any(|warm_up| Some(warm_up.cluster) == system.cluster_kind() && warm_up.is_level)
+        self.warm_ups
+            .iter()
+            .any(|warm_up| Some(warm_up.cluster) == system.cluster_kind() && warm_up.is_level)
     }
 }
 
@@ -120,7 +125,10 @@ impl Turn {
 
     /// Returns the records per CPU-second of the brokers and the load generator together.
     pub fn records_per_cpu_second(&self) -> Option<f64> {
-        quotient(self.records_per_second(), self.cores.brokers + self.cores.load)
+        quotient(
+            self.records_per_second(),
+            self.cores.brokers + self.cores.load,
+        )
     }
 
     pub fn records_per_broker_second(&self) -> Option<f64> {
@@ -143,8 +151,16 @@ impl Turn {
 impl Latency {
     pub fn of(latencies_us: &Histogram<u64>) -> Self {
         let at = |quantile| latencies_us.value_at_quantile(quantile) as f64 / 1000.0;
-        let curve = Self::curve_nines().map(|nines| at(1.0 - 0.1_f64.powf(nines))).collect();
-        Self { p50: at(0.5), p99: at(0.99), p999: at(0.999), p9999: at(0.9999), curve }
+        let curve = Self::curve_nines()
+            .map(|nines| at(1.0 - 0.1_f64.powf(nines)))
+            .collect();
+        Self {
+            p50: at(0.5),
+            p99: at(0.99),
+            p999: at(0.999),
+            p9999: at(0.9999),
+            curve,
+        }
     }
 
     /// Returns the percentiles of the latency curve, each as a number of nines: 1 is p90, 2 is p99, and so on.
@@ -162,7 +178,11 @@ pub fn quotient(dividend: f64, divisor: f64) -> Option<f64> {
 pub fn median(values: impl IntoIterator<Item = f64>) -> Option<f64> {
     let mut values: Vec<f64> = values.into_iter().collect();
     values.sort_by(f64::total_cmp);
-    Some(values.get(values.len() / 2)?.midpoint(values[(values.len() - 1) / 2]))
+    Some(
+        values
+            .get(values.len() / 2)?
+            .midpoint(values[(values.len() - 1) / 2]),
+    )
 }
 
 /// Returns the minimum and the maximum.

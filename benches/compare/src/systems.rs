@@ -52,7 +52,10 @@ impl System {
     }
 
     pub fn uses_librdkafka(self) -> bool {
-        matches!(self, Self::Raftline | Self::Kafka | Self::KafkaFlush | Self::ClientAlone)
+        matches!(
+            self,
+            Self::Raftline | Self::Kafka | Self::KafkaFlush | Self::ClientAlone
+        )
     }
 
     /// Returns the Raftline setup with which this system is compared. Kafka is compared with Raftline through
@@ -81,7 +84,9 @@ impl System {
     /// Describes where a record is stored when it is acknowledged.
     pub fn acknowledgement(self) -> &'static str {
         match self {
-            Self::Raftline | Self::RaftlineNative | Self::NatsSync | Self::Rabbitmq => "synced on 2 of 3",
+            Self::Raftline | Self::RaftlineNative | Self::NatsSync | Self::Rabbitmq => {
+                "synced on 2 of 3"
+            }
             Self::Kafka => "in the page cache of 3 of 3, not synced",
             Self::KafkaFlush => "synced on 3 of 3",
             Self::Nats => "in the page cache of 2 of 3, synced every 2 min",

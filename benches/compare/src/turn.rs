@@ -32,19 +32,32 @@ impl Testbed<'_> {
     /// Tells every cluster that `kind` is measured next, so that Kafka is paused unless it is that cluster. Pass `None`
     /// if no cluster is measured.
     pub fn give_turn_to(&self, kind: Option<ClusterKind>) {
-        self.clusters.iter().for_each(|cluster| cluster.note_turn_of(kind));
+        self.clusters
+            .iter()
+            .for_each(|cluster| cluster.note_turn_of(kind));
     }
 
     pub fn measure(&self, system: System, work: Work, timing: Timing) -> anyhow::Result<Turn> {
         self.give_turn_to(system.cluster_kind());
-        let Some(cluster) = self.cluster(system) else { return self.measure_client_alone(work, timing) };
+        let Some(cluster) = self.cluster(system) else {
+            return self.measure_client_alone(work, timing);
+        };
         cluster.check_alive()?;
         let partitions = match work {
             Work::Produce(load) => load.partitions,
             Work::Consume { .. } => PARTITIONS,
         };
-        let name = format!("turn{}", self.topics_made.replace(self.topics_made.get() + 1));
-        let topic = Topic { system, cluster, runtime: self.runtime, name, partitions };
+        let name = format!(
+            "turn{}",
+            self.topics_made.replace(self.topics_made.get() + 1)
+        );
+        let topic = Topic {
+            system,
+            cluster,
+            runtime: self.runtime,
+            name,
+            partitions,
+        };
         topic.create()?;
         let turn = self.measure_on(&topic, work, timing);
         cluster.check_alive()?;
@@ -56,20 +69,34 @@ impl Testbed<'_> {
         let turn = match work {
             Work::Produce(load) => {
                 let tally = Arc::new(Tally::new());
-                self.produce(topic.system, &mut *topic.producer(load, &tally)?, &tally, load, timing)?
+                self.produce(
+                    topic.system,
+                    &mut *topic.producer(load, &tally)?,
+                    &tally,
+                    load,
+                    timing,
+                )?
             }
             Work::Consume { batch_records } => self.consume(topic, batch_records, timing)?,
         };
-        Ok(Turn { records_a_batch: topic.records_a_batch()?, ..turn })
+        Ok(Turn {
+            records_a_batch: topic.records_a_batch()?,
+            ..turn
+        })
     }
 
     fn measure_client_alone(&self, work: Work, timing: Timing) -> anyhow::Result<Turn> {
-        let Work::Produce(load) = work else { anyhow::bail!("there is nothing to read without a cluster") };
+        let Work::Produce(load) = work else {
+            anyhow::bail!("there is nothing to read without a cluster")
+        };
         let (sink, tally) = (Sink::start(load.partitions)?, Arc::new(Tally::new()));
         let config = librdkafka::producer_config(sink.ports(), load);
         let mut producer = librdkafka::producer(&config, Sink::TOPIC, &tally)?;
         let turn = self.produce(System::ClientAlone, &mut *producer, &tally, load, timing)?;
-        Ok(Turn { records_a_batch: Some(sink.records_a_batch()), ..turn })
+        Ok(Turn {
+            records_a_batch: Some(sink.records_a_batch()),
+            ..turn
+        })
     }
 
     fn produce(
@@ -88,34 +115,58 @@ impl Testbed<'_> {
         let compiling = self.watch_compilers(system);
         let (samples, unsent) = thread::scope(|scope| {
             let sending = thread::Builder::new().name("sender".into());
-            let sending = sending.spawn_scoped(scope, || sender.run(start, from..from + timing.measured))?;
+            let sending =
+                sending.spawn_scoped(scope, || sender.run(start, from..from + timing.measured))?;
             let samples = (0..=timing.measured.as_secs()).map(|second| {
                 clock::sleep_until(from + Duration::from_secs(second));
                 self.sample(system, tally.acknowledged())
             });
             let samples: anyhow::Result<Vec<Sample>> = samples.collect();
-            let unsent = sending.join().map_err(|_| anyhow!("the sender panicked"))??;
+            let unsent = sending
+                .join()
+                .map_err(|_| anyhow!("the sender panicked"))??;
             anyhow::Ok((samples?, unsent))
         })?;
         let latency = Some(Latency::of(&tally.latencies_us()));
-        Ok(Turn { latency, unsent, ..turn_of(&samples, compiling())? })
+        Ok(Turn {
+            latency,
+            unsent,
+            ..turn_of(&samples, compiling())?
+        })
     }
 
     /// Measures consumption. The topic is always read to its end, so that no fetched record goes uncounted.
     fn consume(&self, topic: &Topic, batch_records: u32, timing: Timing) -> anyhow::Result<Turn> {
-        let load =
-            Load { partitions: topic.partitions, is_keyed: false, pace: Pace::FlatOut, linger_ms: 1000 };
-        let (mut config, tally) =
-            (librdkafka::producer_config(topic.cluster.ports, load), Arc::new(Tally::new()));
+        let load = Load {
+            partitions: topic.partitions,
+            is_keyed: false,
+            pace: Pace::FlatOut,
+            linger_ms: 1000,
+        };
+        let (mut config, tally) = (
+            librdkafka::producer_config(topic.cluster.ports, load),
+            Arc::new(Tally::new()),
+        );
         // Each batch is one request, so `acks=all` would take minutes. The first read pass waits for replication
         // instead.
-        config.set("batch.num.messages", batch_records.to_string()).set("acks", "1");
+        config
+            .set("batch.num.messages", batch_records.to_string())
+            .set("acks", "1");
         let mut producer = librdkafka::producer(&config, &topic.name, &tally)?;
-        Sender::new(&mut *producer, &tally, load, clients::window(topic.system, load))
-            .fill(CONSUMED_RECORDS)?;
+        Sender::new(
+            &mut *producer,
+            &tally,
+            load,
+            clients::window(topic.system, load),
+        )
+        .fill(CONSUMED_RECORDS)?;
         drop(producer);
         self.wait_until_quiet(topic.cluster)?;
-        let reader = if topic.system.uses_librdkafka() { librdkafka::reader } else { native::reader };
+        let reader = if topic.system.uses_librdkafka() {
+            librdkafka::reader
+        } else {
+            native::reader
+        };
         let mut read_all = reader(topic, CONSUMED_RECORDS)?;
         let compiling = self.watch_compilers(topic.system);
         let from = clock::now() + timing.lead_in;
@@ -126,7 +177,10 @@ impl Testbed<'_> {
         let mut samples = vec![self.sample(topic.system, 0)?];
         while clock::now() < samples[0].moment + timing.measured {
             read_all()?;
-            samples.push(self.sample(topic.system, samples.len() as u64 * u64::from(CONSUMED_RECORDS))?);
+            samples.push(self.sample(
+                topic.system,
+                samples.len() as u64 * u64::from(CONSUMED_RECORDS),
+            )?);
         }
         turn_of(&samples, compiling())
     }
@@ -168,10 +222,19 @@ impl Testbed<'_> {
     /// measurement.
     fn wait_until_quiet(&self, cluster: &Cluster) -> anyhow::Result<()> {
         let folder = File::open(&cluster.folder)?;
-        let look = || anyhow::Ok((cluster.cpu_seconds()?, rustix::fs::fstatvfs(&folder)?.f_bfree));
+        let look = || {
+            anyhow::Ok((
+                cluster.cpu_seconds()?,
+                rustix::fs::fstatvfs(&folder)?.f_bfree,
+            ))
+        };
         let deadline = clock::now() + self.quiet_wait_max;
         // JVMs never become as idle as the other systems, and they are paused next anyway.
-        let quiet_cores = if cluster.kind == ClusterKind::Kafka { 3.0 * QUIET_CORES } else { QUIET_CORES };
+        let quiet_cores = if cluster.kind == ClusterKind::Kafka {
+            3.0 * QUIET_CORES
+        } else {
+            QUIET_CORES
+        };
         loop {
             rustix::fs::syncfs(&folder)?;
             let (used, free_blocks) = look()?;
@@ -185,7 +248,9 @@ impl Testbed<'_> {
     }
 
     fn cluster(&self, system: System) -> Option<&Cluster> {
-        self.clusters.iter().find(|cluster| Some(cluster.kind) == system.cluster_kind())
+        self.clusters
+            .iter()
+            .find(|cluster| Some(cluster.kind) == system.cluster_kind())
     }
 }
 
@@ -202,8 +267,14 @@ struct Sample {
 }
 
 fn turn_of(samples: &[Sample], compiling: f64) -> anyhow::Result<Turn> {
-    let (first, last) = samples.first().zip(samples.last()).context("nothing was sampled")?;
-    let (seconds, records) = ((last.moment - first.moment).as_secs_f64(), last.records - first.records);
+    let (first, last) = samples
+        .first()
+        .zip(samples.last())
+        .context("nothing was sampled")?;
+    let (seconds, records) = (
+        (last.moment - first.moment).as_secs_f64(),
+        last.records - first.records,
+    );
     ensure!(records > 0, "no record came through in {seconds:.1} s");
     let cores = |of: fn(&Sample) -> f64| (of(last) - of(first)).max(0.0) / seconds;
     let (brokers, load) = (cores(|sample| sample.brokers), cores(|sample| sample.load));
@@ -211,13 +282,21 @@ fn turn_of(samples: &[Sample], compiling: f64) -> anyhow::Result<Turn> {
     let busy = last.processors as f64 - cores(|sample| sample.machine_idle);
     let rest = (busy - brokers - load - idle_systems).max(0.0);
     let rate = |[before, after]: &[Sample; 2]| {
-        let rate = (after.records - before.records) as f64 / (after.moment - before.moment).as_secs_f64();
+        let rate =
+            (after.records - before.records) as f64 / (after.moment - before.moment).as_secs_f64();
         ((after.moment - first.moment).as_secs_f64(), rate)
     };
     Ok(Turn {
         seconds,
         records,
-        cores: Cores { brokers, compiling, load, idle_systems, rest, stolen: cores(|sample| sample.stolen) },
+        cores: Cores {
+            brokers,
+            compiling,
+            load,
+            idle_systems,
+            rest,
+            stolen: cores(|sample| sample.stolen),
+        },
         rates: samples.array_windows().map(rate).collect(),
         latency: None,
         unsent: 0,

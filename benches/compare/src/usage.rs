@@ -6,19 +6,28 @@ use std::fs;
 
 /// Returns the user and system CPU time of a process, including threads that have exited.
 pub fn of_process(id: u32) -> anyhow::Result<f64> {
-    let stat =
-        fs::read_to_string(format!("/proc/{id}/stat")).with_context(|| format!("process {id} is gone"))?;
-    Ok(name_and_seconds(&stat).with_context(|| format!("/proc/{id}/stat cannot be understood"))?.1)
+    let stat = fs::read_to_string(format!("/proc/{id}/stat"))
+        .with_context(|| format!("process {id} is gone"))?;
+    Ok(name_and_seconds(&stat)
+        .with_context(|| format!("/proc/{id}/stat cannot be understood"))?
+        .1)
 }
 
 /// Returns the CPU time of a JVM's JIT compiler threads, or zero if the process is not a JVM.
 pub fn of_compilers(id: u32) -> f64 {
-    let threads = fs::read_dir(format!("/proc/{id}/task")).into_iter().flatten().flatten();
+    let threads = fs::read_dir(format!("/proc/{id}/task"))
+        .into_iter()
+        .flatten()
+        .flatten();
     let stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
     let compiling = |stat: String| {
-        name_and_seconds(&stat).filter(|(name, _)| name.contains("CompilerThre")).map(|(_, seconds)| seconds)
+        name_and_seconds(&stat)
+            .filter(|(name, _)| name.contains("CompilerThre"))
+            .map(|(_, seconds)| seconds)
     };
-    stats.filter_map(compiling).fold(0.0, |sum, seconds| sum + seconds)
+    stats
+        .filter_map(compiling)
+        .fold(0.0, |sum, seconds| sum + seconds)
 }
 
 /// Returns the CPU time of this process, which contains the load generator and the client libraries.
@@ -34,16 +43,25 @@ pub fn of_thread() -> f64 {
 /// Returns the number of CPUs and their total idle time.
 pub fn processors_and_idle() -> anyhow::Result<(usize, f64)> {
     let stat = fs::read_to_string("/proc/stat").context("the kit needs Linux's /proc")?;
-    let processors = stat.lines().skip(1).filter(|line| line.starts_with("cpu")).count();
+    let processors = stat
+        .lines()
+        .skip(1)
+        .filter(|line| line.starts_with("cpu"))
+        .count();
     // The fourth number is idle time, and the fifth is iowait.
-    let idle = two_ticks(stat.split_whitespace().skip(4)).context("/proc/stat cannot be understood")?;
+    let idle =
+        two_ticks(stat.split_whitespace().skip(4)).context("/proc/stat cannot be understood")?;
     Ok((processors, idle))
 }
 
 /// Returns the steal time, during which this virtual machine had work but the hypervisor ran others.
 pub fn stolen() -> anyhow::Result<f64> {
     let stat = fs::read_to_string("/proc/stat")?;
-    let ticks: f64 = stat.split_whitespace().nth(8).context("/proc/stat cannot be understood")?.parse()?;
+    let ticks: f64 = stat
+        .split_whitespace()
+        .nth(8)
+        .context("/proc/stat cannot be understood")?
+        .parse()?;
     Ok(ticks / rustix::param::clock_ticks_per_second() as f64)
 }
 

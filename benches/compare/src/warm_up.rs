@@ -51,18 +51,34 @@ impl WarmUp {
         while !is_level(&rounds) && clock::now() - start < time_max {
             let mut turns = Vec::new();
             for &(case, seconds) in &loads {
-                let work = case.work(&Results::default()).context("a warm-up has no derived load")?;
-                let timing = Timing { lead_in: LEAD_IN, measured: Duration::from_secs(seconds * stretch) };
-                for system in case.systems(systems).into_iter().filter(|system| systems.contains(system)) {
+                let work = case
+                    .work(&Results::default())
+                    .context("a warm-up has no derived load")?;
+                let timing = Timing {
+                    lead_in: LEAD_IN,
+                    measured: Duration::from_secs(seconds * stretch),
+                };
+                for system in case
+                    .systems(systems)
+                    .into_iter()
+                    .filter(|system| systems.contains(system))
+                {
                     turns.push((case, testbed.measure(system, work, timing)?));
                 }
             }
             let efficiency = |of: Case| {
                 let turns = turns.iter().filter(|(case, _)| *case == of);
-                median(turns.filter_map(|(_, turn)| turn.records_per_broker_second())).unwrap_or_default()
+                median(turns.filter_map(|(_, turn)| turn.records_per_broker_second()))
+                    .unwrap_or_default()
             };
-            let compiling = turns.iter().map(|(_, turn)| turn.cores.compiling * turn.seconds).sum();
-            let used = turns.iter().map(|(_, turn)| turn.cores.brokers * turn.seconds).sum();
+            let compiling = turns
+                .iter()
+                .map(|(_, turn)| turn.cores.compiling * turn.seconds)
+                .sum();
+            let used = turns
+                .iter()
+                .map(|(_, turn)| turn.cores.brokers * turn.seconds)
+                .sum();
             let round = Round {
                 seconds: (clock::now() - start).as_secs_f64(),
                 paced_efficiency: efficiency(PACED),
@@ -79,14 +95,21 @@ impl WarmUp {
             );
             rounds.push(round);
         }
-        Ok(Self { cluster, is_level: is_level(&rounds), rounds })
+        Ok(Self {
+            cluster,
+            is_level: is_level(&rounds),
+            rounds,
+        })
     }
 }
 
 fn is_level(rounds: &[Round]) -> bool {
-    let Some(recent) = rounds.last_chunk::<{ 2 * ROUNDS_COMPARED }>() else { return false };
+    let Some(recent) = rounds.last_chunk::<{ 2 * ROUNDS_COMPARED }>() else {
+        return false;
+    };
     let (before, last) = recent.split_at(ROUNDS_COMPARED);
-    let middle = |rounds: &[Round], of: fn(&Round) -> f64| median(rounds.iter().map(of)).unwrap_or_default();
+    let middle =
+        |rounds: &[Round], of: fn(&Round) -> f64| median(rounds.iter().map(of)).unwrap_or_default();
     let still_gains = |of| middle(last, of) > middle(before, of) * (1.0 + GAIN_MAX);
     !still_gains(|round| round.paced_efficiency)
         && !still_gains(|round| round.flat_efficiency)
@@ -119,7 +142,10 @@ mod tests {
 
     #[test]
     fn level_is_who_neither_gains_nor_compiles() {
-        assert!(check(&[10.0, 99.0, 100.0, 101.0, 100.0, 140.0, 102.0], 0.01));
+        assert!(check(
+            &[10.0, 99.0, 100.0, 101.0, 100.0, 140.0, 102.0],
+            0.01
+        ));
         assert!(!check(&[100.0; 5], 0.0), "too few rounds tell nothing");
         assert!(!check(&[100.0, 103.0, 106.0, 109.0, 112.0, 115.0], 0.0));
         assert!(!check(&[100.0; 6], 0.2));

@@ -16,12 +16,22 @@ fn writing_beside_kafka() {
 
 #[test]
 fn writing_beside_nats_and_rabbitmq() {
-    check("raftline-native,nats,nats-sync,rabbitmq", "paced,single,flat", &[4, 4, 4], 8);
+    check(
+        "raftline-native,nats,nats-sync,rabbitmq",
+        "paced,single,flat",
+        &[4, 4, 4],
+        8,
+    );
 }
 
 #[test]
 fn many_partitions() {
-    check("raftline,raftline-native", "partitions,keyed", &[2, 3, 2, 3, 2, 2], 13);
+    check(
+        "raftline,raftline-native",
+        "partitions,keyed",
+        &[2, 3, 2, 3, 2, 2],
+        13,
+    );
 }
 
 #[test]
@@ -33,12 +43,27 @@ fn consuming() {
 fn ctrl_c_leaves_nothing_behind() {
     let _alone = MACHINE.lock();
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let mut kit = small(folder.path(), "raftline", "paced,single").stderr(Stdio::piped()).spawn().unwrap();
-    let mut said = BufReader::new(kit.stderr.take().unwrap()).lines().map_while(Result::ok);
-    assert!(said.any(|line| line.contains("turn 1 of")), "no turn was measured");
-    assert_eq!(processes_in(folder.path()).len(), 4, "the kit and its brokers");
-    rustix::process::kill_process(rustix::process::Pid::from_child(&kit), rustix::process::Signal::INT)
+    let mut kit = small(folder.path(), "raftline", "paced,single")
+        .stderr(Stdio::piped())
+        .spawn()
         .unwrap();
+    let mut said = BufReader::new(kit.stderr.take().unwrap())
+        .lines()
+        .map_while(Result::ok);
+    assert!(
+        said.any(|line| line.contains("turn 1 of")),
+        "no turn was measured"
+    );
+    assert_eq!(
+        processes_in(folder.path()).len(),
+        4,
+        "the kit and its brokers"
+    );
+    rustix::process::kill_process(
+        rustix::process::Pid::from_child(&kit),
+        rustix::process::Signal::INT,
+    )
+    .unwrap();
     assert_eq!(kit.wait().unwrap().code(), Some(130));
     check_nothing_is_left(folder.path());
 }
@@ -48,40 +73,79 @@ fn ctrl_c_leaves_nothing_behind() {
 fn check(systems: &str, scenarios: &str, rows: &[usize], bars: usize) {
     let _alone = MACHINE.lock();
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder for the test");
-    let output =
-        small(folder.path(), systems, scenarios).stderr(Stdio::inherit()).output().expect("the kit starts");
+    let output = small(folder.path(), systems, scenarios)
+        .stderr(Stdio::inherit())
+        .output()
+        .expect("the kit starts");
     let text = String::from_utf8_lossy(&output.stdout);
     println!("{text}");
     assert!(output.status.success(), "{}", output.status);
     check_nothing_is_left(folder.path());
-    let read = |name: &str| fs::read_to_string(folder.path().join(name)).expect("the report is written");
+    let read =
+        |name: &str| fs::read_to_string(folder.path().join(name)).expect("the report is written");
     let (page, json) = (read("report.html"), read("report.json"));
     let json: Value = serde_json::from_str(&json).expect("it is JSON");
 
     assert_eq!(read("report.md"), text);
     let cases = list(&json["cases"]);
-    assert_eq!(cases.iter().map(|case| list(&case["rows"]).len()).collect::<Vec<_>>(), rows);
+    assert_eq!(
+        cases
+            .iter()
+            .map(|case| list(&case["rows"]).len())
+            .collect::<Vec<_>>(),
+        rows
+    );
     for row in cases.iter().flat_map(|case| list(&case["rows"])) {
         assert_eq!(list(&row["turns"]).len(), 1, "{row}");
-        for terms in ["acknowledgement", "client"].map(|name| row[name].as_str().expect("it is told")) {
-            assert!(!terms.is_empty() && text.contains(terms) && page.contains(terms), "{terms}");
+        for terms in
+            ["acknowledgement", "client"].map(|name| row[name].as_str().expect("it is told"))
+        {
+            assert!(
+                !terms.is_empty() && text.contains(terms) && page.contains(terms),
+                "{terms}"
+            );
         }
     }
-    assert_eq!(list(&json["bars"]).iter().filter(|bar| bar["value"].is_number()).count(), bars);
-    assert_eq!(text.matches("(not warm)").count(), bars, "a cold figure must not pass for a warm one");
+    assert_eq!(
+        list(&json["bars"])
+            .iter()
+            .filter(|bar| bar["value"].is_number())
+            .count(),
+        bars
+    );
+    assert_eq!(
+        text.matches("(not warm)").count(),
+        bars,
+        "a cold figure must not pass for a warm one"
+    );
     assert_eq!(list(&json["limits"]).len(), cases.len());
-    for expected in ["librdkafka 2.", "NO WARM-UP", "sendfile of 64 KiB", "acknowledged means"] {
-        assert!(text.contains(expected) && page.contains(expected), "{expected}");
+    for expected in [
+        "librdkafka 2.",
+        "NO WARM-UP",
+        "sendfile of 64 KiB",
+        "acknowledged means",
+    ] {
+        assert!(
+            text.contains(expected) && page.contains(expected),
+            "{expected}"
+        );
     }
     assert!(!text.contains("NaN") && !text.contains(" inf "));
     assert_eq!(page.matches("<svg").count(), cases.len());
-    assert!(!page.contains("src=") && !page.contains("href="), "the page loads something");
+    assert!(
+        !page.contains("src=") && !page.contains("href="),
+        "the page loads something"
+    );
 }
 
 fn small(folder: &Path, systems: &str, scenarios: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_raftline-compare"));
     command.args(["--small", "--systems", systems, "--scenarios", scenarios]);
-    command.arg("--out").arg(folder).arg("--data-dir").arg(folder.join("data"));
+    command
+        .arg("--out")
+        .arg(folder)
+        .arg("--data-dir")
+        .arg(folder.join("data"));
     command
 }
 
@@ -91,15 +155,21 @@ fn check_nothing_is_left(folder: &Path) {
         std::thread::sleep(std::time::Duration::from_millis(100));
     }
     assert_eq!(processes_in(folder), [""; 0]);
-    assert_eq!(fs::read_dir(folder.join("data")).expect("it was made").count(), 0);
+    assert_eq!(
+        fs::read_dir(folder.join("data"))
+            .expect("it was made")
+            .count(),
+        0
+    );
 }
 
 /// Returns the command lines of processes whose arguments or environment mention `folder`.
 fn processes_in(folder: &Path) -> Vec<String> {
     let processes = fs::read_dir("/proc").expect("this is Linux").flatten();
     let told = processes.filter_map(|process| {
-        let read =
-            |name| Some(String::from_utf8_lossy(&fs::read(process.path().join(name)).ok()?).into_owned());
+        let read = |name| {
+            Some(String::from_utf8_lossy(&fs::read(process.path().join(name)).ok()?).into_owned())
+        };
         let (command, environment) = (read("cmdline")?, read("environ")?);
         // Match only the random name, because the program under test canonicalises the path.
         let name = folder.file_name()?.to_str()?;

@@ -18,13 +18,23 @@ pub(crate) async fn list_users(
     _: pb::ListUsersRequest,
 ) -> Result<pb::ListUsersReply, Error> {
     let mut users: BTreeMap<String, BTreeMap<String, u32>> = BTreeMap::new();
-    for ((user, mechanism), credential) in
-        &broker.cluster.confirmed_access(context).await.map_err(errors::rejection)?.credentials
+    for ((user, mechanism), credential) in &broker
+        .cluster
+        .confirmed_access(context)
+        .await
+        .map_err(errors::rejection)?
+        .credentials
     {
-        users.entry(user.to_string()).or_default().insert(mechanism.to_string(), credential.iterations);
+        users
+            .entry(user.to_string())
+            .or_default()
+            .insert(mechanism.to_string(), credential.iterations);
     }
     Ok(pb::ListUsersReply {
-        users: users.into_iter().map(|(name, iterations)| pb::UserInfo { name, iterations }).collect(),
+        users: users
+            .into_iter()
+            .map(|(name, iterations)| pb::UserInfo { name, iterations })
+            .collect(),
         error: None,
     })
 }
@@ -34,7 +44,10 @@ pub(crate) async fn set_user(
     context: &RequestContext,
     mut request: pb::SetUserRequest,
 ) -> Result<AdminReply, Error> {
-    broker.admission.require_credential_change(context, &request.name).map_err(errors::not_authorized)?;
+    broker
+        .admission
+        .require_credential_change(context, &request.name)
+        .map_err(errors::not_authorized)?;
     let changes = ScramMechanism::ALL.iter().map(|&mechanism| {
         let made = request
             .credentials
@@ -48,7 +61,9 @@ pub(crate) async fn set_user(
     });
     let changes = changes.collect();
     if !request.credentials.is_empty() {
-        return Err(invalid("unknown mechanism: use SCRAM-SHA-256 or SCRAM-SHA-512"));
+        return Err(invalid(
+            "unknown mechanism: use SCRAM-SHA-256 or SCRAM-SHA-512",
+        ));
     }
     change(broker, context, changes).await
 }
@@ -67,7 +82,11 @@ pub(crate) async fn list_acls(
         .iter()
         .map(pb::Acl::from)
         .collect();
-    Ok(pb::ListAclsReply { acls, enforced: broker.security.config.acls == AclMode::Enforce, error: None })
+    Ok(pb::ListAclsReply {
+        acls,
+        enforced: broker.security.config.acls == AclMode::Enforce,
+        error: None,
+    })
 }
 
 pub(crate) async fn alter_acls(
@@ -75,8 +94,14 @@ pub(crate) async fn alter_acls(
     context: &RequestContext,
     request: pb::AlterAclsRequest,
 ) -> Result<AdminReply, Error> {
-    let created = request.create.iter().map(|acl| Acl::try_from(acl).map(AccessRecord::AclCreated));
-    let deleted = request.delete.iter().map(|acl| Acl::try_from(acl).map(AccessRecord::AclDeleted));
+    let created = request
+        .create
+        .iter()
+        .map(|acl| Acl::try_from(acl).map(AccessRecord::AclCreated));
+    let deleted = request
+        .delete
+        .iter()
+        .map(|acl| Acl::try_from(acl).map(AccessRecord::AclDeleted));
     let changes = deleted.chain(created).collect();
     change(broker, context, changes).await
 }
@@ -86,30 +111,41 @@ pub(crate) async fn test_acl(
     context: &RequestContext,
     request: pb::TestAclRequest,
 ) -> Result<pb::TestAclReply, Error> {
-    let operation = Operation::from_code(request.operation).filter(|operation| *operation != Operation::All);
+    let operation =
+        Operation::from_code(request.operation).filter(|operation| *operation != Operation::All);
     let operation = operation.ok_or_else(|| {
         invalid("`operation` must be one specific operation, such as READ. It cannot be unset, ANY or ALL")
     })?;
     let resource_type = ResourceType::from_code(request.resource_type).ok_or_else(|| {
-        invalid("`resource_type` must be one specific type, such as TOPIC. It cannot be unset or ANY")
+        invalid(
+            "`resource_type` must be one specific type, such as TOPIC. It cannot be unset or ANY",
+        )
     })?;
     let address = (!request.host.is_empty())
         .then(|| request.host.parse())
         .transpose()
         .map_err(|_| invalid("the host must be an IP address"))?;
-    let access = broker.cluster.confirmed_access(context).await.map_err(errors::rejection)?;
+    let access = broker
+        .cluster
+        .confirmed_access(context)
+        .await
+        .map_err(errors::rejection)?;
     let ground = broker.admission.evaluate_acls(
         &access.acls,
         (&request.principal, address),
         operation,
-        Resource { resource_type, name: &request.resource_name },
+        Resource {
+            resource_type,
+            name: &request.resource_name,
+        },
     );
     let (reason, acl) = match ground {
         AclDecision::SuperUser => ("the principal is among the super-users".to_owned(), None),
         AclDecision::Acl(acl) => (format!("by the ACL `{acl}`"), Some(acl.into())),
-        AclDecision::Uncovered => {
-            ("no ACL covers the resource, and allow-everyone-if-no-acl-found is set".to_owned(), None)
-        }
+        AclDecision::Uncovered => (
+            "no ACL covers the resource, and allow-everyone-if-no-acl-found is set".to_owned(),
+            None,
+        ),
         AclDecision::NothingAllows => ("no ACL allows it".to_owned(), None),
     };
     Ok(pb::TestAclReply {
@@ -126,13 +162,23 @@ pub(crate) async fn list_quotas(
     context: &RequestContext,
     _: pb::ListQuotasRequest,
 ) -> Result<pb::ListQuotasReply, Error> {
-    let access = broker.cluster.confirmed_access(context).await.map_err(errors::rejection)?;
-    let quotas = access.quotas.iter().map(|((entity, kind), rate)| pb::Quota {
-        entity: pb::QuotaEntityPart::split(entity),
-        key: kind.to_string(),
-        rate: Some(rate.get()),
-    });
-    Ok(pb::ListQuotasReply { quotas: quotas.collect(), error: None })
+    let access = broker
+        .cluster
+        .confirmed_access(context)
+        .await
+        .map_err(errors::rejection)?;
+    let quotas = access
+        .quotas
+        .iter()
+        .map(|((entity, kind), rate)| pb::Quota {
+            entity: pb::QuotaEntityPart::split(entity),
+            key: kind.to_string(),
+            rate: Some(rate.get()),
+        });
+    Ok(pb::ListQuotasReply {
+        quotas: quotas.collect(),
+        error: None,
+    })
 }
 
 pub(crate) async fn alter_quotas(
@@ -156,7 +202,11 @@ async fn change(
     context: &RequestContext,
     changes: Result<Vec<AccessRecord>, String>,
 ) -> Result<AdminReply, Error> {
-    broker.cluster.change_access(context, &changes.map_err(invalid)?).await.map_err(errors::rejection)?;
+    broker
+        .cluster
+        .change_access(context, &changes.map_err(invalid)?)
+        .await
+        .map_err(errors::rejection)?;
     Ok(AdminReply { error: None })
 }
 

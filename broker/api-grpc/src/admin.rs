@@ -4,9 +4,10 @@ use super::{Broker, errors};
 use raftline_proto::api;
 use raftline_proto::api::{
     AddPartitionsRequest, AdminReply, AlterTopicRequest, CordonBrokerRequest, CountVotersRequest,
-    CreateTopicReply, CreateTopicRequest, DeleteTopicRequest, Error, ErrorCode, FinalizeUpgradeReply,
-    FinalizeUpgradeRequest, InitProducerReply, MovePartitionRequest, PrioritizeBrokerRequest,
-    RecoverMetadataRequest, RecoverPartitionRequest, RemoveBrokerRequest, Replicas, SnapshotMetadataRequest,
+    CreateTopicReply, CreateTopicRequest, DeleteTopicRequest, Error, ErrorCode,
+    FinalizeUpgradeReply, FinalizeUpgradeRequest, InitProducerReply, MovePartitionRequest,
+    PrioritizeBrokerRequest, RecoverMetadataRequest, RecoverPartitionRequest, RemoveBrokerRequest,
+    Replicas, SnapshotMetadataRequest,
 };
 use raftline_proto::ids::{Incarnation, NodeId, PartitionIndex, Term, TopicId};
 use raftline_proto::time::Monotonic;
@@ -29,12 +30,19 @@ pub(crate) async fn create_topic(
     );
     let error = match broker.cluster.execute(creation, deadline).await {
         Ok(ControllerReply::TopicCreated { id, partitions }) => {
-            return CreateTopicReply { id: id.to_string(), partitions, error: None };
+            return CreateTopicReply {
+                id: id.to_string(),
+                partitions,
+                error: None,
+            };
         }
         Ok(other) => errors::unexpected(&other),
         Err(refused) => errors::rejection(refused),
     };
-    CreateTopicReply { error: Some(error), ..CreateTopicReply::default() }
+    CreateTopicReply {
+        error: Some(error),
+        ..CreateTopicReply::default()
+    }
 }
 
 pub(crate) async fn delete_topic(
@@ -46,7 +54,15 @@ pub(crate) async fn delete_topic(
         "" => Ok(None),
         id => parse_topic_id(id).map(Some),
     };
-    execute(broker, id.map(|id| ControllerCommand::DeleteTopic { name: request.name, id }), deadline).await
+    execute(
+        broker,
+        id.map(|id| ControllerCommand::DeleteTopic {
+            name: request.name,
+            id,
+        }),
+        deadline,
+    )
+    .await
 }
 
 pub(crate) async fn add_partitions(
@@ -54,8 +70,16 @@ pub(crate) async fn add_partitions(
     request: AddPartitionsRequest,
     deadline: Option<Monotonic>,
 ) -> AdminReply {
-    let AddPartitionsRequest { name, total, assignment: replicas } = request;
-    let command = ControllerCommand::AddPartitions { name, total, assignment: assignment(replicas) };
+    let AddPartitionsRequest {
+        name,
+        total,
+        assignment: replicas,
+    } = request;
+    let command = ControllerCommand::AddPartitions {
+        name,
+        total,
+        assignment: assignment(replicas),
+    };
     execute(broker, Ok(command), deadline).await
 }
 
@@ -83,14 +107,27 @@ pub(crate) async fn remove_broker(
     request: RemoveBrokerRequest,
     deadline: Option<Monotonic>,
 ) -> AdminReply {
-    let RemoveBrokerRequest { node, is_lost, incarnation, accepts_loss } = request;
+    let RemoveBrokerRequest {
+        node,
+        is_lost,
+        incarnation,
+        accepts_loss,
+    } = request;
     let (node, removal) = (NodeId(node), Removal::from_flags(is_lost, accepts_loss));
     let command = async {
         let incarnation = parse_incarnation(&incarnation)?;
         if removal != Removal::Drained {
-            broker.disk_loss.check_loss((node, incarnation), deadline).await.map_err(errors::rejection)?;
+            broker
+                .disk_loss
+                .check_loss((node, incarnation), deadline)
+                .await
+                .map_err(errors::rejection)?;
         }
-        Ok(ControllerCommand::RemoveBroker { node, incarnation, removal })
+        Ok(ControllerCommand::RemoveBroker {
+            node,
+            incarnation,
+            removal,
+        })
     };
     execute(broker, command.await, deadline).await
 }
@@ -108,7 +145,14 @@ pub(crate) async fn count_voters(
     request: CountVotersRequest,
     deadline: Option<Monotonic>,
 ) -> AdminReply {
-    execute(broker, Ok(ControllerCommand::SetVoterCount { wanted: request.wanted }), deadline).await
+    execute(
+        broker,
+        Ok(ControllerCommand::SetVoterCount {
+            wanted: request.wanted,
+        }),
+        deadline,
+    )
+    .await
 }
 
 pub(crate) async fn cordon_broker(
@@ -116,9 +160,20 @@ pub(crate) async fn cordon_broker(
     request: CordonBrokerRequest,
     deadline: Option<Monotonic>,
 ) -> AdminReply {
-    let configs = [(CORDONED_LOG_DIRS.name.to_owned(), request.cordoned.then(|| "*".to_owned()))].into();
-    execute(broker, Ok(ControllerCommand::AlterBroker { node: NodeId(request.node), configs }), deadline)
-        .await
+    let configs = [(
+        CORDONED_LOG_DIRS.name.to_owned(),
+        request.cordoned.then(|| "*".to_owned()),
+    )]
+    .into();
+    execute(
+        broker,
+        Ok(ControllerCommand::AlterBroker {
+            node: NodeId(request.node),
+            configs,
+        }),
+        deadline,
+    )
+    .await
 }
 
 pub(crate) async fn prioritize_broker(
@@ -126,9 +181,20 @@ pub(crate) async fn prioritize_broker(
     request: PrioritizeBrokerRequest,
     deadline: Option<Monotonic>,
 ) -> AdminReply {
-    let configs = [(LEADER_PRIORITY.name.to_owned(), Some(request.leader_priority.to_string()))].into();
-    execute(broker, Ok(ControllerCommand::AlterBroker { node: NodeId(request.node), configs }), deadline)
-        .await
+    let configs = [(
+        LEADER_PRIORITY.name.to_owned(),
+        Some(request.leader_priority.to_string()),
+    )]
+    .into();
+    execute(
+        broker,
+        Ok(ControllerCommand::AlterBroker {
+            node: NodeId(request.node),
+            configs,
+        }),
+        deadline,
+    )
+    .await
 }
 
 pub(crate) async fn recover_partition(
@@ -143,7 +209,11 @@ pub(crate) async fn recover_partition(
         term: Term(request.term),
         assignment_epoch: request.change,
     };
-    let checked = broker.recovery.check_recovery(&command).await.map_err(errors::rejection);
+    let checked = broker
+        .recovery
+        .check_recovery(&command)
+        .await
+        .map_err(errors::rejection);
     execute(broker, checked.map(|()| command), deadline).await
 }
 
@@ -157,7 +227,12 @@ pub(crate) async fn recover_metadata(
         .iter()
         .map(|lost| Ok((NodeId(lost.node), parse_incarnation(&lost.incarnation)?)))
         .collect();
-    execute(broker, lost.map(|lost| ControllerCommand::RecoverMetadata { lost }), deadline).await
+    execute(
+        broker,
+        lost.map(|lost| ControllerCommand::RecoverMetadata { lost }),
+        deadline,
+    )
+    .await
 }
 
 pub(crate) async fn alter_topic(
@@ -165,8 +240,11 @@ pub(crate) async fn alter_topic(
     request: AlterTopicRequest,
     deadline: Option<Monotonic>,
 ) -> AdminReply {
-    let mut configs: BTreeMap<String, Option<String>> =
-        request.set.into_iter().map(|(name, value)| (name, Some(value))).collect();
+    let mut configs: BTreeMap<String, Option<String>> = request
+        .set
+        .into_iter()
+        .map(|(name, value)| (name, Some(value)))
+        .collect();
     let mut twice = None;
     for name in request.reset {
         if let Some(Some(_)) = configs.insert(name.clone(), None) {
@@ -174,9 +252,15 @@ pub(crate) async fn alter_topic(
         }
     }
     let command = match twice {
-        None => Ok(ControllerCommand::AlterTopic { name: request.name, configs }),
+        None => Ok(ControllerCommand::AlterTopic {
+            name: request.name,
+            configs,
+        }),
         Some(name) => {
-            let text = format!("config `{}` is both set and reset: choose one", errors::display_name(&name));
+            let text = format!(
+                "config `{}` is both set and reset: choose one",
+                errors::display_name(&name)
+            );
             Err(errors::error(ErrorCode::InvalidRequest, text))
         }
     };
@@ -188,23 +272,35 @@ pub(crate) async fn finalize_upgrade(
     request: FinalizeUpgradeRequest,
     deadline: Option<Monotonic>,
 ) -> FinalizeUpgradeReply {
-    let command = ControllerCommand::RaiseFeatureLevel { level: request.feature_level };
+    let command = ControllerCommand::RaiseFeatureLevel {
+        level: request.feature_level,
+    };
     let error = match broker.cluster.execute(command, deadline).await {
         Ok(ControllerReply::FeatureLevel(feature_level)) => {
-            return FinalizeUpgradeReply { feature_level, error: None };
+            return FinalizeUpgradeReply {
+                feature_level,
+                error: None,
+            };
         }
         Ok(other) => errors::unexpected(&other),
         Err(refused) => errors::rejection(refused),
     };
-    FinalizeUpgradeReply { feature_level: 0, error: Some(error) }
+    FinalizeUpgradeReply {
+        feature_level: 0,
+        error: Some(error),
+    }
 }
 
 pub(crate) async fn init_producer(broker: &Broker) -> InitProducerReply {
     match broker.cluster.producer_id().await {
-        Ok(producer_id) => InitProducerReply { producer_id, ..InitProducerReply::default() },
-        Err(refused) => {
-            InitProducerReply { error: Some(errors::rejection(refused)), ..InitProducerReply::default() }
-        }
+        Ok(producer_id) => InitProducerReply {
+            producer_id,
+            ..InitProducerReply::default()
+        },
+        Err(refused) => InitProducerReply {
+            error: Some(errors::rejection(refused)),
+            ..InitProducerReply::default()
+        },
     }
 }
 
@@ -215,14 +311,22 @@ async fn execute(
     deadline: Option<Monotonic>,
 ) -> AdminReply {
     let error = match command {
-        Ok(command) => broker.cluster.execute(command, deadline).await.err().map(errors::rejection),
+        Ok(command) => broker
+            .cluster
+            .execute(command, deadline)
+            .await
+            .err()
+            .map(errors::rejection),
         Err(error) => Some(error),
     };
     AdminReply { error }
 }
 
 fn assignment(replicas: Vec<Replicas>) -> Vec<Vec<NodeId>> {
-    replicas.into_iter().map(|replicas| replicas.nodes.into_iter().map(NodeId).collect()).collect()
+    replicas
+        .into_iter()
+        .map(|replicas| replicas.nodes.into_iter().map(NodeId).collect())
+        .collect()
 }
 
 /// Parses a topic id in the hexadecimal form that metadata replies use.

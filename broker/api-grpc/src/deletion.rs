@@ -14,21 +14,40 @@ pub(crate) async fn delete_records(
     request: DeleteRecordsRequest,
     deadline: Option<Monotonic>,
 ) -> Result<DeleteRecordsReply, Error> {
-    let place = PartitionName { topic: &request.topic, partition: request.partition };
+    let place = PartitionName {
+        topic: &request.topic,
+        partition: request.partition,
+    };
     let topic = find_topic(broker, place.topic)?;
     let writable = Writable::of(&topic).map_err(errors::read_only)?;
-    let (group, up_to) = (hosted_group(broker, &topic, place)?, DeleteUpTo::Offset(Offset(request.up_to)));
-    let deadline = broker.clock.no_later_than(deadline, limits::PRODUCE_TIMEOUT);
-    let deleted = broker.partitions.delete_records(writable, group, up_to, deadline).await;
-    let start = deleted.unwrap_or(Err(DeleteError::Busy)).map_err(|why| refusal(place, &why))?;
-    Ok(DeleteRecordsReply { start_offset: start.0, error: None })
+    let (group, up_to) = (
+        hosted_group(broker, &topic, place)?,
+        DeleteUpTo::Offset(Offset(request.up_to)),
+    );
+    let deadline = broker
+        .clock
+        .no_later_than(deadline, limits::PRODUCE_TIMEOUT);
+    let deleted = broker
+        .partitions
+        .delete_records(writable, group, up_to, deadline)
+        .await;
+    let start = deleted
+        .unwrap_or(Err(DeleteError::Busy))
+        .map_err(|why| refusal(place, &why))?;
+    Ok(DeleteRecordsReply {
+        start_offset: start.0,
+        error: None,
+    })
 }
 
 fn refusal(place: PartitionName<'_>, why: &DeleteError) -> Error {
     match *why {
         DeleteError::UnknownGroup => errors::not_leader(place, None),
         DeleteError::NotLeader { leader, .. } => errors::not_leader(place, leader),
-        DeleteError::OffsetOutOfRange { asked, high_watermark } => errors::error(
+        DeleteError::OffsetOutOfRange {
+            asked,
+            high_watermark,
+        } => errors::error(
             ErrorCode::OffsetOutOfRange,
             format!(
                 "{place} ends at offset {high_watermark}, so records cannot be deleted up to offset {asked}: \

@@ -87,7 +87,10 @@ pub(crate) fn login_status(found: LoginError) -> tonic::Status {
 /// Returns the error that ends a stream whose login has expired. The request had no effect, and clients retry after a
 /// new login.
 pub(crate) fn login_expired() -> Error {
-    error(ErrorCode::Busy, format!("{LOGIN_EXPIRED}. The code BUSY only tells clients to retry"))
+    error(
+        ErrorCode::Busy,
+        format!("{LOGIN_EXPIRED}. The code BUSY only tells clients to retry"),
+    )
 }
 
 pub(crate) const LOGIN_EXPIRED: &str = "this stream's login has expired, so the request was not processed. \
@@ -95,11 +98,17 @@ pub(crate) const LOGIN_EXPIRED: &str = "this stream's login has expired, so the 
 
 /// Builds an error that has only a code and a message.
 pub(crate) fn error(code: ErrorCode, message: impl Into<String>) -> Error {
-    Error { code: code.into(), message: message.into(), ..Error::default() }
+    Error {
+        code: code.into(),
+        message: message.into(),
+        ..Error::default()
+    }
 }
 
 pub(crate) fn unknown_topic(name: &str) -> Error {
-    controller_error(ControllerError::UnknownTopic { name: name.to_owned() })
+    controller_error(ControllerError::UnknownTopic {
+        name: name.to_owned(),
+    })
 }
 
 pub(crate) fn no_topic(name: &str, why: TopicError) -> Error {
@@ -115,19 +124,28 @@ pub(crate) fn no_topic(name: &str, why: TopicError) -> Error {
         ),
         TopicError::Denied => error(
             ErrorCode::UnknownTopicOrPartition,
-            format!("there is no topic `{}`, and you lack permission to create it", display_name(name)),
+            format!(
+                "there is no topic `{}`, and you lack permission to create it",
+                display_name(name)
+            ),
         ),
         TopicError::Refused(refused) => rejection(refused),
     }
 }
 
 pub(crate) fn internal_topic(name: &str, reason: &'static str) -> Error {
-    controller_error(ControllerError::InternalTopic { name: name.to_owned(), reason })
+    controller_error(ControllerError::InternalTopic {
+        name: name.to_owned(),
+        reason,
+    })
 }
 
 /// Builds the error for a write to an internal topic or a table. Both have the same error code.
 pub(crate) fn read_only(message: String) -> Error {
-    Error { message, ..internal_topic("", "") }
+    Error {
+        message,
+        ..internal_topic("", "")
+    }
 }
 
 pub(crate) fn unknown_partition(place: PartitionName<'_>, partitions: usize) -> Error {
@@ -144,12 +162,17 @@ pub(crate) fn unknown_partition(place: PartitionName<'_>, partitions: usize) -> 
 pub(crate) fn not_leader(what: impl fmt::Display, leader: Option<NodeId>) -> Error {
     let message = match leader {
         Some(leader) => {
-            format!("{what} is led by broker {leader}, not by this broker: send the request to the leader")
+            format!(
+                "{what} is led by broker {leader}, not by this broker: send the request to the leader"
+            )
         }
         None => format!("{what} has no known leader at the moment. Try again shortly"),
     };
     let leader_node = leader.map(|node| node.0);
-    Error { leader_node, ..error(ErrorCode::NotLeader, message) }
+    Error {
+        leader_node,
+        ..error(ErrorCode::NotLeader, message)
+    }
 }
 
 pub(crate) fn busy() -> Error {
@@ -213,7 +236,10 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
                  risking duplicates"
             );
             let leader_node = leader.map(|node| node.0);
-            Error { leader_node, ..error(ErrorCode::LeadershipLost, message) }
+            Error {
+                leader_node,
+                ..error(ErrorCode::LeadershipLost, message)
+            }
         }
         ProduceError::TimedOut => error(
             ErrorCode::TimedOut,
@@ -225,9 +251,14 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
         ProduceError::Busy | ProduceError::Unverified => busy(),
         ProduceError::TransactionState => error(
             ErrorCode::InvalidTransactionState,
-            format!("the producer has an open transaction in {place}, so its batches must be transactional"),
+            format!(
+                "the producer has an open transaction in {place}, so its batches must be transactional"
+            ),
         ),
-        ProduceError::DiskFull { free_bytes, reserve_bytes } => error(
+        ProduceError::DiskFull {
+            free_bytes,
+            reserve_bytes,
+        } => error(
             ErrorCode::DiskFull,
             format!(
                 "the leader's disk is almost full ({free_bytes} bytes free, {reserve_bytes} must stay \
@@ -235,7 +266,10 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
                  then try again"
             ),
         ),
-        ProduceError::TooLarge { batch_bytes, bytes_max } => error(
+        ProduceError::TooLarge {
+            batch_bytes,
+            bytes_max,
+        } => error(
             ErrorCode::BatchTooLarge,
             format!(
                 "a batch of {batch_bytes} bytes exceeds the limit of {bytes_max} for {place}. Send smaller \
@@ -282,7 +316,11 @@ pub(crate) fn fetch(place: PartitionName<'_>, found: &FetchError) -> Error {
     match found {
         FetchError::UnknownGroup => not_leader(place, None),
         FetchError::NotLeader { leader, .. } => not_leader(place, *leader),
-        FetchError::OffsetOutOfRange { asked, start_offset, high_watermark } => Error {
+        FetchError::OffsetOutOfRange {
+            asked,
+            start_offset,
+            high_watermark,
+        } => Error {
             start_offset: Some(start_offset.0),
             high_watermark: Some(high_watermark.0),
             ..error(
@@ -295,7 +333,9 @@ pub(crate) fn fetch(place: PartitionName<'_>, found: &FetchError) -> Error {
         },
         FetchError::NotYet => error(
             ErrorCode::Busy,
-            format!("{place} has a new leader that does not know its high watermark yet: try again"),
+            format!(
+                "{place} has a new leader that does not know its high watermark yet: try again"
+            ),
         ),
         FetchError::UnknownTerm { asked, term } => error(
             ErrorCode::InvalidRequest,
@@ -306,9 +346,10 @@ pub(crate) fn fetch(place: PartitionName<'_>, found: &FetchError) -> Error {
             ),
         ),
         FetchError::Busy => busy(),
-        FetchError::Storage(reason) => {
-            error(ErrorCode::StorageError, format!("cannot read {place} on this broker: {reason}"))
-        }
+        FetchError::Storage(reason) => error(
+            ErrorCode::StorageError,
+            format!("cannot read {place} on this broker: {reason}"),
+        ),
     }
 }
 
@@ -327,9 +368,9 @@ pub(crate) fn transaction(id: &str, found: TransactionError) -> Error {
 pub(crate) const fn transaction_code(found: TransactionError) -> ErrorCode {
     match found {
         // A coordinator may have appended the request's record before it lost its leadership.
-        TransactionError::Loading | TransactionError::Unavailable | TransactionError::NotCoordinator => {
-            ErrorCode::TimedOut
-        }
+        TransactionError::Loading
+        | TransactionError::Unavailable
+        | TransactionError::NotCoordinator => ErrorCode::TimedOut,
         TransactionError::Concurrent => ErrorCode::Busy,
         TransactionError::InvalidId | TransactionError::InvalidTimeout => ErrorCode::InvalidRequest,
         TransactionError::OverLimit => ErrorCode::LimitExceeded,
@@ -362,7 +403,10 @@ pub(crate) fn rejection(found: Refused) -> Error {
         | Reason::SchemaIdTaken => ErrorCode::InvalidRequest,
         Reason::LimitExceeded => ErrorCode::LimitExceeded,
     };
-    Error { leader_node: found.leader.map(|node| node.0), ..error(code, found.text) }
+    Error {
+        leader_node: found.leader.map(|node| node.0),
+        ..error(code, found.text)
+    }
 }
 
 fn controller_error(found: ControllerError) -> Error {
@@ -374,27 +418,54 @@ mod tests {
     use super::*;
     use raftline_proto::ids::{Offset, Term};
 
-    const PLACE: PartitionName<'_> = PartitionName { topic: "orders", partition: 3 };
+    const PLACE: PartitionName<'_> = PartitionName {
+        topic: "orders",
+        partition: 3,
+    };
 
     #[test]
     fn errors_carry_the_leader_and_the_valid_offset_range() {
-        let found = produce(PLACE, &ProduceError::NotLeader { leader: Some(NodeId(2)), term: Term(5) });
-        assert_eq!((found.code(), found.leader_node), (ErrorCode::NotLeader, Some(2)));
-        assert!(found.message.contains("orders/3 is led by broker 2"), "{}", found.message);
+        let found = produce(
+            PLACE,
+            &ProduceError::NotLeader {
+                leader: Some(NodeId(2)),
+                term: Term(5),
+            },
+        );
+        assert_eq!(
+            (found.code(), found.leader_node),
+            (ErrorCode::NotLeader, Some(2))
+        );
+        assert!(
+            found.message.contains("orders/3 is led by broker 2"),
+            "{}",
+            found.message
+        );
         let range = FetchError::OffsetOutOfRange {
             asked: Offset(9),
             start_offset: Offset(1),
             high_watermark: Offset(5),
         };
         let found = fetch(PLACE, &range);
-        assert_eq!((found.start_offset, found.high_watermark), (Some(1), Some(5)));
-        assert!(found.message.contains("offset 9 cannot be read"), "{}", found.message);
+        assert_eq!(
+            (found.start_offset, found.high_watermark),
+            (Some(1), Some(5))
+        );
+        assert!(
+            found.message.contains("offset 9 cannot be read"),
+            "{}",
+            found.message
+        );
     }
 
     #[test]
     fn client_supplied_names_are_escaped_and_shortened() {
         let found = unknown_topic("\u{1b}[31m/../\n");
-        assert!(!found.message.contains('\u{1b}') && !found.message.contains('\n'), "{}", found.message);
+        assert!(
+            !found.message.contains('\u{1b}') && !found.message.contains('\n'),
+            "{}",
+            found.message
+        );
         let found = unknown_topic(&"x".repeat(100_000));
         assert!(found.message.len() < 300);
     }
@@ -402,16 +473,44 @@ mod tests {
     #[test]
     fn error_messages_give_a_next_step() {
         let texts = [
-            controller_error(ControllerError::InvalidPartitions { asked: 0, min: 1, max: 10 }).message,
-            controller_error(ControllerError::InvalidReplication { asked: 5, brokers: 3 }).message,
-            produce(PLACE, &ProduceError::DiskFull { free_bytes: 1, reserve_bytes: 2 }).message,
-            produce(PLACE, &ProduceError::TooLarge { batch_bytes: 9, bytes_max: 5 }).message,
+            controller_error(ControllerError::InvalidPartitions {
+                asked: 0,
+                min: 1,
+                max: 10,
+            })
+            .message,
+            controller_error(ControllerError::InvalidReplication {
+                asked: 5,
+                brokers: 3,
+            })
+            .message,
+            produce(
+                PLACE,
+                &ProduceError::DiskFull {
+                    free_bytes: 1,
+                    reserve_bytes: 2,
+                },
+            )
+            .message,
+            produce(
+                PLACE,
+                &ProduceError::TooLarge {
+                    batch_bytes: 9,
+                    bytes_max: 5,
+                },
+            )
+            .message,
         ];
         for text in texts {
             assert!(
-                ["must be from", "Ask for at most", "Free disk space", "raise"]
-                    .iter()
-                    .any(|step| text.contains(step)),
+                [
+                    "must be from",
+                    "Ask for at most",
+                    "Free disk space",
+                    "raise"
+                ]
+                .iter()
+                .any(|step| text.contains(step)),
                 "{text}"
             );
         }

@@ -48,7 +48,10 @@ pub fn routes(broker: &Arc<Broker>) -> Routes {
         .add_service(gated(watch_server::WatchServer::new(service()), broker))
         .add_service(gated(lease_server::LeaseServer::new(service()), broker))
         .add_service(gated(cluster_server::ClusterServer::new(service()), broker))
-        .add_service(gated(maintenance_server::MaintenanceServer::new(service()), broker))
+        .add_service(gated(
+            maintenance_server::MaintenanceServer::new(service()),
+            broker,
+        ))
         .add_service(gated(auth, broker))
         .add_service(gated(LockServer::new(service()), broker))
         .add_service(gated(ElectionServer::new(service()), broker))
@@ -72,8 +75,13 @@ pub fn connections(
 
 /// Returns the credentials of a request on the etcd listener as an `Authorization` header. etcd's clients send them as
 /// `token`, and also send an outdated token with their next login.
-pub(crate) fn authorization(headers: &mut HeaderMap, permission: RequiredPermission) -> Option<HeaderValue> {
-    let token = headers.remove("token").or_else(|| headers.remove(AUTHORIZATION));
+pub(crate) fn authorization(
+    headers: &mut HeaderMap,
+    permission: RequiredPermission,
+) -> Option<HeaderValue> {
+    let token = headers
+        .remove("token")
+        .or_else(|| headers.remove(AUTHORIZATION));
     let token = token.filter(|token| permission != Public && !token.is_empty())?;
     if token.as_bytes().contains(&b' ') {
         return Some(token);
@@ -124,7 +132,12 @@ mod tests {
             include_str!("../../../proto/proto/v3electionpb.proto"),
         ];
         let lines = files.iter().flat_map(|file| file.lines());
-        let described = lines.filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
-        assert!(described.eq(METHODS.iter().filter_map(|(name, ..)| name.strip_prefix(METHOD_PREFIX))));
+        let described =
+            lines.filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
+        assert!(
+            described.eq(METHODS
+                .iter()
+                .filter_map(|(name, ..)| name.strip_prefix(METHOD_PREFIX)))
+        );
     }
 }

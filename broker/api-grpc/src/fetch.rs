@@ -9,7 +9,8 @@ use raftline_proto::access::{Operation, QuotaKind, Resource};
 use raftline_proto::api::fetch_request::From as FetchFrom;
 use raftline_proto::api::list_offset_request::At;
 use raftline_proto::api::{
-    self, Consistency, Error, ErrorCode, FetchReply, FetchRequest, ListOffsetReply, ListOffsetRequest,
+    self, Consistency, Error, ErrorCode, FetchReply, FetchRequest, ListOffsetReply,
+    ListOffsetRequest,
 };
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::ids::{GroupId, Offset};
@@ -37,16 +38,33 @@ struct ResolvedFetch {
 
 impl ResolvedFetch {
     fn within(self, bytes_max: u64) -> Self {
-        Self { bytes_max: self.bytes_max.min(bytes_max), bytes_min: self.bytes_min.min(bytes_max), ..self }
+        Self {
+            bytes_max: self.bytes_max.min(bytes_max),
+            bytes_min: self.bytes_min.min(bytes_max),
+            ..self
+        }
     }
 }
 
 /// Serves a Fetch call, which returns one reply instead of a stream.
-pub(crate) async fn fetch(broker: &Broker, context: &RequestContext, request: FetchRequest) -> ReplyPieces {
-    let place = PartitionName { topic: &request.topic, partition: request.partition };
+pub(crate) async fn fetch(
+    broker: &Broker,
+    context: &RequestContext,
+    request: FetchRequest,
+) -> ReplyPieces {
+    let place = PartitionName {
+        topic: &request.topic,
+        partition: request.partition,
+    };
     match resolve(broker, place, &request).await {
         Ok(resolved) => {
-            match read(broker, place, resolved.within(broker.admission.fetch_bytes_max(context))).await {
+            match read(
+                broker,
+                place,
+                resolved.within(broker.admission.fetch_bytes_max(context)),
+            )
+            .await
+            {
                 Ok(batches) => {
                     charge_quota(broker, context, &batches).await;
                     reply(resolved, batches)
@@ -66,7 +84,10 @@ pub(crate) async fn subscribe(
     request: FetchRequest,
     replies: mpsc::Sender<ReplyPieces>,
 ) {
-    let place = PartitionName { topic: &request.topic, partition: request.partition };
+    let place = PartitionName {
+        topic: &request.topic,
+        partition: request.partition,
+    };
     // The first reply is admitted before any lookup. Each later reply is admitted once it has records.
     let mut first = match admit(&broker, &mut context, place).await {
         Ok(first) => Some(first),
@@ -74,12 +95,19 @@ pub(crate) async fn subscribe(
     };
     let share = broker.budgets.subscribe();
     let mut resolved = match resolve(&broker, place, &request).await {
-        Ok(resolved) => ResolvedFetch { wait: Duration::ZERO, ..resolved },
+        Ok(resolved) => ResolvedFetch {
+            wait: Duration::ZERO,
+            ..resolved
+        },
         Err(error) => return drop(replies.send(failed(&broker, &context, error)).await),
     };
     // The channel holds one reply, so a slow client pauses the reads here.
     while let Ok(room) = replies.reserve().await {
-        let shared = resolved.within(share.bytes().min(broker.admission.fetch_bytes_max(&context)));
+        let shared = resolved.within(
+            share
+                .bytes()
+                .min(broker.admission.fetch_bytes_max(&context)),
+        );
         let found = tokio::select! {
             found = read(&broker, place, shared) => found,
             () = replies.closed() => return,
@@ -90,8 +118,11 @@ pub(crate) async fn subscribe(
                 broker.admission.count_error(&context);
                 // The group id lets the client detect that an out-of-range offset belongs to a deleted topic of the
                 // same name.
-                let fields =
-                    FetchReply { error: Some(error), raft_group: resolved.group.0, ..FetchReply::default() };
+                let fields = FetchReply {
+                    error: Some(error),
+                    raft_group: resolved.group.0,
+                    ..FetchReply::default()
+                };
                 return room.send(ReplyPieces::new(&fields, Vec::new()));
             }
         };
@@ -137,20 +168,30 @@ async fn admit(
         .admission
         .require(context, Operation::Read, Resource::topic(place.topic))
         .map_err(errors::not_authorized)?;
-    broker.admission.admit_after_throttle(context).await.map_err(|Denied| errors::denied(context))
+    broker
+        .admission
+        .admit_after_throttle(context)
+        .await
+        .map_err(|Denied| errors::denied(context))
 }
 
 /// Charges the fetched records to the client's quota. If the client is over its quota, sleeps for the throttle time.
 async fn charge_quota(broker: &Broker, context: &RequestContext, found: &FetchedBatches) {
     let bytes = found.batches.iter().map(|batch| batch.len()).sum();
     if bytes > 0 {
-        broker.admission.throttle(broker.admission.charge(context, QuotaKind::Fetch, bytes)).await;
+        broker
+            .admission
+            .throttle(broker.admission.charge(context, QuotaKind::Fetch, bytes))
+            .await;
     }
 }
 
 /// Serves a `ListOffset` request.
 pub(crate) async fn list_offset(broker: &Broker, request: ListOffsetRequest) -> ListOffsetReply {
-    let place = PartitionName { topic: &request.topic, partition: request.partition };
+    let place = PartitionName {
+        topic: &request.topic,
+        partition: request.partition,
+    };
     let found = async {
         let group = find_group(broker, place)?;
         let freshness = await_consistency(broker, group, request.consistency)
@@ -162,15 +203,27 @@ pub(crate) async fn list_offset(broker: &Broker, request: ListOffsetRequest) -> 
             Some(At::TimestampMs(ms)) => OffsetQuery::AtOrAfter(Timestamp(ms)),
             None => return Err(missing("at", "start, end or timestamp_ms")),
         };
-        offset(broker, place, group, (freshness, isolation(request.isolation)?), query)
-            .await
-            .map(|offset| (offset, freshness))
+        offset(
+            broker,
+            place,
+            group,
+            (freshness, isolation(request.isolation)?),
+            query,
+        )
+        .await
+        .map(|offset| (offset, freshness))
     };
     match found.await {
-        Ok((offset, freshness)) => {
-            ListOffsetReply { offset: offset.0, freshness: freshness.into(), error: None }
-        }
-        Err(error) => ListOffsetReply { offset: 0, error: Some(error), freshness: 0 },
+        Ok((offset, freshness)) => ListOffsetReply {
+            offset: offset.0,
+            freshness: freshness.into(),
+            error: None,
+        },
+        Err(error) => ListOffsetReply {
+            offset: 0,
+            error: Some(error),
+            freshness: 0,
+        },
     }
 }
 
@@ -198,7 +251,15 @@ async fn resolve(
     };
     let bytes_min = u64::from(request.min_bytes).clamp(1, bytes_max);
     let wait = Duration::from_millis(u64::from(request.max_wait_ms)).min(limits::FETCH_WAIT_MAX);
-    Ok(ResolvedFetch { group, from, bytes_min, bytes_max, wait, freshness, isolation })
+    Ok(ResolvedFetch {
+        group,
+        from,
+        bytes_min,
+        bytes_max,
+        wait,
+        freshness,
+        isolation,
+    })
 }
 
 async fn read(
@@ -206,14 +267,26 @@ async fn read(
     place: PartitionName<'_>,
     resolved: ResolvedFetch,
 ) -> Result<FetchedBatches, Error> {
-    let ResolvedFetch { group, from, bytes_min, bytes_max, wait, freshness, isolation } = resolved;
+    let ResolvedFetch {
+        group,
+        from,
+        bytes_min,
+        bytes_max,
+        wait,
+        freshness,
+        isolation,
+    } = resolved;
     let fetch = Fetch {
         group,
         from,
         bytes_min,
         bytes_max,
         deadline: broker.clock.after(wait),
-        served_by: if freshness == Consistency::Default { ServedBy::Leader } else { ServedBy::AnyReplica },
+        served_by: if freshness == Consistency::Default {
+            ServedBy::Leader
+        } else {
+            ServedBy::AnyReplica
+        },
         known_term: None,
         isolation,
     };
@@ -231,7 +304,9 @@ fn isolation(wanted: i32) -> Result<Isolation, Error> {
         Ok(api::Isolation::ReadCommitted) => Ok(Isolation::ReadCommitted),
         Err(_) => Err(errors::error(
             ErrorCode::InvalidRequest,
-            format!("unknown isolation level {wanted}: use 0 (read uncommitted) or 1 (read committed)"),
+            format!(
+                "unknown isolation level {wanted}: use 0 (read uncommitted) or 1 (read committed)"
+            ),
         )),
     }
 }
@@ -274,8 +349,13 @@ async fn query_offset(
 }
 
 /// Returns the offset after the last batch, or `None` if there are no batches.
-fn next_offset(place: PartitionName<'_>, batches: &FetchedBatches) -> Result<Option<Offset>, Error> {
-    let Some(last) = batches.batches.last() else { return Ok(None) };
+fn next_offset(
+    place: PartitionName<'_>,
+    batches: &FetchedBatches,
+) -> Result<Option<Offset>, Error> {
+    let Some(last) = batches.batches.last() else {
+        return Ok(None);
+    };
     let header = BatchHeader::decode(last).map_err(|found| {
         errors::error(
             ErrorCode::StorageError,
@@ -303,9 +383,18 @@ fn reply(resolved: ResolvedFetch, found: FetchedBatches) -> ReplyPieces {
 
 fn failed(broker: &Broker, context: &RequestContext, error: Error) -> ReplyPieces {
     broker.admission.count_error(context);
-    ReplyPieces::new(&FetchReply { error: Some(error), ..FetchReply::default() }, Vec::new())
+    ReplyPieces::new(
+        &FetchReply {
+            error: Some(error),
+            ..FetchReply::default()
+        },
+        Vec::new(),
+    )
 }
 
 fn missing(field: &str, choices: &str) -> Error {
-    errors::error(ErrorCode::InvalidRequest, format!("the request has no `{field}`: set one of {choices}"))
+    errors::error(
+        ErrorCode::InvalidRequest,
+        format!("the request has no `{field}`: set one of {choices}"),
+    )
 }

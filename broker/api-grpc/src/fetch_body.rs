@@ -33,7 +33,8 @@ impl ReplyPieces {
         // Protobuf allows fields in any order.
         head.push(BATCHES_KEY);
         prost::encode_length_delimiter(bytes, &mut head).expect("a vector grows");
-        let length = u32::try_from(head.len() - PREFIX_BYTES + bytes).expect("a fetch is some MiB at most");
+        let length =
+            u32::try_from(head.len() - PREFIX_BYTES + bytes).expect("a fetch is some MiB at most");
         head[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
         Self([head.into()].into_iter().chain(batches).collect())
     }
@@ -45,14 +46,20 @@ impl ReplyPieces {
             return self.0.pop_front();
         }
         let (mut count, mut bytes) = (0, 0);
-        for piece in self.0.iter().take_while(|piece| piece.len() < REPLY_SLICE_BYTES_MIN) {
+        for piece in self
+            .0
+            .iter()
+            .take_while(|piece| piece.len() < REPLY_SLICE_BYTES_MIN)
+        {
             if bytes + piece.len() > REPLY_CHUNK_BYTES {
                 break;
             }
             (count, bytes) = (count + 1, bytes + piece.len());
         }
         let mut chunk = Vec::with_capacity(bytes);
-        self.0.drain(..count).for_each(|piece| chunk.extend_from_slice(&piece));
+        self.0
+            .drain(..count)
+            .for_each(|piece| chunk.extend_from_slice(&piece));
         Some(chunk.into())
     }
 }
@@ -90,14 +97,24 @@ impl FetchBody {
     pub(crate) fn channel() -> (mpsc::Sender<ReplyPieces>, Self) {
         let (sender, replies) = mpsc::channel(1);
         let reply = ReplyPieces::default();
-        (sender, Self { replies: Some(replies), reply, written: None, lost_before: pages_lost() })
+        (
+            sender,
+            Self {
+                replies: Some(replies),
+                reply,
+                written: None,
+                lost_before: pages_lost(),
+            },
+        )
     }
 
     /// Builds the response with which a gRPC handler sends this body. `unsent` is a placeholder for the message or
     /// stream that tonic's generated signature requires; it is discarded.
     pub(crate) fn respond<T>(self, unsent: T) -> Response<T> {
         let mut response = Response::new(unsent);
-        response.extensions_mut().insert(OwnBody(Arc::new(Mutex::new(Body::new(self)))));
+        response
+            .extensions_mut()
+            .insert(OwnBody(Arc::new(Mutex::new(Body::new(self)))));
         response
     }
 }
@@ -131,13 +148,21 @@ impl hyper::body::Body for FetchBody {
             }
             // Frees the previous reply's list, so that an idle stream does not keep its capacity.
             self.reply = ReplyPieces::default();
-            let Some(replies) = &mut self.replies else { return Poll::Ready(None) };
-            let Some(reply) = ready!(replies.poll_recv(context)) else { break };
+            let Some(replies) = &mut self.replies else {
+                return Poll::Ready(None);
+            };
+            let Some(reply) = ready!(replies.poll_recv(context)) else {
+                break;
+            };
             self.reply = reply;
         }
         self.replies = None;
         let mut trailers = http::HeaderMap::new();
-        Poll::Ready(Some(Status::ok("").add_header(&mut trailers).map(|()| Frame::trailers(trailers))))
+        Poll::Ready(Some(
+            Status::ok("")
+                .add_header(&mut trailers)
+                .map(|()| Frame::trailers(trailers)),
+        ))
     }
 }
 
@@ -167,13 +192,20 @@ mod tests {
     use std::task::Waker;
 
     fn poll(body: &mut Body) -> Poll<Option<Frame<Bytes>>> {
-        Pin::new(body).poll_frame(&mut Context::from_waker(Waker::noop())).map(|it| it.map(Result::unwrap))
+        Pin::new(body)
+            .poll_frame(&mut Context::from_waker(Waker::noop()))
+            .map(|it| it.map(Result::unwrap))
     }
 
     #[test]
     fn body_fails_once_a_mapped_page_was_lost() {
         let (sender, mut body) = FetchBody::channel();
-        sender.try_send(ReplyPieces::new(&FetchReply::default(), vec![vec![0; 70].into()])).unwrap();
+        sender
+            .try_send(ReplyPieces::new(
+                &FetchReply::default(),
+                vec![vec![0; 70].into()],
+            ))
+            .unwrap();
         body.lost_before = body.lost_before.wrapping_sub(1);
         let polled = Pin::new(&mut body).poll_frame(&mut Context::from_waker(Waker::noop()));
         assert!(matches!(polled, Poll::Ready(Some(Err(_)))));
@@ -181,29 +213,59 @@ mod tests {
 
     #[test]
     fn stream_has_one_chunk_in_flight_and_copies_are_small() {
-        let (large, fields) = (REPLY_SLICE_BYTES_MIN, FetchReply { from_offset: 7, ..FetchReply::default() });
-        for sizes in [&[][..], &[70], &[3000; 200], &[1 << 20, 70, large - 1, large, large - 1, large - 1]] {
-            let batches: Vec<Bytes> =
-                sizes.iter().zip(0..).map(|(&size, nth)| vec![nth; size].into()).collect();
+        let (large, fields) = (
+            REPLY_SLICE_BYTES_MIN,
+            FetchReply {
+                from_offset: 7,
+                ..FetchReply::default()
+            },
+        );
+        for sizes in [
+            &[][..],
+            &[70],
+            &[3000; 200],
+            &[1 << 20, 70, large - 1, large, large - 1, large - 1],
+        ] {
+            let batches: Vec<Bytes> = sizes
+                .iter()
+                .zip(0..)
+                .map(|(&size, nth)| vec![nth; size].into())
+                .collect();
             let (sender, body) = FetchBody::channel();
-            sender.try_send(ReplyPieces::new(&fields, batches.clone())).unwrap();
+            sender
+                .try_send(ReplyPieces::new(&fields, batches.clone()))
+                .unwrap();
             drop(sender);
             let mut response = http::Response::new(Body::empty());
             *response.extensions_mut() = body.respond(()).into_parts().2;
             let (mut body, mut sent) = (with_own_body(response).into_body(), Vec::new());
             let trailers = loop {
-                let Poll::Ready(Some(frame)) = poll(&mut body) else { panic!("no trailers: {sizes:?}") };
-                let Some(chunk) = frame.data_ref() else { break frame.into_trailers().unwrap() };
+                let Poll::Ready(Some(frame)) = poll(&mut body) else {
+                    panic!("no trailers: {sizes:?}")
+                };
+                let Some(chunk) = frame.data_ref() else {
+                    break frame.into_trailers().unwrap();
+                };
                 let is_copy = batches.iter().all(|batch| batch.as_ptr() != chunk.as_ptr());
-                assert!(!is_copy || chunk.len() <= REPLY_CHUNK_BYTES, "{} are copied", chunk.len());
-                assert!(poll(&mut body).is_pending(), "a chunk before the last one is written");
+                assert!(
+                    !is_copy || chunk.len() <= REPLY_CHUNK_BYTES,
+                    "{} are copied",
+                    chunk.len()
+                );
+                assert!(
+                    poll(&mut body).is_pending(),
+                    "a chunk before the last one is written"
+                );
                 sent.extend_from_slice(chunk);
             };
             assert_eq!(trailers["grpc-status"], "0");
             assert!(matches!(poll(&mut body), Poll::Ready(None)));
             let (prefix, message) = sent.split_at(PREFIX_BYTES);
             assert_eq!(prefix, &(message.len() as u64).to_be_bytes()[3..]);
-            let whole = FetchReply { batches: batches.concat().into(), ..fields.clone() };
+            let whole = FetchReply {
+                batches: batches.concat().into(),
+                ..fields.clone()
+            };
             assert!(FetchReply::decode(message).unwrap() == whole, "{sizes:?}");
         }
     }

@@ -9,11 +9,11 @@ use raftline_proto::ids::{GroupId, Index, NodeId};
 use raftline_proto::peer::forwarding_server::Forwarding;
 use raftline_proto::peer::read_ends_reply::End;
 use raftline_proto::peer::{
-    AppendAuditReply, AppendAuditRequest, ConsumerGroupReply, ConsumerGroupRequest, DescribeMembersReply,
-    DescribeMembersRequest, Electorate, EntryId, InspectReply, InspectRequest, ListConsumerGroupsReply,
-    ListConsumerGroupsRequest, MachineCalls, MachineReplies, MetadataPart, ReadEndsReply, ReadEndsRequest,
-    ReadMetadataRequest, ReadTermsReply, ReadTermsRequest, TransferLeadershipReply,
-    TransferLeadershipRequest,
+    AppendAuditReply, AppendAuditRequest, ConsumerGroupReply, ConsumerGroupRequest,
+    DescribeMembersReply, DescribeMembersRequest, Electorate, EntryId, InspectReply,
+    InspectRequest, ListConsumerGroupsReply, ListConsumerGroupsRequest, MachineCalls,
+    MachineReplies, MetadataPart, ReadEndsReply, ReadEndsRequest, ReadMetadataRequest,
+    ReadTermsReply, ReadTermsRequest, TransferLeadershipReply, TransferLeadershipRequest,
 };
 use raftline_services::audit::{self, changes};
 use raftline_services::broker::Broker;
@@ -33,7 +33,10 @@ pub struct ForwardingService(pub Arc<Broker>);
 impl ForwardingService {
     /// Rejects requests from brokers of another cluster.
     fn check(&self, cluster_name: &str) -> Result<(), Status> {
-        self.0.identity.check_cluster(cluster_name).map_err(Status::failed_precondition)
+        self.0
+            .identity
+            .check_cluster(cluster_name)
+            .map_err(Status::failed_precondition)
     }
 }
 
@@ -47,7 +50,10 @@ impl Forwarding for ForwardingService {
         &self,
         request: Request<Streaming<MachineCalls>>,
     ) -> Result<Response<Self::AskMachinesStream>, Status> {
-        Ok(Response::new(machine_calls::replies(Arc::clone(&self.0), request.into_inner())))
+        Ok(Response::new(machine_calls::replies(
+            Arc::clone(&self.0),
+            request.into_inner(),
+        )))
     }
 
     async fn ask_consumer_group(
@@ -60,21 +66,29 @@ impl Forwarding for ForwardingService {
             self.0.admission.topic_filter(principal, address)
         })
         .ok_or_else(|| {
-            Status::invalid_argument("this broker's version does not support the forwarded group request")
+            Status::invalid_argument(
+                "this broker's version does not support the forwarded group request",
+            )
         })?;
-        let partition = asked.group().and_then(|group| self.0.groups.partition_of(group));
+        let partition = asked
+            .group()
+            .and_then(|group| self.0.groups.partition_of(group));
         let answer = match partition {
             Some(_) => self.0.groups.ask(asked).await,
             // This broker does not know of the offsets topic yet, so the request had no effect.
             None => Err(GroupError::NotCoordinator),
         };
         let coordinator = match answer {
-            Err(GroupError::NotCoordinator) => partition.and_then(|one| self.0.groups.leader_of(&one)),
+            Err(GroupError::NotCoordinator) => {
+                partition.and_then(|one| self.0.groups.leader_of(&one))
+            }
             _ => None,
         };
         let reply = group_requests::encode_reply(answer, coordinator);
         reply.map(Response::new).ok_or_else(|| {
-            Status::internal("internal error: the group coordinator's response does not match the request")
+            Status::internal(
+                "internal error: the group coordinator's response does not match the request",
+            )
         })
     }
 
@@ -82,20 +96,39 @@ impl Forwarding for ForwardingService {
         &self,
         request: Request<ListConsumerGroupsRequest>,
     ) -> Result<Response<ListConsumerGroupsReply>, Status> {
-        let ListConsumerGroupsRequest { cluster_name, states, types } = request.into_inner();
+        let ListConsumerGroupsRequest {
+            cluster_name,
+            states,
+            types,
+        } = request.into_inner();
         self.check(&cluster_name)?;
         let (found, _) = self.0.groups.list(&ListGroups { states, types }).await;
-        let groups = found.groups.into_iter().map(group_requests::encode_listing).collect();
-        Ok(Response::new(ListConsumerGroupsReply { groups, partitions: found.partitions }))
+        let groups = found
+            .groups
+            .into_iter()
+            .map(group_requests::encode_listing)
+            .collect();
+        Ok(Response::new(ListConsumerGroupsReply {
+            groups,
+            partitions: found.partitions,
+        }))
     }
 
     async fn transfer_leadership(
         &self,
         request: Request<TransferLeadershipRequest>,
     ) -> Result<Response<TransferLeadershipReply>, Status> {
-        let TransferLeadershipRequest { cluster_name, group, to } = request.into_inner();
+        let TransferLeadershipRequest {
+            cluster_name,
+            group,
+            to,
+        } = request.into_inner();
         self.check(&cluster_name)?;
-        let done = self.0.leadership.transfer_local(GroupId(group), to.map(NodeId)).await;
+        let done = self
+            .0
+            .leadership
+            .transfer_local(GroupId(group), to.map(NodeId))
+            .await;
         Ok(Response::new(forwarding::encode_transfer_outcome(done)))
     }
 
@@ -103,7 +136,10 @@ impl Forwarding for ForwardingService {
         &self,
         request: Request<AppendAuditRequest>,
     ) -> Result<Response<AppendAuditReply>, Status> {
-        let AppendAuditRequest { cluster_name, batch } = request.into_inner();
+        let AppendAuditRequest {
+            cluster_name,
+            batch,
+        } = request.into_inner();
         self.check(&cluster_name)?;
         self.0.audit_writer.append_audit(batch).await.ok_or_else(|| {
             Status::unavailable(
@@ -114,16 +150,29 @@ impl Forwarding for ForwardingService {
         Ok(Response::new(AppendAuditReply {}))
     }
 
-    async fn inspect(&self, request: Request<InspectRequest>) -> Result<Response<InspectReply>, Status> {
-        let InspectRequest { cluster_name, inquiry } = request.into_inner();
+    async fn inspect(
+        &self,
+        request: Request<InspectRequest>,
+    ) -> Result<Response<InspectReply>, Status> {
+        let InspectRequest {
+            cluster_name,
+            inquiry,
+        } = request.into_inner();
         self.check(&cluster_name)?;
-        let inquiry = serde_json::from_str(&inquiry).map_err(|_| Status::invalid_argument(OTHER_VERSION))?;
+        let inquiry =
+            serde_json::from_str(&inquiry).map_err(|_| Status::invalid_argument(OTHER_VERSION))?;
         let (answer, batches) = self.0.inspection.answer_inquiry(inquiry).await;
         Ok(Response::new(InspectReply { answer, batches }))
     }
 
-    async fn read_ends(&self, request: Request<ReadEndsRequest>) -> Result<Response<ReadEndsReply>, Status> {
-        let ReadEndsRequest { cluster_name, groups } = request.into_inner();
+    async fn read_ends(
+        &self,
+        request: Request<ReadEndsRequest>,
+    ) -> Result<Response<ReadEndsReply>, Status> {
+        let ReadEndsRequest {
+            cluster_name,
+            groups,
+        } = request.into_inner();
         self.check(&cluster_name)?;
         if groups.len() > ENDS_MAX {
             return Err(Status::invalid_argument(format!(
@@ -131,16 +180,28 @@ impl Forwarding for ForwardingService {
                 groups.len()
             )));
         }
-        let ends = self.0.replicas.ends_here(groups.into_iter().map(GroupId)).await;
-        let ends = ends.into_iter().map(|(group, end)| End { group: group.0, high_watermark: end.0 });
-        Ok(Response::new(ReadEndsReply { ends: ends.collect() }))
+        let ends = self
+            .0
+            .replicas
+            .ends_here(groups.into_iter().map(GroupId))
+            .await;
+        let ends = ends.into_iter().map(|(group, end)| End {
+            group: group.0,
+            high_watermark: end.0,
+        });
+        Ok(Response::new(ReadEndsReply {
+            ends: ends.collect(),
+        }))
     }
 
     async fn read_terms(
         &self,
         request: Request<ReadTermsRequest>,
     ) -> Result<Response<ReadTermsReply>, Status> {
-        let ReadTermsRequest { cluster_name, applied } = request.into_inner();
+        let ReadTermsRequest {
+            cluster_name,
+            applied,
+        } = request.into_inner();
         self.check(&cluster_name)?;
         let told = self.0.replicas.terms_here(Index(applied)).await.ok_or_else(|| {
             Status::unavailable(
@@ -153,18 +214,40 @@ impl Forwarding for ForwardingService {
                 .led
                 .iter()
                 .map(|(group, it)| {
-                    (group.0, Electorate { voters: ids(&it.voters), outgoing: ids(&it.outgoing) })
+                    (
+                        group.0,
+                        Electorate {
+                            voters: ids(&it.voters),
+                            outgoing: ids(&it.outgoing),
+                        },
+                    )
                 })
                 .collect(),
-            partners: told.partners.into_iter().map(|(group, node)| (group.0, node.0)).collect(),
+            partners: told
+                .partners
+                .into_iter()
+                .map(|(group, node)| (group.0, node.0))
+                .collect(),
             ends: told
                 .ends
                 .into_iter()
-                .map(|(group, end)| (group.0, EntryId { term: end.term.0, index: end.index.0 }))
+                .map(|(group, end)| {
+                    (
+                        group.0,
+                        EntryId {
+                            term: end.term.0,
+                            index: end.index.0,
+                        },
+                    )
+                })
                 .collect(),
             voteless: told.voteless.into_iter().map(|group| group.0).collect(),
             abstaining: told.abstaining.into_iter().map(|group| group.0).collect(),
-            terms: told.terms.into_iter().map(|(group, term)| (group.0, term.0)).collect(),
+            terms: told
+                .terms
+                .into_iter()
+                .map(|(group, term)| (group.0, term.0))
+                .collect(),
         }))
     }
 
@@ -194,12 +277,19 @@ impl Forwarding for ForwardingService {
             && (image.was_removed(node) || !self.0.identity.members().contains(&node));
         let change = || {
             if is_new {
-                changes::one("admit-broker", format!("broker:{node}"), serde_json::json!({}))
+                changes::one(
+                    "admit-broker",
+                    format!("broker:{node}"),
+                    serde_json::json!({}),
+                )
             } else {
                 Vec::new()
             }
         };
-        let admit = self.0.cluster.execute(ControllerCommand::AdmitBroker { node }, None);
+        let admit = self
+            .0
+            .cluster
+            .execute(ControllerCommand::AdmitBroker { node }, None);
         let joined = match audit::recorded(change, admit, changes::command_outcome).await {
             Ok(ControllerReply::Admitted(joined)) => joined,
             Ok(_) => {
@@ -212,12 +302,24 @@ impl Forwarding for ForwardingService {
         };
         let mut changes = self.0.view.changes();
         while joined.is_some_and(|joined| self.0.view.image().applied < joined.applied) {
-            changes.changed().await.map_err(|_| Status::unavailable("the contacted broker is stopping"))?;
+            changes
+                .changed()
+                .await
+                .map_err(|_| Status::unavailable("the contacted broker is stopping"))?;
         }
         let image = self.0.view.image();
-        let founders = self.0.identity.members().iter().map(|node| node.0).collect();
-        let brokers =
-            image.brokers.values().map(|broker| controller_requests::encode_broker(broker.clone())).collect();
+        let founders = self
+            .0
+            .identity
+            .members()
+            .iter()
+            .map(|node| node.0)
+            .collect();
+        let brokers = image
+            .brokers
+            .values()
+            .map(|broker| controller_requests::encode_broker(broker.clone()))
+            .collect();
         Ok(Response::new(DescribeMembersReply {
             founders,
             brokers,
@@ -231,14 +333,21 @@ impl Forwarding for ForwardingService {
         request: Request<ReadMetadataRequest>,
     ) -> Result<Response<Self::ReadMetadataStream>, Status> {
         self.check(&request.into_inner().cluster_name)?;
-        Ok(Response::new(tokio_stream::iter(metadata(&self.0.view.image()))))
+        Ok(Response::new(tokio_stream::iter(metadata(
+            &self.0.view.image(),
+        ))))
     }
 }
 
 fn metadata(image: &MetadataImage) -> Vec<Result<MetadataPart, Status>> {
     let part = |part: &raftline_proto::snapshot::SnapshotPart| {
-        let encoded = part.encode().map_err(|error| Status::internal(error.to_string()))?;
-        Ok(MetadataPart { applied: image.applied.0, part: encoded.into() })
+        let encoded = part
+            .encode()
+            .map_err(|error| Status::internal(error.to_string()))?;
+        Ok(MetadataPart {
+            applied: image.applied.0,
+            part: encoded.into(),
+        })
     };
     snapshots::parts(image).iter().map(part).collect()
 }

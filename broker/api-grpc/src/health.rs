@@ -31,7 +31,9 @@ impl Health for HealthService {
     ) -> Result<Response<HealthCheckResponse>, Status> {
         let service = request.into_inner().service;
         if !is_known(&service) {
-            let text = format!("unknown service `{service}`: leave the name empty, or use `{SERVICE_NAME}`");
+            let text = format!(
+                "unknown service `{service}`: leave the name empty, or use `{SERVICE_NAME}`"
+            );
             return Err(Status::not_found(text));
         }
         Ok(Response::new(health_response(status(&self.0))))
@@ -48,7 +50,11 @@ impl Health for HealthService {
             let mut last = None;
             loop {
                 // The protocol requires `KeepAliveTimer` to report an unknown service as a status, not as an error.
-                let now = if is_known { status(&broker) } else { ServingStatus::ServiceUnknown };
+                let now = if is_known {
+                    status(&broker)
+                } else {
+                    ServingStatus::ServiceUnknown
+                };
                 if last != Some(now) && sender.send(Ok(health_response(now))).await.is_err() {
                     return;
                 }
@@ -70,9 +76,15 @@ fn is_known(service: &str) -> bool {
 }
 
 fn status(broker: &Broker) -> ServingStatus {
-    if broker.health.not_ready().is_empty() { ServingStatus::Serving } else { ServingStatus::NotServing }
+    if broker.health.not_ready().is_empty() {
+        ServingStatus::Serving
+    } else {
+        ServingStatus::NotServing
+    }
 }
 
 fn health_response(status: ServingStatus) -> HealthCheckResponse {
-    HealthCheckResponse { status: status.into() }
+    HealthCheckResponse {
+        status: status.into(),
+    }
 }

@@ -52,7 +52,10 @@ use tonic::Status;
 type ReplyStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 fn find_topic(broker: &Broker, name: &str) -> Result<Arc<TopicImage>, pb::Error> {
-    broker.cluster.find(name).map_err(|why| errors::no_topic(name, why))
+    broker
+        .cluster
+        .find(name)
+        .map_err(|why| errors::no_topic(name, why))
 }
 
 /// Returns the Raft group of a partition, or an error if this broker has no replica of it.
@@ -61,9 +64,19 @@ fn find_group(broker: &Broker, place: PartitionName<'_>) -> Result<GroupId, pb::
 }
 
 /// Returns the Raft group of a partition of `topic`, or an error if this broker has no replica of that partition.
-fn hosted_group(broker: &Broker, topic: &TopicImage, place: PartitionName<'_>) -> Result<GroupId, pb::Error> {
-    broker.partitions.find(topic, place.partition).map(|record| record.group).map_err(|why| match why {
-        NotHosted::Unknown => errors::unknown_partition(place, topic.partitions.len()),
-        NotHosted::Elsewhere(record) => errors::not_leader(place, record.replicas.first().copied()),
-    })
+fn hosted_group(
+    broker: &Broker,
+    topic: &TopicImage,
+    place: PartitionName<'_>,
+) -> Result<GroupId, pb::Error> {
+    broker
+        .partitions
+        .find(topic, place.partition)
+        .map(|record| record.group)
+        .map_err(|why| match why {
+            NotHosted::Unknown => errors::unknown_partition(place, topic.partitions.len()),
+            NotHosted::Elsewhere(record) => {
+                errors::not_leader(place, record.replicas.first().copied())
+            }
+        })
 }

@@ -1,6 +1,8 @@
 //! The sizes, counts and timeouts that this crate enforces.
 
-pub(crate) use raftline_listener::limits::{FETCH_WAIT_MAX, PRODUCE_TIMEOUT_MAX, UNCOUNTED_BYTES_MAX};
+pub(crate) use raftline_listener::limits::{
+    FETCH_WAIT_MAX, PRODUCE_TIMEOUT_MAX, UNCOUNTED_BYTES_MAX,
+};
 pub(crate) use raftline_services::limits::{ENDS_MAX, KAFKA_FRAME_TIMEOUT};
 use std::time::Duration;
 

@@ -78,15 +78,24 @@ async fn exchange(
             if accepted.is_empty() { "none".to_owned() } else { accepted.join(", ") }
         ))
     })?);
-    let (challenge, _) =
-        broker.admission.sasl_step(context, &mut exchange, &first.message).await.map_err(login_status)?;
-    drop(
-        replies.try_send(Ok(AuthenticateReply { message: challenge.into(), ..AuthenticateReply::default() })),
-    );
+    let (challenge, _) = broker
+        .admission
+        .sasl_step(context, &mut exchange, &first.message)
+        .await
+        .map_err(login_status)?;
+    drop(replies.try_send(Ok(AuthenticateReply {
+        message: challenge.into(),
+        ..AuthenticateReply::default()
+    })));
     let second = requests.message().await?.ok_or_else(early)?;
-    let (proof, login) =
-        broker.admission.sasl_step(context, &mut exchange, &second.message).await.map_err(login_status)?;
-    let (ticket, lifetime) = login.and_then(|login| broker.admission.ticket(&login)).ok_or_else(early)?;
+    let (proof, login) = broker
+        .admission
+        .sasl_step(context, &mut exchange, &second.message)
+        .await
+        .map_err(login_status)?;
+    let (ticket, lifetime) = login
+        .and_then(|login| broker.admission.ticket(&login))
+        .ok_or_else(early)?;
     Ok(AuthenticateReply {
         message: proof.into(),
         ticket: ticket.expose().to_owned(),

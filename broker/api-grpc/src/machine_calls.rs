@@ -19,23 +19,49 @@ pub(crate) fn replies(
     broker: Arc<Broker>,
     mut calls: Streaming<MachineCalls>,
 ) -> ReplyStream<MachineReplies> {
-    let (stopped, mut pending) = (broker.stop.clone().cancelled_owned(), FuturesUnordered::new());
+    let (stopped, mut pending) = (
+        broker.stop.clone().cancelled_owned(),
+        FuturesUnordered::new(),
+    );
     let batches = poll_fn(move |context| {
         while let Poll::Ready(batch) = calls.poll_next_unpin(context) {
-            let Some(Ok(batch)) = batch else { return Poll::Ready(None) };
+            let Some(Ok(batch)) = batch else {
+                return Poll::Ready(None);
+            };
             if let Err(why) = broker.identity.check_cluster(&batch.cluster_name) {
                 return Poll::Ready(Some(Err(Status::failed_precondition(why))));
             }
-            for Call { id, group, request, is_transactional, is_redis, is_share } in batch.calls {
+            for Call {
+                id,
+                group,
+                request,
+                is_transactional,
+                is_redis,
+                is_share,
+            } in batch.calls
+            {
                 let group = GroupId(group);
                 let answering = if is_transactional {
-                    Arc::clone(&broker.transactions).answer_forwarded(group, request).boxed().left_future()
+                    Arc::clone(&broker.transactions)
+                        .answer_forwarded(group, request)
+                        .boxed()
+                        .left_future()
                 } else if is_share {
-                    Arc::clone(&broker.shares).answer_forwarded(group, request).boxed().left_future()
+                    Arc::clone(&broker.shares)
+                        .answer_forwarded(group, request)
+                        .boxed()
+                        .left_future()
                 } else if is_redis {
-                    broker.tables.answer_for_region(group, request).boxed().left_future()
+                    broker
+                        .tables
+                        .answer_for_region(group, request)
+                        .boxed()
+                        .left_future()
                 } else {
-                    broker.tables.answer_forwarded(group, request).right_future()
+                    broker
+                        .tables
+                        .answer_forwarded(group, request)
+                        .right_future()
                 };
                 pending.push(answering.map(move |answer| Reply { id, answer }));
             }
@@ -47,7 +73,11 @@ pub(crate) fn replies(
             bytes += reply.answer.as_ref().map_or(0, bytes::Bytes::len);
             replies.push(reply);
         }
-        if replies.is_empty() { Poll::Pending } else { Poll::Ready(Some(Ok(MachineReplies { replies }))) }
+        if replies.is_empty() {
+            Poll::Pending
+        } else {
+            Poll::Ready(Some(Ok(MachineReplies { replies })))
+        }
     });
     Box::pin(batches.take_until(stopped))
 }

@@ -47,7 +47,10 @@ impl ReaderExtension {
     }
 
     pub(crate) fn take<T>(request: &tonic::Request<T>) -> Result<MessageReader, Status> {
-        let reader = request.extensions().get::<Self>().and_then(|extension| extension.0.lock().take());
+        let reader = request
+            .extensions()
+            .get::<Self>()
+            .and_then(|extension| extension.0.lock().take());
         reader.ok_or_else(|| {
             Status::internal(
                 "internal error: the broker could not read the request. Please report it with `raftline \
@@ -58,15 +61,28 @@ impl ReaderExtension {
 }
 
 impl MessageReader {
-    pub(crate) const fn new(broker: Arc<Broker>, principal: Arc<str>, bytes_max: usize, body: Body) -> Self {
-        Self { broker, principal, bytes_max, body, chunk: Bytes::new() }
+    pub(crate) const fn new(
+        broker: Arc<Broker>,
+        principal: Arc<str>,
+        bytes_max: usize,
+        body: Body,
+    ) -> Self {
+        Self {
+            broker,
+            principal,
+            bytes_max,
+            body,
+            chunk: Bytes::new(),
+        }
     }
 
     /// Receives and decodes the next message. Returns `None` at the end of the stream.
     pub(crate) async fn decode_next<M: prost::Message + Default>(
         &mut self,
     ) -> Result<Option<(M, Option<ReceiveMemory>)>, Status> {
-        let Some(ReceivedMessage { mut framed, memory }) = self.next().await? else { return Ok(None) };
+        let Some(ReceivedMessage { mut framed, memory }) = self.next().await? else {
+            return Ok(None);
+        };
         if framed[0] != 0 {
             return Err(Status::internal(
                 "gRPC compression is not supported: turn it off in the client. Record batches can still be \
@@ -80,12 +96,16 @@ impl MessageReader {
 
     /// Receives the request of a unary call, and discards anything that follows it.
     pub(crate) async fn only_message(mut self) -> Result<Option<ReceivedMessage>, Status> {
-        let Some(message) = self.next().await? else { return Ok(None) };
+        let Some(message) = self.next().await? else {
+            return Ok(None);
+        };
         let drained = async {
             while self.read_chunk().await? {}
             Ok::<_, Status>(())
         };
-        timeout(read_timeout(message.memory.as_ref()), drained).await.map_err(|_| too_slow())??;
+        timeout(read_timeout(message.memory.as_ref()), drained)
+            .await
+            .map_err(|_| too_slow())??;
         Ok(Some(message))
     }
 
@@ -113,7 +133,10 @@ impl MessageReader {
             framed.extend_from_slice(&self.chunk[..taken]);
             self.chunk.advance(taken);
             if taken == missing {
-                return Ok(Some(ReceivedMessage { framed: framed.into(), memory }));
+                return Ok(Some(ReceivedMessage {
+                    framed: framed.into(),
+                    memory,
+                }));
             }
             self.continue_message(memory.as_ref()).await?;
         }
@@ -129,8 +152,11 @@ impl MessageReader {
         if size <= UNCOUNTED_BYTES_MAX {
             return Ok(None);
         }
-        let reserving =
-            self.broker.admission.reserve_memory(&self.broker.budgets.grpc_messages, &self.principal, size);
+        let reserving = self.broker.admission.reserve_memory(
+            &self.broker.budgets.grpc_messages,
+            &self.principal,
+            size,
+        );
         timeout(GRPC_MEMORY_WAIT, reserving).await.map(Some).map_err(|_| {
             Status::resource_exhausted(format!(
                 "a message of {size} bytes was not read, because other requests have used up the memory for \
@@ -142,7 +168,10 @@ impl MessageReader {
     /// Waits for more bytes of a partly received message.
     async fn continue_message(&mut self, memory: Option<&ReceiveMemory>) -> Result<(), Status> {
         while self.chunk.is_empty() {
-            if !timeout(read_timeout(memory), self.read_chunk()).await.map_err(|_| too_slow())?? {
+            if !timeout(read_timeout(memory), self.read_chunk())
+                .await
+                .map_err(|_| too_slow())??
+            {
                 return Err(Status::internal(
                     "the client's stream ended in the middle of a message, so that message was not \
                      processed. Send it again",

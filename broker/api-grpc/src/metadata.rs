@@ -6,8 +6,8 @@ use super::{Broker, errors, find_topic};
 use crate::limits;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::api::{
-    BrokerInfo, ConfigEntry, DescribeTopicReply, DescribeTopicRequest, Error, ErrorCode, MetadataReply,
-    MetadataRequest, PartitionInfo, TopicInfo,
+    BrokerInfo, ConfigEntry, DescribeTopicReply, DescribeTopicRequest, Error, ErrorCode,
+    MetadataReply, MetadataRequest, PartitionInfo, TopicInfo,
 };
 use raftline_proto::ids::{GroupId, PartitionIndex};
 use raftline_proto::metadata::PLAINTEXT;
@@ -53,13 +53,19 @@ pub(crate) async fn metadata(
             Err(too_many_topics())
         } else if check_topic_name(&name).is_ok()
             && let Err(denial) =
-                broker.admission.require(context, Operation::Describe, Resource::topic(&name))
+                broker
+                    .admission
+                    .require(context, Operation::Describe, Resource::topic(&name))
         {
             Err(errors::not_authorized(denial))
         } else {
-            let found =
-                broker.cluster.find_or_create(&broker.admission, context, &name, request.auto_create).await;
-            found.map(|topic| topic_info(broker, context, &topic)).map_err(|why| errors::no_topic(&name, why))
+            let found = broker
+                .cluster
+                .find_or_create(&broker.admission, context, &name, request.auto_create)
+                .await;
+            found
+                .map(|topic| topic_info(broker, context, &topic))
+                .map_err(|why| errors::no_topic(&name, why))
         };
         topics.push(found.unwrap_or_else(|error| TopicInfo {
             name,
@@ -73,14 +79,20 @@ pub(crate) async fn metadata(
     let image = broker.view.image();
     let alive = broker.view.alive();
     let own = broker.identity.node();
-    let voters =
-        image.metadata_voters.as_ref().map_or_else(|| broker.identity.members(), |now| now.voters.clone());
+    let voters = image
+        .metadata_voters
+        .as_ref()
+        .map_or_else(|| broker.identity.members(), |now| now.voters.clone());
     let brokers = image.brokers.values().map(|record| BrokerInfo {
         node: record.node.0,
         grpc_address: record.grpc_address.clone(),
         incarnation: record.incarnation.to_string(),
         alive: record.node == own || alive.contains(&record.node),
-        kafka_address: record.kafka.get(PLAINTEXT).or_else(|| record.kafka.values().next()).cloned(),
+        kafka_address: record
+            .kafka
+            .get(PLAINTEXT)
+            .or_else(|| record.kafka.values().next())
+            .cloned(),
         kafka_listeners: record.kafka.clone(),
         rack: record.rack.clone(),
         cordoned: is_cordoned(&image, record.node),
@@ -90,7 +102,11 @@ pub(crate) async fn metadata(
     Ok(MetadataReply {
         applied,
         freshness: freshness.into(),
-        cluster_id: image.cluster.as_ref().map(|(id, _)| id.to_string()).unwrap_or_default(),
+        cluster_id: image
+            .cluster
+            .as_ref()
+            .map(|(id, _)| id.to_string())
+            .unwrap_or_default(),
         cluster_name: broker.identity.cluster_name(),
         brokers: brokers.collect(),
         topics,
@@ -111,16 +127,24 @@ pub(crate) fn describe_topic(
 ) -> DescribeTopicReply {
     let topic = match find_topic(broker, &request.name) {
         Ok(topic) => topic,
-        Err(error) => return DescribeTopicReply { error: Some(error), ..DescribeTopicReply::default() },
+        Err(error) => {
+            return DescribeTopicReply {
+                error: Some(error),
+                ..DescribeTopicReply::default()
+            };
+        }
     };
     let is_shown = shown_configs(broker, context, &topic);
-    let configs = CONFIG_KEYS.iter().filter(|key| is_shown(key.name)).map(|key| ConfigEntry {
-        name: key.name.to_owned(),
-        value: effective(key, &topic.configs, topic.replication()),
-        default_value: key.default_for(&topic.configs, topic.replication()),
-        is_default: !topic.configs.contains_key(key.name),
-        documentation: key.documentation.to_owned(),
-    });
+    let configs = CONFIG_KEYS
+        .iter()
+        .filter(|key| is_shown(key.name))
+        .map(|key| ConfigEntry {
+            name: key.name.to_owned(),
+            value: effective(key, &topic.configs, topic.replication()),
+            default_value: key.default_for(&topic.configs, topic.replication()),
+            is_default: !topic.configs.contains_key(key.name),
+            documentation: key.documentation.to_owned(),
+        });
     DescribeTopicReply {
         topic: Some(topic_info(broker, context, &topic)),
         configs: configs.collect(),
@@ -139,14 +163,24 @@ fn topic_info(broker: &Broker, context: &RequestContext, topic: &TopicImage) -> 
         PartitionInfo {
             partition,
             group: record.group.0,
-            replicas: record.replicas.iter().copied().chain(record.awaited()).map(|node| node.0).collect(),
+            replicas: record
+                .replicas
+                .iter()
+                .copied()
+                .chain(record.awaited())
+                .map(|node| node.0)
+                .collect(),
             leader_node: leader.map(|node| node.0),
             term: known.map_or(0, |group| group.term.0),
             in_sync: in_sync.into_iter().map(|node| node.0).collect(),
             change: record.changes.as_ref().map_or(0, |changes| changes.wish),
             witnesses: record.witnesses().iter().map(|node| node.0).collect(),
             pinned: topic.pinned.contains(&PartitionIndex(partition)),
-            destination: record.destination().into_iter().map(|node| node.0).collect(),
+            destination: record
+                .destination()
+                .into_iter()
+                .map(|node| node.0)
+                .collect(),
             adding: record.reported_adding().map(|node| node.0).collect(),
             removing: record.reported_removing().map(|node| node.0).collect(),
             awaited: record.awaited().map(|node| node.0).collect(),
@@ -165,8 +199,16 @@ fn topic_info(broker: &Broker, context: &RequestContext, topic: &TopicImage) -> 
 
 /// Returns a filter for the configs that the client may see. Without `DescribeConfigs`, that is only
 /// `max.message.bytes`, which every producer needs.
-fn shown_configs(broker: &Broker, context: &RequestContext, topic: &TopicImage) -> impl Fn(&str) -> bool {
-    let shows_all = broker.admission.may(context, Operation::DescribeConfigs, Resource::topic(&topic.name));
+fn shown_configs(
+    broker: &Broker,
+    context: &RequestContext,
+    topic: &TopicImage,
+) -> impl Fn(&str) -> bool {
+    let shows_all = broker.admission.may(
+        context,
+        Operation::DescribeConfigs,
+        Resource::topic(&topic.name),
+    );
     move |name| shows_all || name == "max.message.bytes"
 }
 
@@ -174,6 +216,8 @@ fn too_many_topics() -> Error {
     let max = limits::METADATA_TOPICS_MAX;
     errors::error(
         ErrorCode::LimitExceeded,
-        format!("the request names more than {max} topics: split it, or name no topics to get all of them"),
+        format!(
+            "the request names more than {max} topics: split it, or name no topics to get all of them"
+        ),
     )
 }

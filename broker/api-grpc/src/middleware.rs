@@ -13,7 +13,9 @@ use raftline_listener::connection_security::ConnectionInfo;
 use raftline_proto::CLIENT_ID_HEADER;
 use raftline_proto::access::Operation::{Alter, AlterConfigs, Describe, DescribeConfigs};
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
-use raftline_services::admission::permissions::RequiredPermission::{self, ByName, OnCluster, Public};
+use raftline_services::admission::permissions::RequiredPermission::{
+    self, ByName, OnCluster, Public,
+};
 use raftline_services::admission::receive_memory::ReceiveMemory;
 use raftline_services::admission::{Admitted, Denied};
 use raftline_services::broker::Broker;
@@ -43,27 +45,46 @@ pub struct GatedService<S> {
 impl<S> GatedService<S> {
     /// Wraps a service that clients call.
     pub fn for_clients(service: S, broker: Arc<Broker>) -> Self {
-        Self { service, broker, methods: &METHODS, caller: |visitor| visitor.client.clone() }
+        Self {
+            service,
+            broker,
+            methods: &METHODS,
+            caller: |visitor| visitor.client.clone(),
+        }
     }
 
     /// Wraps a service of etcd's API.
     pub(crate) fn for_tables(service: S, broker: Arc<Broker>) -> Self {
-        Self { methods: &etcd::METHODS, ..Self::for_clients(service, broker) }
+        Self {
+            methods: &etcd::METHODS,
+            ..Self::for_clients(service, broker)
+        }
     }
 
     /// Wraps the service for Redis tables.
     pub(crate) fn for_redis(service: S, broker: Arc<Broker>) -> Self {
-        Self { methods: &redis::METHODS, ..Self::for_clients(service, broker) }
+        Self {
+            methods: &redis::METHODS,
+            ..Self::for_clients(service, broker)
+        }
     }
 
     /// Wraps the service for queues.
     pub(crate) fn for_queues(service: S, broker: Arc<Broker>) -> Self {
-        Self { methods: &queues::METHODS, ..Self::for_clients(service, broker) }
+        Self {
+            methods: &queues::METHODS,
+            ..Self::for_clients(service, broker)
+        }
     }
 
     /// Wraps a service that other brokers call.
     pub fn for_brokers(service: S, broker: Arc<Broker>) -> Self {
-        Self { service, broker, methods: &PEER_METHODS, caller: ClientIdentity::as_broker }
+        Self {
+            service,
+            broker,
+            methods: &PEER_METHODS,
+            caller: ClientIdentity::as_broker,
+        }
     }
 
     fn context(
@@ -80,7 +101,10 @@ impl<S> GatedService<S> {
         let patience = header("grpc-timeout").and_then(parse_timeout);
         let connection = request.extensions().get::<ConnectionInfo>()?;
         let context = RequestContext {
-            client_id: header(CLIENT_ID_HEADER).or_else(|| header("user-agent")).unwrap_or_default().into(),
+            client_id: header(CLIENT_ID_HEADER)
+                .or_else(|| header("user-agent"))
+                .unwrap_or_default()
+                .into(),
             api,
             work,
             // The transport cancels the request at the client's timeout, so an error that explains the delay must be
@@ -111,7 +135,14 @@ where
     }
 
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
-        let Some((ConnectionInfo { identity: visitor, read_ahead }, context, right)) = self.context(&request)
+        let Some((
+            ConnectionInfo {
+                identity: visitor,
+                read_ahead,
+            },
+            context,
+            right,
+        )) = self.context(&request)
         else {
             let unknown = Status::unimplemented(format!(
                 "this broker does not implement the method {}. Check its name, and whether it needs a newer \
@@ -143,13 +174,14 @@ where
         }
         Box::pin(async move {
             let (is_of_etcd, has_token) = (&*context.listener == ETCD, authorization.is_some());
-            let (context, _admitted) = match admit(&broker, &visitor, (context, right), authorization).await {
-                Ok(admitted) => admitted,
-                Err(refusal) if is_of_etcd => {
-                    return Ok(etcd::errors::of_admission(&refusal, has_token).into_http());
-                }
-                Err(refusal) => return Ok(refusal.into_http()),
-            };
+            let (context, _admitted) =
+                match admit(&broker, &visitor, (context, right), authorization).await {
+                    Ok(admitted) => admitted,
+                    Err(refusal) if is_of_etcd => {
+                        return Ok(etcd::errors::of_admission(&refusal, has_token).into_http());
+                    }
+                    Err(refusal) => return Ok(refusal.into_http()),
+                };
             let budgeted = match is_from_client {
                 true => budget_body(&broker, (&context, right), &mut request).await,
                 false => Ok(None),
@@ -162,8 +194,13 @@ where
                 }
             };
             request.extensions_mut().insert(Arc::clone(&context));
-            request.extensions_mut().insert((context.address, visitor.peer));
-            let response = broker.admission.serve(&context, std::pin::pin!(service.call(request))).await?;
+            request
+                .extensions_mut()
+                .insert((context.address, visitor.peer));
+            let response = broker
+                .admission
+                .serve(&context, std::pin::pin!(service.call(request)))
+                .await?;
             if response.headers().contains_key(Status::GRPC_STATUS)
                 || response.extensions().get::<errors::HasError>().is_some()
             {
@@ -186,7 +223,8 @@ async fn budget_body(
     }
     let is_of_tables = context.api.starts_with(etcd::METHOD_PREFIX);
     let is_stream = REQUEST_STREAMS.contains(&context.api);
-    let needs_decoding_to_authorize = broker.security.config.acls == AclMode::Enforce && right == ByName;
+    let needs_decoding_to_authorize =
+        broker.security.config.acls == AclMode::Enforce && right == ByName;
     let bytes_max = if is_of_tables {
         REQUEST_BYTES_MAX
     } else if context.api == redis::EXECUTE {
@@ -197,14 +235,27 @@ async fn budget_body(
         MESSAGE_BYTES_MAX
     };
     let body = std::mem::take(request.body_mut());
-    let reader = MessageReader::new(Arc::clone(broker), Arc::clone(&context.principal), bytes_max, body);
+    let reader = MessageReader::new(
+        Arc::clone(broker),
+        Arc::clone(&context.principal),
+        bytes_max,
+        body,
+    );
     if is_stream {
-        request.extensions_mut().insert(ReaderExtension::new(reader));
+        request
+            .extensions_mut()
+            .insert(ReaderExtension::new(reader));
         return Ok(None);
     }
     let received = reader.only_message().await;
-    let received = if is_of_tables { received.map_err(etcd::errors::of_receiving) } else { received };
-    let Some(ReceivedMessage { framed, memory }) = received? else { return Ok(None) };
+    let received = if is_of_tables {
+        received.map_err(etcd::errors::of_receiving)
+    } else {
+        received
+    };
+    let Some(ReceivedMessage { framed, memory }) = received? else {
+        return Ok(None);
+    };
     *request.body_mut() = Body::new(Full::new(framed));
     Ok(memory)
 }
@@ -227,16 +278,26 @@ async fn admit(
     authorization: Option<http::HeaderValue>,
 ) -> Result<(Arc<RequestContext>, Option<Admitted>), Status> {
     visitor
-        .identify(broker, &mut context, right, authorization.as_ref().map(http::HeaderValue::as_bytes))
+        .identify(
+            broker,
+            &mut context,
+            right,
+            authorization.as_ref().map(http::HeaderValue::as_bytes),
+        )
         .await
         .inspect_err(|_| broker.admission.count_unadmitted(&context))
         .map_err(errors::login_status)?;
     let mut context = Arc::new(context);
     let admitted = match STREAMS.contains(&context.api) {
         true => broker.admission.ask_gate(&context).map(|()| None),
-        false => broker.admission.admit_after_throttle(&mut context).await.map(Some),
+        false => broker
+            .admission
+            .admit_after_throttle(&mut context)
+            .await
+            .map(Some),
     };
-    let admitted = admitted.map_err(|Denied| Status::permission_denied(errors::denied(&context).message))?;
+    let admitted =
+        admitted.map_err(|Denied| Status::permission_denied(errors::denied(&context).message))?;
     broker
         .admission
         .require_declared(&context, right, None)
@@ -290,12 +351,22 @@ const STREAMS: [&str; 10] = [
 ];
 
 /// The gRPC methods whose handlers receive a stream of requests through a `MessageReader`.
-const REQUEST_STREAMS: [&str; 4] = ["Produce", queues::CONSUME, "EtcdWatch", "EtcdLeaseKeepAlive"];
+const REQUEST_STREAMS: [&str; 4] = [
+    "Produce",
+    queues::CONSUME,
+    "EtcdWatch",
+    "EtcdLeaseKeepAlive",
+];
 
 /// The gRPC methods whose messages may be no larger than a login message. They are too small to count against the
 /// broker's memory limit for incoming messages.
-const SMALL_MESSAGES: [&str; 5] =
-    ["Authenticate", "EtcdAuthenticate", "Check", "Watch", "ServerReflectionInfo"];
+const SMALL_MESSAGES: [&str; 5] = [
+    "Authenticate",
+    "EtcdAuthenticate",
+    "Check",
+    "Watch",
+    "ServerReflectionInfo",
+];
 
 /// The methods of `api.proto` and of gRPC's health and reflection services, each with its kind of work and required
 /// permission.
@@ -396,9 +467,13 @@ mod tests {
         let api = include_str!("../../../proto/proto/api.proto");
         let peer = include_str!("../../../proto/proto/peer.proto");
         for (text, methods) in [(api, METHODS.as_slice()), (peer, PEER_METHODS.as_slice())] {
-            let described =
-                text.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
-            let known = methods.iter().map(|(name, ..)| *name).filter(|name| !standard.contains(name));
+            let described = text
+                .lines()
+                .filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
+            let known = methods
+                .iter()
+                .map(|(name, ..)| *name)
+                .filter(|name| !standard.contains(name));
             assert!(described.eq(known), "the table and the description differ");
         }
     }
@@ -406,9 +481,14 @@ mod tests {
     #[test]
     fn every_request_stream_is_known_to_the_memory_budget() {
         let api = include_str!("../../../proto/proto/api.proto");
-        let streams = api.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split_once('('));
+        let streams = api
+            .lines()
+            .filter_map(|line| line.trim().strip_prefix("rpc ")?.split_once('('));
         for (method, _) in streams.filter(|(_, request)| request.starts_with("stream ")) {
-            assert!(method == "Produce" || SMALL_MESSAGES.contains(&method), "{method}");
+            assert!(
+                method == "Produce" || SMALL_MESSAGES.contains(&method),
+                "{method}"
+            );
         }
     }
 
@@ -416,8 +496,17 @@ mod tests {
     fn grpc_timeout_is_parsed_in_every_unit() {
         let found = ["2H", "3M", "99999999S", "15m", "7u", "1n"].map(parse_timeout);
         let seconds = [7200, 180, 99_999_999].map(Duration::from_secs);
-        let short = [Duration::from_millis(15), Duration::from_micros(7), Duration::from_nanos(1)];
-        assert!(found.into_iter().flatten().eq(seconds.into_iter().chain(short)));
+        let short = [
+            Duration::from_millis(15),
+            Duration::from_micros(7),
+            Duration::from_nanos(1),
+        ];
+        assert!(
+            found
+                .into_iter()
+                .flatten()
+                .eq(seconds.into_iter().chain(short))
+        );
         for none in ["", "S", "5", "5s", "-1S", "1.5S", "é", "99999999999S"] {
             assert_eq!(parse_timeout(none), None, "{none}");
         }

@@ -26,7 +26,12 @@ pub struct GrpcConnections {
 
 impl GrpcConnections {
     pub fn new(incoming: Incoming, broker: Arc<Broker>, peers: PeerService) -> Self {
-        Self { incoming, broker, peers, tasks: JoinSet::new() }
+        Self {
+            incoming,
+            broker,
+            peers,
+            tasks: JoinSet::new(),
+        }
     }
 }
 
@@ -54,21 +59,36 @@ async fn classify(
     broker: Arc<Broker>,
     peers: PeerService,
 ) -> Option<SecuredConnection> {
-    let connection = secure(&broker, GRPC.into(), broker.security.config.grpc, connection).await?;
+    let connection = secure(
+        &broker,
+        GRPC.into(),
+        broker.security.config.grpc,
+        connection,
+    )
+    .await?;
     if connection.identity.peer_protocol != Some(PeerProtocol::Frames) {
         return Some(connection);
     }
     let (caller, proof) = (connection.identity.as_broker(), connection.identity.peer);
     if proof == PeerProof::Missing {
         // The peer's hello is still read, so that it receives an error that names the cause.
-        broker.admission.reject_unauthenticated(&caller, PeerProof::MISSING);
+        broker
+            .admission
+            .reject_unauthenticated(&caller, PeerProof::MISSING);
     }
     let address = caller.address;
     let is_allowed = |api| {
-        let request = RequestContext { api, work: Work::Alter, ..caller };
+        let request = RequestContext {
+            api,
+            work: Work::Alter,
+            ..caller
+        };
         broker.admission.ask_gate(&request).is_ok()
     };
-    if let Err(error) = peers.serve_frames(connection, (address, proof), is_allowed).await {
+    if let Err(error) = peers
+        .serve_frames(connection, (address, proof), is_allowed)
+        .await
+    {
         tracing::debug!(address = address.map(tracing::field::display), %error, "a Raft connection from \
             another broker ended");
     }

@@ -104,9 +104,14 @@ impl RequiresPermissions for pb::InitProducerRequest {
 }
 
 fn topics(named: &[pb::TopicPartitions]) -> impl Iterator<Item = Resource<'_>> {
-    named.iter().map(|partitions| Resource::topic(&partitions.topic))
+    named
+        .iter()
+        .map(|partitions| Resource::topic(&partitions.topic))
 }
 
 fn references(schema: Option<&pb::SchemaText>) -> impl Iterator<Item = Resource<'_>> {
-    schema.into_iter().flat_map(|schema| &schema.references).map(|named| subject_resource(&named.subject))
+    schema
+        .into_iter()
+        .flat_map(|schema| &schema.references)
+        .map(|named| subject_resource(&named.subject))
 }

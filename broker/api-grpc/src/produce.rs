@@ -35,7 +35,11 @@ use tonic::Status;
 use transactional::{Admissions, TransactionalAppend};
 
 /// Spawns the task that reads one produce stream, and returns the stream of replies.
-pub(crate) fn serve(broker: Arc<Broker>, context: Arc<RequestContext>, requests: MessageReader) -> Replies {
+pub(crate) fn serve(
+    broker: Arc<Broker>,
+    context: Arc<RequestContext>,
+    requests: MessageReader,
+) -> Replies {
     let (reader, replies) = new_stream(broker, context);
     tokio::spawn(with_batched_wakes(reader.run(requests)));
     replies
@@ -48,22 +52,37 @@ pub(crate) async fn trace(
     request: ProduceRequest,
 ) -> Result<api::TraceProduceReply, api::Error> {
     let ((listener, traced), leader_node) = (oneshot::channel(), broker.identity.node().0);
-    let trace = Some(Trace::begin(("grpc", context.api), broker.clock.monotonic(), Some(listener)));
+    let trace = Some(Trace::begin(
+        ("grpc", context.api),
+        broker.clock.monotonic(),
+        Some(listener),
+    ));
     let (reader, mut replies) = new_stream(broker, context);
     Box::pin(ProduceReader { trace, ..reader }.run_one(request)).await;
-    let base_offset =
-        match replies.next().await.and_then(|reply| reply.ok()?.result).ok_or_else(errors::stopping)? {
-            ReplyResult::Produced(produced) => produced.base_offset,
-            ReplyResult::Error(error) => return Err(error),
-        };
+    let base_offset = match replies
+        .next()
+        .await
+        .and_then(|reply| reply.ok()?.result)
+        .ok_or_else(errors::stopping)?
+    {
+        ReplyResult::Produced(produced) => produced.base_offset,
+        ReplyResult::Error(error) => return Err(error),
+    };
     let (id, stages) = traced.await.map_err(|_| errors::stopping())?;
     let micros = |time: Duration| time.as_micros().try_into().unwrap_or(u64::MAX);
-    let stages = stages.into_iter().map(|TraceStage { name, node, from, up_to }| api::TraceStage {
-        name: name.to_owned(),
-        node: node.map(|node| node.0),
-        from_us: micros(from),
-        up_to_us: up_to.map(micros),
-    });
+    let stages = stages.into_iter().map(
+        |TraceStage {
+             name,
+             node,
+             from,
+             up_to,
+         }| api::TraceStage {
+            name: name.to_owned(),
+            node: node.map(|node| node.0),
+            from_us: micros(from),
+            up_to_us: up_to.map(micros),
+        },
+    );
     Ok(api::TraceProduceReply {
         error: None,
         trace_id: format!("{id:032x}"),
@@ -81,9 +100,24 @@ pub(crate) async fn at(
 ) -> Result<api::ProduceAtReply, api::Error> {
     let precondition = Precondition::NextOffset(Offset(request.expected_offset));
     let (reader, mut replies) = new_stream(broker, context);
-    Box::pin(ProduceReader { precondition, ..reader }.run_one(request.produce.unwrap_or_default())).await;
-    match replies.next().await.and_then(|reply| reply.ok()?.result).ok_or_else(errors::stopping)? {
-        ReplyResult::Produced(produced) => Ok(api::ProduceAtReply { error: None, produced: Some(produced) }),
+    Box::pin(
+        ProduceReader {
+            precondition,
+            ..reader
+        }
+        .run_one(request.produce.unwrap_or_default()),
+    )
+    .await;
+    match replies
+        .next()
+        .await
+        .and_then(|reply| reply.ok()?.result)
+        .ok_or_else(errors::stopping)?
+    {
+        ReplyResult::Produced(produced) => Ok(api::ProduceAtReply {
+            error: None,
+            produced: Some(produced),
+        }),
         ReplyResult::Error(error) => Err(error),
     }
 }
@@ -106,7 +140,14 @@ fn new_stream(broker: Arc<Broker>, context: Arc<RequestContext>) -> (ProduceRead
         trace: None,
         precondition: Precondition::None,
     };
-    (reader, Replies { decided: decided_here, refused: refused_here, in_flight_requests: flight })
+    (
+        reader,
+        Replies {
+            decided: decided_here,
+            refused: refused_here,
+            in_flight_requests: flight,
+        },
+    )
 }
 
 /// The state of a request that awaits its reply.
@@ -170,7 +211,9 @@ impl ProduceReader {
     async fn read(&mut self, mut requests: MessageReader) {
         let stop = self.broker.stop.clone();
         loop {
-            let Ok(place) = Arc::clone(&self.in_flight_permits).acquire_owned().await else { return };
+            let Ok(place) = Arc::clone(&self.in_flight_permits).acquire_owned().await else {
+                return;
+            };
             let request = tokio::select! {
                 request = requests.decode_next::<ProduceRequest>() => request,
                 () = stop.cancelled() => return,
@@ -223,7 +266,9 @@ impl ProduceReader {
             admitted.arrival.trace = self.trace.take();
         }
         let (broker, context) = (Arc::clone(&self.broker), Arc::clone(&self.context));
-        let for_bytes = broker.admission.charge(&context, QuotaKind::Produce, request.batch.len());
+        let for_bytes = broker
+            .admission
+            .charge(&context, QuotaKind::Produce, request.batch.len());
         broker.admission.throttle(for_bytes).await;
         broker
             .admission
@@ -231,13 +276,20 @@ impl ProduceReader {
             .map_err(errors::not_authorized)?;
         if !request.transactional_id.is_empty() {
             let id = Resource::transactional_id(&request.transactional_id);
-            broker.admission.require(&context, Operation::Write, id).map_err(errors::not_authorized)?;
+            broker
+                .admission
+                .require(&context, Operation::Write, id)
+                .map_err(errors::not_authorized)?;
         }
         broker
             .admission
             .metered(
                 &context,
-                std::pin::pin!(self.submit(request, (place, admitted), context.throttled + for_bytes)),
+                std::pin::pin!(self.submit(
+                    request,
+                    (place, admitted),
+                    context.throttled + for_bytes
+                )),
             )
             .await
     }
@@ -247,7 +299,10 @@ impl ProduceReader {
         self.broker.admission.count_error(&self.context);
         drop(
             self.refused
-                .send(Ok(ProduceReply { correlation_id, result: Some(ReplyResult::Error(error)) }))
+                .send(Ok(ProduceReply {
+                    correlation_id,
+                    result: Some(ReplyResult::Error(error)),
+                }))
                 .await,
         );
     }
@@ -268,29 +323,48 @@ impl ProduceReader {
             transactional_id,
             ..
         } = request;
-        let named = PartitionName { topic: &topic, partition };
+        let named = PartitionName {
+            topic: &topic,
+            partition,
+        };
         let internal = || errors::internal_topic(named.topic, "only brokers can write to it");
-        let missing = |missing| if is_internal(named.topic) { internal() } else { missing };
+        let missing = |missing| {
+            if is_internal(named.topic) {
+                internal()
+            } else {
+                missing
+            }
+        };
         let image = find_topic(&self.broker, named.topic).map_err(missing)?;
         let writable = Writable::of(&image).map_err(errors::read_only)?;
         let group = hosted_group(&self.broker, &image, named)?;
         let partitions = &self.broker.partitions;
         let mut budget = ScanBudget::new(&self.context);
-        let info =
-            self.broker.batches.check(writable, &bytes, &mut budget).await.map_err(|why| match why {
+        let info = self
+            .broker
+            .batches
+            .check(writable, &bytes, &mut budget)
+            .await
+            .map_err(|why| match why {
                 BatchRefusal::Invalid(found) => errors::batch(named, &found),
                 BatchRefusal::Undecided => errors::error(ErrorCode::Busy, SCHEMAS_UNDECIDED),
                 BatchRefusal::OverBudget => errors::error(ErrorCode::Busy, OVER_BUDGET),
             })?;
         let transactional = transactional::producer(named, &info, &transactional_id)?;
         if transactional.is_some() && self.precondition != Precondition::None {
-            let why =
-                "a transactional batch cannot have an expected offset: append it outside the transaction";
+            let why = "a transactional batch cannot have an expected offset: append it outside the transaction";
             return Err(errors::error(ErrorCode::InvalidRequest, why));
         }
-        let share = self.flow.take(self.broker.clock.monotonic(), bytes.len() as u64).await;
-        let kilobytes = u32::try_from(bytes.len().div_ceil(1024)).unwrap_or(u32::MAX).max(1);
-        let permit = Arc::clone(&self.broker.budgets.produce).acquire_many_owned(kilobytes).await;
+        let share = self
+            .flow
+            .take(self.broker.clock.monotonic(), bytes.len() as u64)
+            .await;
+        let kilobytes = u32::try_from(bytes.len().div_ceil(1024))
+            .unwrap_or(u32::MAX)
+            .max(1);
+        let permit = Arc::clone(&self.broker.budgets.produce)
+            .acquire_many_owned(kilobytes)
+            .await;
         let permit = permit.map_err(|_| errors::stopping())?;
         let deadline = self.broker.clock.after(match timeout_ms {
             0 => limits::PRODUCE_TIMEOUT,
@@ -298,23 +372,48 @@ impl ProduceReader {
         });
         let (tag, arrival) = (self.next_tag, held.1.arrival.clone());
         self.next_tag += 1;
-        let in_flight = InFlight { correlation_id, topic, partition, throttled, held };
+        let in_flight = InFlight {
+            correlation_id,
+            topic,
+            partition,
+            throttled,
+            held,
+        };
         self.in_flight_requests.lock().insert(tag, in_flight);
-        let sink = ReplySink::Stream { replies: self.decided.clone(), tag };
+        let sink = ReplySink::Stream {
+            replies: self.decided.clone(),
+            tag,
+        };
         let sink = ReplySink::Holding(Box::new(sink), Arc::new((permit, share)));
-        let append =
-            Append { group, bytes, info, durability, deadline, arrival, precondition: self.precondition };
+        let append = Append {
+            group,
+            bytes,
+            info,
+            durability,
+            deadline,
+            arrival,
+            precondition: self.precondition,
+        };
         if let Some(producer) = transactional {
-            let batch =
-                TransactionalAppend { id: transactional_id, producer, topic: image, partition, append, sink };
+            let batch = TransactionalAppend {
+                id: transactional_id,
+                producer,
+                topic: image,
+                partition,
+                append,
+                sink,
+            };
             self.spawn_admission(tag, batch);
             return Ok(());
         }
         self.admissions.wait_for(group).await;
-        partitions.append(writable, append, sink).await.map_err(|_| {
-            self.in_flight_requests.lock().remove(&tag);
-            errors::stopping()
-        })
+        partitions
+            .append(writable, append, sink)
+            .await
+            .map_err(|_| {
+                self.in_flight_requests.lock().remove(&tag);
+                errors::stopping()
+            })
     }
 }
 
@@ -326,7 +425,9 @@ fn durability(wanted: i32) -> Result<Durability, api::Error> {
         Ok(api::Durability::None) => Ok(Durability::None),
         Err(_) => Err(errors::error(
             ErrorCode::InvalidRequest,
-            format!("unknown durability {wanted}: use 0 (quorum), 1 (memory), 2 (leader) or 3 (none)"),
+            format!(
+                "unknown durability {wanted}: use 0 (quorum), 1 (memory), 2 (leader) or 3 (none)"
+            ),
         )),
     }
 }
@@ -342,21 +443,32 @@ pub(crate) struct Replies {
 impl Replies {
     fn reply(&self, tag: u64, answer: OutReply) -> Option<ProduceReply> {
         let in_flight = self.in_flight_requests.lock().remove(&tag)?;
-        let place = PartitionName { topic: &in_flight.topic, partition: in_flight.partition };
+        let place = PartitionName {
+            topic: &in_flight.topic,
+            partition: in_flight.partition,
+        };
         let result = match produced(answer) {
             Ok(produced) => ReplyResult::Produced(api::Produced {
                 base_offset: produced.base_offset.0,
                 term: produced.term.0,
                 durable_on: produced.durable_on.iter().map(|node| node.0).collect(),
                 duplicate: produced.duplicate,
-                throttle_ms: in_flight.throttled.as_micros().div_ceil(1000).try_into().unwrap_or(u32::MAX),
+                throttle_ms: in_flight
+                    .throttled
+                    .as_micros()
+                    .div_ceil(1000)
+                    .try_into()
+                    .unwrap_or(u32::MAX),
             }),
             Err(found) => {
                 in_flight.held.1.count_error();
                 ReplyResult::Error(errors::produce(place, &found))
             }
         };
-        Some(ProduceReply { correlation_id: in_flight.correlation_id, result: Some(result) })
+        Some(ProduceReply {
+            correlation_id: in_flight.correlation_id,
+            result: Some(result),
+        })
     }
 }
 
@@ -392,12 +504,19 @@ mod tests {
     fn default_durability_is_quorum() {
         let unsaid = api::ProduceRequest::default().durability;
         assert_eq!(durability(unsaid), Ok(Durability::Quorum));
-        assert_eq!(durability(api::Durability::Leader.into()), Ok(Durability::Leader));
+        assert_eq!(
+            durability(api::Durability::Leader.into()),
+            Ok(Durability::Leader)
+        );
         assert!(durability(9).is_err());
     }
 
     fn context() -> RequestContext {
-        RequestContext { api: "Produce", work: Work::Produce, ..RequestContext::anonymous(GRPC.into(), None) }
+        RequestContext {
+            api: "Produce",
+            work: Work::Produce,
+            ..RequestContext::anonymous(GRPC.into(), None)
+        }
     }
 
     #[tokio::test]
@@ -405,7 +524,10 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let broker = broker(directory.path());
         let mut context = Arc::new(context());
-        let admitted = broker.admission.admit(&mut context, broker.clock.monotonic()).unwrap();
+        let admitted = broker
+            .admission
+            .admit(&mut context, broker.clock.monotonic())
+            .unwrap();
         let (decided, decided_here) = mpsc::unbounded_channel();
         let (refused, refused_here) = mpsc::channel(limits::PRODUCE_IN_FLIGHT_MAX);
         // One request holds the stream's only permit, and is never answered.
@@ -432,12 +554,19 @@ mod tests {
             trace: None,
             precondition: Precondition::None,
         };
-        let replies = Replies { decided: decided_here, refused: refused_here, in_flight_requests: flight };
+        let replies = Replies {
+            decided: decided_here,
+            refused: refused_here,
+            in_flight_requests: flight,
+        };
         let mut reading = stepped(reader.run(requests));
         assert!(reading.poll().is_pending(), "the reader waits for a permit");
         assert_eq!(places.available_permits(), 0);
         drop(replies);
-        assert!(reading.poll().is_ready(), "the reader still waits after the client disconnected");
+        assert!(
+            reading.poll().is_ready(),
+            "the reader still waits after the client disconnected"
+        );
         drop(reading);
         assert_eq!(places.available_permits(), 1);
     }
@@ -451,7 +580,9 @@ mod tests {
 
     impl<F: Future<Output = ()>> Stepped<F> {
         fn poll(&mut self) -> Poll<()> {
-            self.0.as_mut().poll(&mut Context::from_waker(std::task::Waker::noop()))
+            self.0
+                .as_mut()
+                .poll(&mut Context::from_waker(std::task::Waker::noop()))
         }
     }
 }

@@ -43,7 +43,9 @@ impl Queues for QueueService {
         request: Request<pb::ShareGroupHeartbeatRequest>,
     ) -> Result<Response<pb::ShareGroupHeartbeatReply>, Status> {
         let context = self.authorize(&request)?;
-        Ok(respond_with_result(groups::heartbeat(&self.0, &context, request.into_inner()).await))
+        Ok(respond_with_result(
+            groups::heartbeat(&self.0, &context, request.into_inner()).await,
+        ))
     }
 
     async fn consume_queue(
@@ -52,7 +54,12 @@ impl Queues for QueueService {
     ) -> Result<Response<Self::ConsumeQueueStream>, Status> {
         let (context, requests) = (context(&request)?, ReaderExtension::take(&request)?);
         let (replies, receiver) = mpsc::channel(limits::QUEUE_REPLIES_QUEUED);
-        tokio::spawn(stream::serve(Arc::clone(&self.0), context, requests, replies));
+        tokio::spawn(stream::serve(
+            Arc::clone(&self.0),
+            context,
+            requests,
+            replies,
+        ));
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
 
@@ -60,7 +67,9 @@ impl Queues for QueueService {
         &self,
         request: Request<pb::ListShareGroupsRequest>,
     ) -> Result<Response<pb::ListShareGroupsReply>, Status> {
-        Ok(respond_with_result(groups::list(&self.0, &*context(&request)?).await))
+        Ok(respond_with_result(
+            groups::list(&self.0, &*context(&request)?).await,
+        ))
     }
 
     async fn describe_share_group(
@@ -68,7 +77,9 @@ impl Queues for QueueService {
         request: Request<pb::DescribeShareGroupRequest>,
     ) -> Result<Response<pb::DescribeShareGroupReply>, Status> {
         let context = self.authorize(&request)?;
-        Ok(respond_with_result(groups::describe(&self.0, &context, &request.get_ref().group).await))
+        Ok(respond_with_result(
+            groups::describe(&self.0, &context, &request.get_ref().group).await,
+        ))
     }
 
     async fn reset_share_group(
@@ -84,7 +95,9 @@ impl Queues for QueueService {
         request: Request<pb::DeleteShareGroupOffsetsRequest>,
     ) -> Result<Response<AdminReply>, Status> {
         self.authorize(&request)?;
-        Ok(done(groups::delete_offsets(&self.0, request.into_inner()).await))
+        Ok(done(
+            groups::delete_offsets(&self.0, request.into_inner()).await,
+        ))
     }
 
     async fn delete_share_group(
@@ -92,7 +105,13 @@ impl Queues for QueueService {
         request: Request<pb::DeleteShareGroupRequest>,
     ) -> Result<Response<AdminReply>, Status> {
         self.authorize(&request)?;
-        Ok(done(self.0.shares.delete(&request.get_ref().group).await.map_err(share_error)))
+        Ok(done(
+            self.0
+                .shares
+                .delete(&request.get_ref().group)
+                .await
+                .map_err(share_error),
+        ))
     }
 
     async fn describe_group_configs(
@@ -100,7 +119,10 @@ impl Queues for QueueService {
         request: Request<pb::DescribeGroupConfigsRequest>,
     ) -> Result<Response<pb::DescribeGroupConfigsReply>, Status> {
         self.authorize(&request)?;
-        Ok(Response::new(groups::describe_configs(&self.0, &request.get_ref().group)))
+        Ok(Response::new(groups::describe_configs(
+            &self.0,
+            &request.get_ref().group,
+        )))
     }
 
     async fn alter_group_configs(
@@ -108,15 +130,23 @@ impl Queues for QueueService {
         request: Request<pb::AlterGroupConfigsRequest>,
     ) -> Result<Response<AdminReply>, Status> {
         self.authorize(&request)?;
-        Ok(done(groups::alter_configs(&self.0, request.into_inner()).await))
+        Ok(done(
+            groups::alter_configs(&self.0, request.into_inner()).await,
+        ))
     }
 }
 
 impl QueueService {
     /// Checks the permissions on every resource that the request names, and returns the request's context.
-    fn authorize(&self, request: &Request<impl RequiresPermissions>) -> Result<Arc<RequestContext>, Status> {
+    fn authorize(
+        &self,
+        request: &Request<impl RequiresPermissions>,
+    ) -> Result<Arc<RequestContext>, Status> {
         let context = context(request)?;
-        request.get_ref().check_permissions(&self.0, &context).map_err(errors::denial_status)?;
+        request
+            .get_ref()
+            .check_permissions(&self.0, &context)
+            .map_err(errors::denial_status)?;
         Ok(context)
     }
 }
@@ -131,11 +161,14 @@ fn share_error(failure: Failure) -> Error {
         Code::UnknownTopicOrPartition | Code::UnknownTopicId => ErrorCode::UnknownTopicOrPartition,
         Code::NotLeaderOrFollower | Code::FencedStateEpoch => ErrorCode::NotLeader,
         // The coordinator may have appended the request's record before it lost its leadership.
-        Code::RequestTimedOut | Code::CoordinatorNotAvailable | Code::NotCoordinator => ErrorCode::TimedOut,
-        Code::CoordinatorLoadInProgress => ErrorCode::Busy,
-        Code::InvalidGroupId | Code::InvalidRequest | Code::UnsupportedVersion | Code::Unspecified => {
-            ErrorCode::InvalidRequest
+        Code::RequestTimedOut | Code::CoordinatorNotAvailable | Code::NotCoordinator => {
+            ErrorCode::TimedOut
         }
+        Code::CoordinatorLoadInProgress => ErrorCode::Busy,
+        Code::InvalidGroupId
+        | Code::InvalidRequest
+        | Code::UnsupportedVersion
+        | Code::Unspecified => ErrorCode::InvalidRequest,
         Code::UnknownMemberId => ErrorCode::UnknownMember,
         Code::FencedMemberEpoch => ErrorCode::FencedMemberEpoch,
         Code::NonEmptyGroup => ErrorCode::GroupNotEmpty,
@@ -184,7 +217,8 @@ mod tests {
     #[test]
     fn method_table_matches_the_proto_file() {
         let lines = include_str!("../../../proto/proto/queues.proto").lines();
-        let described = lines.filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
+        let described =
+            lines.filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
         assert!(described.eq(METHODS.iter().map(|(name, ..)| *name)));
     }
 }

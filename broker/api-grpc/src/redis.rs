@@ -32,8 +32,8 @@ pub struct RedisService(Arc<Broker>);
 
 /// Returns the service, behind the checks that every gRPC request passes.
 pub fn service(broker: &Arc<Broker>) -> GatedService<RedisTablesServer<RedisService>> {
-    let server =
-        RedisTablesServer::new(RedisService(Arc::clone(broker))).max_decoding_message_size(REQUEST_BYTES_MAX);
+    let server = RedisTablesServer::new(RedisService(Arc::clone(broker)))
+        .max_decoding_message_size(REQUEST_BYTES_MAX);
     GatedService::for_redis(server, Arc::clone(broker))
 }
 
@@ -46,15 +46,18 @@ impl RedisTables for RedisService {
         let (context, mut table) = self.open(&request, Operation::Describe)?;
         let (mut pipeline, [reads, writes]) = parse(&request.get_ref().commands, &table)?;
         let admission = &self.0.admission;
-        for (operation, _) in
-            [(Operation::Read, reads), (Operation::Write, writes)].into_iter().filter(|it| it.1)
+        for (operation, _) in [(Operation::Read, reads), (Operation::Write, writes)]
+            .into_iter()
+            .filter(|it| it.1)
         {
             admission
                 .require(&context, operation, Resource::topic(&table.topic.name))
                 .map_err(denial_status)?;
         }
         if writes {
-            admission.throttle(admission.charge(&context, QuotaKind::Produce, pipeline.bytes())).await;
+            admission
+                .throttle(admission.charge(&context, QuotaKind::Produce, pipeline.bytes()))
+                .await;
         }
         let mut replies = Vec::new();
         while !pipeline.is_empty() {
@@ -69,8 +72,12 @@ impl RedisTables for RedisService {
                 None => self.0.tables.advance(&mut table, &mut pipeline, &|_| true).await,
             }
         }
-        admission.throttle(admission.charge(&context, QuotaKind::Fetch, replies.len())).await;
-        Ok(Response::new(ExecuteReply { replies: replies.into() }))
+        admission
+            .throttle(admission.charge(&context, QuotaKind::Fetch, replies.len()))
+            .await;
+        Ok(Response::new(ExecuteReply {
+            replies: replies.into(),
+        }))
     }
 
     async fn describe_regions(
@@ -78,25 +85,47 @@ impl RedisTables for RedisService {
         request: Request<DescribeRequest>,
     ) -> Result<Response<DescribeReply>, Status> {
         let (context, table) = self.open(&request, Operation::Describe)?;
-        let (tables, deadline) = (&self.0.tables, self.0.clock.no_later_than(context.deadline, USAGE_WAIT));
+        let (tables, deadline) = (
+            &self.0.tables,
+            self.0.clock.no_later_than(context.deadline, USAGE_WAIT),
+        );
         let regions = table.map.regions();
-        let usages =
-            join_all(regions.iter().map(|it| tables.region_usage(table.partition(it.partition), deadline)))
-                .await;
+        let usages = join_all(
+            regions
+                .iter()
+                .map(|it| tables.region_usage(table.partition(it.partition), deadline)),
+        )
+        .await;
         let regions = regions.iter().zip(usages).map(|(region, usage)| Region {
             partition: region.partition.0,
             slots: Some(slots_message(&region.slots)),
-            leader: tables.leader(table.partition(region.partition).group).map(NodeId::get),
+            leader: tables
+                .leader(table.partition(region.partition).group)
+                .map(NodeId::get),
             usage,
-            splitting_at: table.map.split_of(region.partition).map(|split| split.slots.start.into()),
+            splitting_at: table
+                .map
+                .split_of(region.partition)
+                .map(|split| split.slots.start.into()),
         });
-        Ok(Response::new(DescribeReply { is_sharded: table.is_sharded, regions: regions.collect() }))
+        Ok(Response::new(DescribeReply {
+            is_sharded: table.is_sharded,
+            regions: regions.collect(),
+        }))
     }
 
-    async fn split_region(&self, request: Request<SplitRequest>) -> Result<Response<SplitReply>, Status> {
+    async fn split_region(
+        &self,
+        request: Request<SplitRequest>,
+    ) -> Result<Response<SplitReply>, Status> {
         let (context, table) = self.open(&request, Operation::Alter)?;
         let slot = u16::try_from(request.get_ref().slot).unwrap_or(u16::MAX);
-        match self.0.tables.begin_split(&table.topic, slot, context.deadline).await {
+        match self
+            .0
+            .tables
+            .begin_split(&table.topic, slot, context.deadline)
+            .await
+        {
             Ok(()) => Ok(Response::new(SplitReply {})),
             Err(refused) if refused.is_retriable() => Err(Status::unavailable(refused.text)),
             Err(refused) => Err(Status::failed_precondition(refused.text)),
@@ -111,16 +140,27 @@ impl RedisService {
         request: &Request<T>,
         operation: Operation,
     ) -> Result<(Arc<RequestContext>, Arc<RedisTable>), Status> {
-        let (context, name) =
-            (context(request)?, request.metadata().get(TABLE_HEADER).and_then(|it| it.to_str().ok()));
+        let (context, name) = (
+            context(request)?,
+            request
+                .metadata()
+                .get(TABLE_HEADER)
+                .and_then(|it| it.to_str().ok()),
+        );
         let name = name.ok_or_else(|| {
             Status::invalid_argument(format!(
                 "the request names no Redis table: set the header {TABLE_HEADER}"
             ))
         })?;
-        self.0.admission.require(&context, operation, Resource::topic(name)).map_err(denial_status)?;
+        self.0
+            .admission
+            .require(&context, operation, Resource::topic(name))
+            .map_err(denial_status)?;
         let table = self.0.tables.redis_table(name, None);
-        Ok((context, table.map_err(|error| of_opening(name, TableKind::Redis, error))?))
+        Ok((
+            context,
+            table.map_err(|error| of_opening(name, TableKind::Redis, error))?,
+        ))
     }
 }
 
@@ -130,10 +170,13 @@ fn parse(mut encoded: &[u8], table: &RedisTable) -> Result<(Pipeline, [bool; 2])
         (Pipeline::default(), Vec::new(), false, false);
     while !encoded.is_empty() {
         if pipeline.len() >= COMMANDS_MAX {
-            return Err(Status::invalid_argument("the request has more than 10,000 commands: split it"));
+            return Err(Status::invalid_argument(
+                "the request has more than 10,000 commands: split it",
+            ));
         }
-        let rest = split_command(encoded, &mut arguments)
-            .ok_or_else(|| Status::invalid_argument("a command in the request is not a valid RESP array"))?;
+        let rest = split_command(encoded, &mut arguments).ok_or_else(|| {
+            Status::invalid_argument("a command in the request is not a valid RESP array")
+        })?;
         let known = arguments.first().and_then(|name| commands::find(name));
         let command = known.filter(|it| it.accepts(arguments.len()));
         match command.map(|command| (command.access_for(&arguments), table.route(command, &arguments))) {

@@ -9,8 +9,8 @@ use raftline_proto::time::Monotonic;
 use raftline_schemas::Language;
 use raftline_services::request::RequestContext;
 use raftline_services::schemas::{
-    Compatibility, Deleted, Deletion, Details, Mode, RegisteredSchema, SchemaDraft, SchemaRefusal, Settings,
-    WhichVersion, find, has_prefix, normal_name, settings, subject_name, versions,
+    Compatibility, Deleted, Deletion, Details, Mode, RegisteredSchema, SchemaDraft, SchemaRefusal,
+    Settings, WhichVersion, find, has_prefix, normal_name, settings, subject_name, versions,
 };
 use std::sync::Arc;
 
@@ -60,7 +60,8 @@ fn schema_error(found: SchemaRefusal) -> Error {
                 errors::display_name(subject)
             )
         }
-        SchemaRefusal::SubjectNotDeleted(subject) | SchemaRefusal::VersionNotDeleted(subject, _) => {
+        SchemaRefusal::SubjectNotDeleted(subject)
+        | SchemaRefusal::VersionNotDeleted(subject, _) => {
             format!(
                 "`{}` must be soft-deleted before it can be deleted permanently. First run the same `raftline \
                  schema delete` command without --permanent",
@@ -79,9 +80,15 @@ pub(crate) async fn register_schema(
 ) -> Result<pb::RegisterSchemaReply, Error> {
     let subject = subject_name(&request.subject).map_err(schema_error)?;
     let draft = draft(request.schema)?;
-    let registered =
-        broker.schemas.register(subject, draft, request.normalize, deadline).await.map_err(schema_error)?;
-    Ok(pb::RegisterSchemaReply { registered: Some(encode_registered(&registered)), error: None })
+    let registered = broker
+        .schemas
+        .register(subject, draft, request.normalize, deadline)
+        .await
+        .map_err(schema_error)?;
+    Ok(pb::RegisterSchemaReply {
+        registered: Some(encode_registered(&registered)),
+        error: None,
+    })
 }
 
 pub(crate) async fn check_schema(
@@ -90,13 +97,18 @@ pub(crate) async fn check_schema(
     deadline: Deadline,
 ) -> Result<pb::CheckSchemaReply, Error> {
     let subject = subject_name(&request.subject).map_err(schema_error)?;
-    let beside = Some(request.version).filter(|version| *version > 0).map(WhichVersion::Number);
+    let beside = Some(request.version)
+        .filter(|version| *version > 0)
+        .map(WhichVersion::Number);
     let misfits = broker
         .schemas
         .check(subject, draft(request.schema)?, beside, deadline)
         .await
         .map_err(schema_error)?;
-    Ok(pb::CheckSchemaReply { misfits, error: None })
+    Ok(pb::CheckSchemaReply {
+        misfits,
+        error: None,
+    })
 }
 
 pub(crate) async fn get_schema(
@@ -107,27 +119,47 @@ pub(crate) async fn get_schema(
     let deadline = context.deadline;
     let schema = match request.id {
         0 => {
-            let image = broker.schemas.current(deadline).await.map_err(schema_error)?;
+            let image = broker
+                .schemas
+                .current(deadline)
+                .await
+                .map_err(schema_error)?;
             let deleted = deleted(request.deleted);
             let which = match request.version {
                 0 => WhichVersion::Latest,
                 version => WhichVersion::Number(version),
             };
             encode_registered(
-                &find(&image.schemas, normal_name(&request.subject), which, deleted).map_err(schema_error)?,
+                &find(
+                    &image.schemas,
+                    normal_name(&request.subject),
+                    which,
+                    deleted,
+                )
+                .map_err(schema_error)?,
             )
         }
         id => {
-            let (schema, within) =
-                broker.schemas.by_id(None, SchemaId(id), deadline).await.map_err(schema_error)?;
+            let (schema, within) = broker
+                .schemas
+                .by_id(None, SchemaId(id), deadline)
+                .await
+                .map_err(schema_error)?;
             broker
                 .admission
                 .require_schema(context, [(&*within, SchemaId(id))])
                 .map_err(errors::not_authorized)?;
-            pb::RegisteredSchema { id, schema: Some(text(&schema)), ..pb::RegisteredSchema::default() }
+            pb::RegisteredSchema {
+                id,
+                schema: Some(text(&schema)),
+                ..pb::RegisteredSchema::default()
+            }
         }
     };
-    Ok(pb::GetSchemaReply { schema: Some(schema), error: None })
+    Ok(pb::GetSchemaReply {
+        schema: Some(schema),
+        error: None,
+    })
 }
 
 pub(crate) async fn list_subjects(
@@ -135,15 +167,25 @@ pub(crate) async fn list_subjects(
     context: &RequestContext,
     request: pb::ListSubjectsRequest,
 ) -> Result<pb::ListSubjectsReply, Error> {
-    let image = broker.schemas.current(context.deadline).await.map_err(schema_error)?;
+    let image = broker
+        .schemas
+        .current(context.deadline)
+        .await
+        .map_err(schema_error)?;
     let subjects = image.schemas.subjects("").filter(|(name, _)| {
         has_prefix(name, &request.prefix) && broker.admission.may_see_subject(context, name)
     });
     let subjects = subjects.filter_map(|(name, _)| {
         let versions = versions(&image.schemas, name, deleted(request.deleted)).ok()?;
-        Some(pb::SubjectInfo { name: name.to_string(), versions: versions.into_keys().collect() })
+        Some(pb::SubjectInfo {
+            name: name.to_string(),
+            versions: versions.into_keys().collect(),
+        })
     });
-    Ok(pb::ListSubjectsReply { subjects: subjects.collect(), error: None })
+    Ok(pb::ListSubjectsReply {
+        subjects: subjects.collect(),
+        error: None,
+    })
 }
 
 pub(crate) async fn delete_schema(
@@ -151,14 +193,23 @@ pub(crate) async fn delete_schema(
     request: pb::DeleteSchemaRequest,
     deadline: Deadline,
 ) -> Result<pb::DeleteSchemaReply, Error> {
-    let deletion = if request.permanent { Deletion::Permanent } else { Deletion::Soft };
-    let which = Some(request.version).filter(|version| *version > 0).map(WhichVersion::Number);
+    let deletion = if request.permanent {
+        Deletion::Permanent
+    } else {
+        Deletion::Soft
+    };
+    let which = Some(request.version)
+        .filter(|version| *version > 0)
+        .map(WhichVersion::Number);
     let versions = broker
         .schemas
         .delete(normal_name(&request.subject), which, deletion, deadline)
         .await
         .map_err(schema_error)?;
-    Ok(pb::DeleteSchemaReply { versions, error: None })
+    Ok(pb::DeleteSchemaReply {
+        versions,
+        error: None,
+    })
 }
 
 pub(crate) async fn describe_subject(
@@ -166,7 +217,11 @@ pub(crate) async fn describe_subject(
     request: pb::DescribeSubjectRequest,
     deadline: Deadline,
 ) -> Result<pb::DescribeSubjectReply, Error> {
-    let image = broker.schemas.current(deadline).await.map_err(schema_error)?;
+    let image = broker
+        .schemas
+        .current(deadline)
+        .await
+        .map_err(schema_error)?;
     let (schemas, scope) = (&image.schemas, normal_name(&request.subject));
     Ok(pb::DescribeSubjectReply {
         compatibility: settings::compatibility(schemas, scope).name().to_owned(),
@@ -184,7 +239,10 @@ pub(crate) async fn alter_subject(
 ) -> Result<pb::AdminReply, Error> {
     let (schemas, scope) = (&broker.schemas, normal_name(&request.subject));
     let invalid = |what, name: &str, known| {
-        let text = format!("unknown {what} `{}`: choose one of {known}", errors::display_name(name));
+        let text = format!(
+            "unknown {what} `{}`: choose one of {known}",
+            errors::display_name(name)
+        );
         errors::error(ErrorCode::InvalidRequest, text)
     };
     let compatibility = match request.compatibility.as_str() {
@@ -202,30 +260,50 @@ pub(crate) async fn alter_subject(
         schemas
             .configure(
                 scope,
-                settings::NewSettings { compatibility: Some(compatibility), ..Default::default() },
+                settings::NewSettings {
+                    compatibility: Some(compatibility),
+                    ..Default::default()
+                },
                 deadline,
             )
             .await
             .map_err(schema_error)?;
     }
     if let Some(mode) = mode {
-        schemas.set_mode(scope, mode, request.force, deadline).await.map_err(schema_error)?;
+        schemas
+            .set_mode(scope, mode, request.force, deadline)
+            .await
+            .map_err(schema_error)?;
     }
     if request.reset_compatibility {
-        schemas.reset(scope, Settings::Compatibility, deadline).await.map_err(schema_error)?;
+        schemas
+            .reset(scope, Settings::Compatibility, deadline)
+            .await
+            .map_err(schema_error)?;
     }
     if request.reset_mode {
-        schemas.reset(scope, Settings::Mode, deadline).await.map_err(schema_error)?;
+        schemas
+            .reset(scope, Settings::Mode, deadline)
+            .await
+            .map_err(schema_error)?;
     }
     Ok(pb::AdminReply { error: None })
 }
 
 const fn deleted(is_included: bool) -> Deleted {
-    if is_included { Deleted::Included } else { Deleted::Excluded }
+    if is_included {
+        Deleted::Included
+    } else {
+        Deleted::Excluded
+    }
 }
 
 fn draft(sent: Option<pb::SchemaText>) -> Result<SchemaDraft, Error> {
-    let pb::SchemaText { language, text, references } = sent.unwrap_or_default();
+    let pb::SchemaText {
+        language,
+        text,
+        references,
+    } = sent.unwrap_or_default();
     let language = match language.as_str() {
         "" => Language::Avro,
         name => Language::named(name).ok_or_else(|| {
@@ -236,21 +314,53 @@ fn draft(sent: Option<pb::SchemaText>) -> Result<SchemaDraft, Error> {
             errors::error(ErrorCode::InvalidRequest, text)
         })?,
     };
-    let reference =
-        |pb::SchemaReference { name, subject, version }| SchemaReference { name, subject, version };
+    let reference = |pb::SchemaReference {
+                         name,
+                         subject,
+                         version,
+                     }| SchemaReference {
+        name,
+        subject,
+        version,
+    };
     let references = references.into_iter().map(reference).collect();
-    Ok(SchemaDraft { language, text, references, details: Details::default(), id: None, version: None })
+    Ok(SchemaDraft {
+        language,
+        text,
+        references,
+        details: Details::default(),
+        id: None,
+        version: None,
+    })
 }
 
 fn encode_registered(registered: &RegisteredSchema) -> pb::RegisteredSchema {
-    let RegisteredSchema { subject, version, id, schema } = registered;
-    pb::RegisteredSchema { subject: subject.clone(), version: *version, id: id.0, schema: Some(text(schema)) }
+    let RegisteredSchema {
+        subject,
+        version,
+        id,
+        schema,
+    } = registered;
+    pb::RegisteredSchema {
+        subject: subject.clone(),
+        version: *version,
+        id: id.0,
+        schema: Some(text(schema)),
+    }
 }
 
 fn text(schema: &Arc<Schema>) -> pb::SchemaText {
     let reference = |reference: &SchemaReference| {
-        let SchemaReference { name, subject, version } = reference.clone();
-        pb::SchemaReference { name, subject, version }
+        let SchemaReference {
+            name,
+            subject,
+            version,
+        } = reference.clone();
+        pb::SchemaReference {
+            name,
+            subject,
+            version,
+        }
     };
     pb::SchemaText {
         language: schema.language.clone(),

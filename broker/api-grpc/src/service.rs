@@ -6,8 +6,8 @@ use crate::message_reader::ReaderExtension;
 use crate::middleware::{self, context};
 use crate::permissions::RequiresPermissions;
 use crate::{
-    ReplyStream, access, admin, deletion, diagnostics, fetch, groups, metadata, produce, schemas, status,
-    transaction_admin, transactions,
+    ReplyStream, access, admin, deletion, diagnostics, fetch, groups, metadata, produce, schemas,
+    status, transaction_admin, transactions,
 };
 use raftline_peer::forwarding::{CLIENT_HOST, FORWARDED_HEADER};
 use raftline_proto::api as pb;
@@ -33,7 +33,11 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<Streaming<pb::ProduceRequest>>,
     ) -> Result<Response<Self::ProduceStream>, Status> {
         let context = context(&request)?;
-        let replies = produce::serve(Arc::clone(&self.0), context, ReaderExtension::take(&request)?);
+        let replies = produce::serve(
+            Arc::clone(&self.0),
+            context,
+            ReaderExtension::take(&request)?,
+        );
         Ok(Response::new(Box::pin(replies)))
     }
 
@@ -51,11 +55,19 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::ProduceAtRequest>,
     ) -> Result<Response<pb::ProduceAtReply>, Status> {
-        let produced = produce::at(Arc::clone(&self.0), context(&request)?, request.into_inner()).await;
+        let produced = produce::at(
+            Arc::clone(&self.0),
+            context(&request)?,
+            request.into_inner(),
+        )
+        .await;
         Ok(Response::new(produced.unwrap_or_else(ErrorReply::refused)))
     }
 
-    async fn fetch(&self, request: Request<pb::FetchRequest>) -> Result<Response<pb::FetchReply>, Status> {
+    async fn fetch(
+        &self,
+        request: Request<pb::FetchRequest>,
+    ) -> Result<Response<pb::FetchReply>, Status> {
         let (sender, body) = FetchBody::channel();
         let context = self.authorize(&request)?;
         drop(sender.try_send(fetch::fetch(&self.0, &context, request.into_inner()).await));
@@ -68,7 +80,12 @@ impl pb::broker_server::Broker for BrokerService {
     ) -> Result<Response<Self::SubscribeStream>, Status> {
         let (sender, body) = FetchBody::channel();
         let context = context(&request)?;
-        tokio::spawn(fetch::subscribe(Arc::clone(&self.0), context, request.into_inner(), sender));
+        tokio::spawn(fetch::subscribe(
+            Arc::clone(&self.0),
+            context,
+            request.into_inner(),
+            sender,
+        ));
         Ok(body.respond(tokio_stream::empty()))
     }
 
@@ -77,7 +94,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::ListOffsetRequest>,
     ) -> Result<Response<pb::ListOffsetReply>, Status> {
         self.authorize(&request)?;
-        Ok(respond(fetch::list_offset(&self.0, request.into_inner()).await))
+        Ok(respond(
+            fetch::list_offset(&self.0, request.into_inner()).await,
+        ))
     }
 
     async fn delete_records(
@@ -85,7 +104,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::DeleteRecordsRequest>,
     ) -> Result<Response<pb::DeleteRecordsReply>, Status> {
         let deadline = self.authorize(&request)?.deadline;
-        Ok(respond_with_result(deletion::delete_records(&self.0, request.into_inner(), deadline).await))
+        Ok(respond_with_result(
+            deletion::delete_records(&self.0, request.into_inner(), deadline).await,
+        ))
     }
 
     async fn metadata(
@@ -98,7 +119,10 @@ impl pb::broker_server::Broker for BrokerService {
         let asked = async move {
             broker
                 .admission
-                .serve(&context, std::pin::pin!(metadata::metadata(&broker, &context, request.into_inner())))
+                .serve(
+                    &context,
+                    std::pin::pin!(metadata::metadata(&broker, &context, request.into_inner())),
+                )
                 .await
         };
         let told = tokio::spawn(asked).await;
@@ -132,7 +156,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::CreateTopicRequest>,
     ) -> Result<Response<pb::CreateTopicReply>, Status> {
         let deadline = self.authorize(&request)?.deadline;
-        Ok(respond(admin::create_topic(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(
+            admin::create_topic(&self.0, request.into_inner(), deadline).await,
+        ))
     }
 
     async fn delete_topic(
@@ -140,7 +166,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::DeleteTopicRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let deadline = self.authorize(&request)?.deadline;
-        Ok(respond(admin::delete_topic(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(
+            admin::delete_topic(&self.0, request.into_inner(), deadline).await,
+        ))
     }
 
     async fn alter_topic(
@@ -148,7 +176,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::AlterTopicRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let deadline = self.authorize(&request)?.deadline;
-        Ok(respond(admin::alter_topic(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(
+            admin::alter_topic(&self.0, request.into_inner(), deadline).await,
+        ))
     }
 
     async fn add_partitions(
@@ -156,7 +186,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::AddPartitionsRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let deadline = self.authorize(&request)?.deadline;
-        Ok(respond(admin::add_partitions(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(
+            admin::add_partitions(&self.0, request.into_inner(), deadline).await,
+        ))
     }
 
     async fn move_partition(
@@ -164,7 +196,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::MovePartitionRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let deadline = context(&request)?.deadline;
-        Ok(respond(admin::move_partition(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(
+            admin::move_partition(&self.0, request.into_inner(), deadline).await,
+        ))
     }
 
     async fn describe_topic(
@@ -172,14 +206,20 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::DescribeTopicRequest>,
     ) -> Result<Response<pb::DescribeTopicReply>, Status> {
         let context = self.authorize(&request)?;
-        Ok(respond(metadata::describe_topic(&self.0, &context, &request.into_inner())))
+        Ok(respond(metadata::describe_topic(
+            &self.0,
+            &context,
+            &request.into_inner(),
+        )))
     }
 
     async fn node_status(
         &self,
         request: Request<pb::NodeStatusRequest>,
     ) -> Result<Response<pb::NodeStatusReply>, Status> {
-        Ok(Response::new(status::node_status(&self.0, request.into_inner()).await))
+        Ok(Response::new(
+            status::node_status(&self.0, request.into_inner()).await,
+        ))
     }
 
     async fn read_metrics(
@@ -219,14 +259,18 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::SetLogLevelRequest>,
     ) -> Result<Response<pb::LogLevelReply>, Status> {
-        Ok(respond_with_result(diagnostics::set_log_level(&self.0, request.into_inner()).await))
+        Ok(respond_with_result(
+            diagnostics::set_log_level(&self.0, request.into_inner()).await,
+        ))
     }
 
     async fn transfer(
         &self,
         request: Request<pb::TransferRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
-        Ok(respond(status::transfer(&self.0, request.into_inner()).await))
+        Ok(respond(
+            status::transfer(&self.0, request.into_inner()).await,
+        ))
     }
 
     async fn finalize_upgrade(
@@ -234,7 +278,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::FinalizeUpgradeRequest>,
     ) -> Result<Response<pb::FinalizeUpgradeReply>, Status> {
         let deadline = context(&request)?.deadline;
-        Ok(respond(admin::finalize_upgrade(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(
+            admin::finalize_upgrade(&self.0, request.into_inner(), deadline).await,
+        ))
     }
 
     async fn remove_broker(
@@ -242,7 +288,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::RemoveBrokerRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let deadline = context(&request)?.deadline;
-        Ok(respond(admin::remove_broker(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(
+            admin::remove_broker(&self.0, request.into_inner(), deadline).await,
+        ))
     }
 
     async fn count_voters(
@@ -250,7 +298,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::CountVotersRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let deadline = context(&request)?.deadline;
-        Ok(respond(admin::count_voters(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(
+            admin::count_voters(&self.0, request.into_inner(), deadline).await,
+        ))
     }
 
     async fn cordon_broker(
@@ -258,7 +308,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::CordonBrokerRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let deadline = context(&request)?.deadline;
-        Ok(respond(admin::cordon_broker(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(
+            admin::cordon_broker(&self.0, request.into_inner(), deadline).await,
+        ))
     }
 
     async fn prioritize_broker(
@@ -266,7 +318,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::PrioritizeBrokerRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let deadline = context(&request)?.deadline;
-        Ok(respond(admin::prioritize_broker(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(
+            admin::prioritize_broker(&self.0, request.into_inner(), deadline).await,
+        ))
     }
 
     async fn recover_metadata(
@@ -274,7 +328,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::RecoverMetadataRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let deadline = context(&request)?.deadline;
-        Ok(respond(admin::recover_metadata(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(
+            admin::recover_metadata(&self.0, request.into_inner(), deadline).await,
+        ))
     }
 
     async fn recover_partition(
@@ -282,7 +338,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::RecoverPartitionRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let deadline = context(&request)?.deadline;
-        Ok(respond(admin::recover_partition(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(
+            admin::recover_partition(&self.0, request.into_inner(), deadline).await,
+        ))
     }
 
     async fn snapshot_metadata(
@@ -290,7 +348,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::SnapshotMetadataRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let deadline = context(&request)?.deadline;
-        Ok(respond(admin::snapshot_metadata(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(
+            admin::snapshot_metadata(&self.0, request.into_inner(), deadline).await,
+        ))
     }
 
     async fn trust_clock(
@@ -298,7 +358,9 @@ impl pb::broker_server::Broker for BrokerService {
         _: Request<pb::TrustClockRequest>,
     ) -> Result<Response<pb::TrustClockReply>, Status> {
         let wall = self.0.clock_trust.restore().await;
-        Ok(Response::new(pb::TrustClockReply { wall_time_ms: wall.0 }))
+        Ok(Response::new(pb::TrustClockReply {
+            wall_time_ms: wall.0,
+        }))
     }
 
     async fn list_consumer_groups(
@@ -308,7 +370,9 @@ impl pb::broker_server::Broker for BrokerService {
         let context = context(&request)?;
         // A broker of an older version collects the lists of all brokers itself.
         let here_only = self.is_forwarded(&request);
-        Ok(respond(groups::list(&self.0, &context, request.into_inner(), here_only).await))
+        Ok(respond(
+            groups::list(&self.0, &context, request.into_inner(), here_only).await,
+        ))
     }
 
     async fn describe_consumer_group(
@@ -337,7 +401,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::HoldHeartbeatRequest>,
     ) -> Result<Response<pb::HoldHeartbeatReply>, Status> {
         let context = self.authorize(&request)?;
-        Ok(respond_with_result(groups::hold_heartbeat(&self.0, &context, request.into_inner()).await))
+        Ok(respond_with_result(
+            groups::hold_heartbeat(&self.0, &context, request.into_inner()).await,
+        ))
     }
 
     async fn commit_offsets(
@@ -345,7 +411,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::CommitOffsetsRequest>,
     ) -> Result<Response<pb::CommitOffsetsReply>, Status> {
         let context = self.authorize(&request)?;
-        Ok(respond_with_result(groups::commit_offsets(&self.0, &context, request.into_inner()).await))
+        Ok(respond_with_result(
+            groups::commit_offsets(&self.0, &context, request.into_inner()).await,
+        ))
     }
 
     async fn fetch_offsets(
@@ -353,7 +421,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::FetchOffsetsRequest>,
     ) -> Result<Response<pb::FetchOffsetsReply>, Status> {
         let context = self.authorize(&request)?;
-        Ok(respond_with_result(groups::fetch_offsets(&self.0, &context, request.into_inner()).await))
+        Ok(respond_with_result(
+            groups::fetch_offsets(&self.0, &context, request.into_inner()).await,
+        ))
     }
 
     async fn delete_offsets(
@@ -361,7 +431,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::DeleteOffsetsRequest>,
     ) -> Result<Response<pb::DeleteOffsetsReply>, Status> {
         let context = self.authorize(&request)?;
-        Ok(respond_with_result(groups::delete_offsets(&self.0, &context, request.into_inner()).await))
+        Ok(respond_with_result(
+            groups::delete_offsets(&self.0, &context, request.into_inner()).await,
+        ))
     }
 
     async fn delete_consumer_group(
@@ -369,7 +441,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::DeleteConsumerGroupRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let context = self.authorize(&request)?;
-        Ok(respond_with_result(groups::delete_consumer_group(&self.0, &context, request.into_inner()).await))
+        Ok(respond_with_result(
+            groups::delete_consumer_group(&self.0, &context, request.into_inner()).await,
+        ))
     }
 
     async fn init_transactions(
@@ -377,7 +451,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::InitTransactionsRequest>,
     ) -> Result<Response<pb::TransactionReply>, Status> {
         self.authorize(&request)?;
-        Ok(respond_with_result(transactions::init(&self.0, request.into_inner()).await))
+        Ok(respond_with_result(
+            transactions::init(&self.0, request.into_inner()).await,
+        ))
     }
 
     async fn commit_transaction_offsets(
@@ -385,7 +461,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::CommitTransactionOffsetsRequest>,
     ) -> Result<Response<pb::CommitOffsetsReply>, Status> {
         let context = self.authorize(&request)?;
-        Ok(respond_with_result(transactions::commit_offsets(&self.0, &context, request.into_inner()).await))
+        Ok(respond_with_result(
+            transactions::commit_offsets(&self.0, &context, request.into_inner()).await,
+        ))
     }
 
     async fn end_transaction(
@@ -393,7 +471,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::EndTransactionRequest>,
     ) -> Result<Response<pb::TransactionReply>, Status> {
         self.authorize(&request)?;
-        Ok(respond_with_result(transactions::end(&self.0, request.into_inner()).await))
+        Ok(respond_with_result(
+            transactions::end(&self.0, request.into_inner()).await,
+        ))
     }
 
     async fn list_transactions(
@@ -401,7 +481,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::ListTransactionsRequest>,
     ) -> Result<Response<pb::ListTransactionsReply>, Status> {
         let context = context(&request)?;
-        Ok(respond_with_result(transaction_admin::list(&self.0, &context, request.into_inner()).await))
+        Ok(respond_with_result(
+            transaction_admin::list(&self.0, &context, request.into_inner()).await,
+        ))
     }
 
     async fn describe_transaction(
@@ -409,7 +491,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::DescribeTransactionRequest>,
     ) -> Result<Response<pb::DescribeTransactionReply>, Status> {
         let context = self.authorize(&request)?;
-        Ok(respond_with_result(transaction_admin::describe(&self.0, &context, request.into_inner()).await))
+        Ok(respond_with_result(
+            transaction_admin::describe(&self.0, &context, request.into_inner()).await,
+        ))
     }
 
     async fn abort_transaction(
@@ -417,7 +501,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::AbortTransactionRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         self.authorize(&request)?;
-        Ok(respond_with_result(transaction_admin::abort(&self.0, request.into_inner()).await))
+        Ok(respond_with_result(
+            transaction_admin::abort(&self.0, request.into_inner()).await,
+        ))
     }
 
     async fn describe_producers(
@@ -425,14 +511,18 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::DescribeProducersRequest>,
     ) -> Result<Response<pb::DescribeProducersReply>, Status> {
         self.authorize(&request)?;
-        Ok(respond_with_result(transaction_admin::describe_producers(&self.0, request.into_inner()).await))
+        Ok(respond_with_result(
+            transaction_admin::describe_producers(&self.0, request.into_inner()).await,
+        ))
     }
 
     async fn abort_partition_transaction(
         &self,
         request: Request<pb::AbortPartitionTransactionRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
-        Ok(respond_with_result(transaction_admin::abort_in_partition(&self.0, request.into_inner()).await))
+        Ok(respond_with_result(
+            transaction_admin::abort_in_partition(&self.0, request.into_inner()).await,
+        ))
     }
 
     async fn register_schema(
@@ -440,7 +530,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::RegisterSchemaRequest>,
     ) -> Result<Response<pb::RegisterSchemaReply>, Status> {
         let deadline = self.authorize(&request)?.deadline;
-        Ok(respond_with_result(schemas::register_schema(&self.0, request.into_inner(), deadline).await))
+        Ok(respond_with_result(
+            schemas::register_schema(&self.0, request.into_inner(), deadline).await,
+        ))
     }
 
     async fn check_schema(
@@ -448,7 +540,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::CheckSchemaRequest>,
     ) -> Result<Response<pb::CheckSchemaReply>, Status> {
         let deadline = self.authorize(&request)?.deadline;
-        Ok(respond_with_result(schemas::check_schema(&self.0, request.into_inner(), deadline).await))
+        Ok(respond_with_result(
+            schemas::check_schema(&self.0, request.into_inner(), deadline).await,
+        ))
     }
 
     async fn get_schema(
@@ -456,7 +550,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::GetSchemaRequest>,
     ) -> Result<Response<pb::GetSchemaReply>, Status> {
         let context = self.authorize(&request)?;
-        Ok(respond_with_result(schemas::get_schema(&self.0, &context, request.into_inner()).await))
+        Ok(respond_with_result(
+            schemas::get_schema(&self.0, &context, request.into_inner()).await,
+        ))
     }
 
     async fn list_subjects(
@@ -464,7 +560,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::ListSubjectsRequest>,
     ) -> Result<Response<pb::ListSubjectsReply>, Status> {
         let context = context(&request)?;
-        Ok(respond_with_result(schemas::list_subjects(&self.0, &context, request.into_inner()).await))
+        Ok(respond_with_result(
+            schemas::list_subjects(&self.0, &context, request.into_inner()).await,
+        ))
     }
 
     async fn delete_schema(
@@ -472,7 +570,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::DeleteSchemaRequest>,
     ) -> Result<Response<pb::DeleteSchemaReply>, Status> {
         let deadline = self.authorize(&request)?.deadline;
-        Ok(respond_with_result(schemas::delete_schema(&self.0, request.into_inner(), deadline).await))
+        Ok(respond_with_result(
+            schemas::delete_schema(&self.0, request.into_inner(), deadline).await,
+        ))
     }
 
     async fn describe_subject(
@@ -480,7 +580,9 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::DescribeSubjectRequest>,
     ) -> Result<Response<pb::DescribeSubjectReply>, Status> {
         let deadline = self.authorize(&request)?.deadline;
-        Ok(respond_with_result(schemas::describe_subject(&self.0, request.into_inner(), deadline).await))
+        Ok(respond_with_result(
+            schemas::describe_subject(&self.0, request.into_inner(), deadline).await,
+        ))
     }
 
     async fn alter_subject(
@@ -488,42 +590,54 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::AlterSubjectRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let deadline = self.authorize(&request)?.deadline;
-        Ok(respond_with_result(schemas::alter_subject(&self.0, request.into_inner(), deadline).await))
+        Ok(respond_with_result(
+            schemas::alter_subject(&self.0, request.into_inner(), deadline).await,
+        ))
     }
 
     async fn list_users(
         &self,
         request: Request<pb::ListUsersRequest>,
     ) -> Result<Response<pb::ListUsersReply>, Status> {
-        Ok(respond_with_result(access::list_users(&self.0, &*context(&request)?, request.into_inner()).await))
+        Ok(respond_with_result(
+            access::list_users(&self.0, &*context(&request)?, request.into_inner()).await,
+        ))
     }
 
     async fn set_user(
         &self,
         request: Request<pb::SetUserRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
-        Ok(respond_with_result(access::set_user(&self.0, &*context(&request)?, request.into_inner()).await))
+        Ok(respond_with_result(
+            access::set_user(&self.0, &*context(&request)?, request.into_inner()).await,
+        ))
     }
 
     async fn list_acls(
         &self,
         request: Request<pb::ListAclsRequest>,
     ) -> Result<Response<pb::ListAclsReply>, Status> {
-        Ok(respond_with_result(access::list_acls(&self.0, &*context(&request)?, request.into_inner()).await))
+        Ok(respond_with_result(
+            access::list_acls(&self.0, &*context(&request)?, request.into_inner()).await,
+        ))
     }
 
     async fn alter_acls(
         &self,
         request: Request<pb::AlterAclsRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
-        Ok(respond_with_result(access::alter_acls(&self.0, &*context(&request)?, request.into_inner()).await))
+        Ok(respond_with_result(
+            access::alter_acls(&self.0, &*context(&request)?, request.into_inner()).await,
+        ))
     }
 
     async fn test_acl(
         &self,
         request: Request<pb::TestAclRequest>,
     ) -> Result<Response<pb::TestAclReply>, Status> {
-        Ok(respond_with_result(access::test_acl(&self.0, &*context(&request)?, request.into_inner()).await))
+        Ok(respond_with_result(
+            access::test_acl(&self.0, &*context(&request)?, request.into_inner()).await,
+        ))
     }
 
     async fn list_quotas(
@@ -548,9 +662,15 @@ impl pb::broker_server::Broker for BrokerService {
 impl BrokerService {
     /// Checks that the client has permission for every resource that the request names, and returns the request's
     /// context.
-    fn authorize(&self, request: &Request<impl RequiresPermissions>) -> Result<Arc<RequestContext>, Status> {
+    fn authorize(
+        &self,
+        request: &Request<impl RequiresPermissions>,
+    ) -> Result<Arc<RequestContext>, Status> {
         let context = context(request)?;
-        request.get_ref().check_permissions(&self.0, &context).map_err(errors::denial_status)?;
+        request
+            .get_ref()
+            .check_permissions(&self.0, &context)
+            .map_err(errors::denial_status)?;
         Ok(context)
     }
 
@@ -563,7 +683,10 @@ impl BrokerService {
 
     /// Returns the original client's host, for a request that a broker of an older version forwarded.
     fn client_host<T>(&self, request: &Request<T>) -> Option<String> {
-        let told = request.metadata().get(CLIENT_HOST).filter(|_| self.is_forwarded(request))?;
+        let told = request
+            .metadata()
+            .get(CLIENT_HOST)
+            .filter(|_| self.is_forwarded(request))?;
         told.to_str().ok().map(str::to_owned)
     }
 }

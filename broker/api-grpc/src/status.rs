@@ -30,13 +30,23 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
     let mut groups: Vec<GroupId> = if request.groups.is_empty() {
         names.keys().copied().collect()
     } else {
-        request.groups.into_iter().map(GroupId).filter(|group| names.contains_key(group)).collect()
+        request
+            .groups
+            .into_iter()
+            .map(GroupId)
+            .filter(|group| names.contains_key(group))
+            .collect()
     };
     groups.truncate(limits::STATUS_GROUPS_MAX);
-    let reports = groups.iter().zip(broker.replicas.reports_with_sizes(&groups).await);
+    let reports = groups
+        .iter()
+        .zip(broker.replicas.reports_with_sizes(&groups).await);
     let replicas = reports
         .filter_map(|(group, (report, log_bytes))| {
-            Some(ReplicaStatus { log_bytes, ..replica(broker, *group, names.get(group)?, report) })
+            Some(ReplicaStatus {
+                log_bytes,
+                ..replica(broker, *group, names.get(group)?, report)
+            })
         })
         .collect();
     let not_safe_to_stop = match request.without_safe_to_stop {
@@ -48,14 +58,18 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
         false => broker.health.not_safe_to_stop().await,
     };
     let alive = broker.view.alive();
-    let peers = broker.peers.states().into_iter().map(|(node, (address, state))| PeerStatus {
-        node: node.0,
-        address,
-        connected: state.connected,
-        alive: alive.contains(&node),
-        last_error: state.last_error,
-        condition: Some(condition(&broker.view.condition(node))),
-    });
+    let peers = broker
+        .peers
+        .states()
+        .into_iter()
+        .map(|(node, (address, state))| PeerStatus {
+            node: node.0,
+            address,
+            connected: state.connected,
+            alive: alive.contains(&node),
+            last_error: state.last_error,
+            condition: Some(condition(&broker.view.condition(node))),
+        });
     let now = broker.clock.monotonic();
     let alarms = broker.view.alarms();
     let (descriptors_open, descriptors_max) = host::descriptors();
@@ -74,7 +88,11 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
         peers: peers.collect(),
         condition: Some(condition(&broker.view.condition(own))),
         alarm_count: alarms.count,
-        alarms: alarms.last.into_iter().map(|(group, text)| alarm(&names, group, text)).collect(),
+        alarms: alarms
+            .last
+            .into_iter()
+            .map(|(group, text)| alarm(&names, group, text))
+            .collect(),
         descriptors_open,
         descriptors_max,
         slow_sync_ms: u64::try_from(slow_sync.as_millis()).unwrap_or(u64::MAX),
@@ -105,13 +123,29 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
 }
 
 fn condition(condition: &types::Condition) -> Condition {
-    let types::Condition { stuck, full, slow, clock_off, .. } = condition;
-    Condition { stuck_shards: stuck.clone(), disk_full: *full, disk_slow: *slow, clock_off: *clock_off }
+    let types::Condition {
+        stuck,
+        full,
+        slow,
+        clock_off,
+        ..
+    } = condition;
+    Condition {
+        stuck_shards: stuck.clone(),
+        disk_full: *full,
+        disk_slow: *slow,
+        clock_off: *clock_off,
+    }
 }
 
 fn alarm(names: &BTreeMap<GroupId, (String, u32)>, group: GroupId, text: String) -> AlarmStatus {
     let (topic, partition) = names.get(&group).cloned().unwrap_or_default();
-    AlarmStatus { group: group.0, topic, partition, text }
+    AlarmStatus {
+        group: group.0,
+        topic,
+        partition,
+        text,
+    }
 }
 
 /// Maps every Raft group that has a replica on broker `own` to its topic and partition. The metadata group has an empty
@@ -145,12 +179,22 @@ fn replica(
     }
     if let Some(Some(WaitingLog { last, offsets })) = broker.view.waiting_logs.read().get(&group) {
         "voteless".clone_into(&mut status.role);
-        (status.term, status.last_term, status.last_index) = (last.term.0, last.term.0, last.index.0);
-        (status.start_offset, status.high_watermark, status.end_offset) =
-            (offsets.start.0, offsets.start.0, offsets.end.0);
+        (status.term, status.last_term, status.last_index) =
+            (last.term.0, last.term.0, last.index.0);
+        (
+            status.start_offset,
+            status.high_watermark,
+            status.end_offset,
+        ) = (offsets.start.0, offsets.start.0, offsets.end.0);
     }
     if let Some((since, last_leader)) = broker.view.counts.leaderless.lock().get(&group) {
-        status.leaderless_ms = broker.clock.monotonic().since(*since).as_millis().try_into().ok();
+        status.leaderless_ms = broker
+            .clock
+            .monotonic()
+            .since(*since)
+            .as_millis()
+            .try_into()
+            .ok();
         status.last_leader_node = last_leader.map(NodeId::get);
     }
     status.topic.clone_from(topic);
@@ -161,7 +205,11 @@ fn replica(
 /// Returns a status with only the Raft group and a `role` text, for a replica that is still starting, stuck or too busy
 /// to report its details.
 fn status_without_details(group: GroupId, role: &str) -> ReplicaStatus {
-    ReplicaStatus { group: group.0, role: role.to_owned(), ..ReplicaStatus::default() }
+    ReplicaStatus {
+        group: group.0,
+        role: role.to_owned(),
+        ..ReplicaStatus::default()
+    }
 }
 
 fn describe(description: ReplicaDescription, now: Monotonic) -> ReplicaStatus {
@@ -186,9 +234,23 @@ fn describe(description: ReplicaDescription, now: Monotonic) -> ReplicaStatus {
         role: role.to_owned(),
         term: description.term.0,
         leader_node: description.leader.map(|node| node.0),
-        voters: description.membership.voters.iter().map(|node| node.0).collect(),
-        voters_before: description.voters_before.iter().map(|node| node.0).collect(),
-        learners: description.membership.learners.iter().map(|node| node.0).collect(),
+        voters: description
+            .membership
+            .voters
+            .iter()
+            .map(|node| node.0)
+            .collect(),
+        voters_before: description
+            .voters_before
+            .iter()
+            .map(|node| node.0)
+            .collect(),
+        learners: description
+            .membership
+            .learners
+            .iter()
+            .map(|node| node.0)
+            .collect(),
         last_index: description.last.index.0,
         last_term: description.last.term.0,
         commit_index: description.commit.0,
@@ -208,11 +270,16 @@ fn describe(description: ReplicaDescription, now: Monotonic) -> ReplicaStatus {
 
 /// Starts transferring a partition's leadership. Any broker with a replica of the partition can serve this.
 pub(crate) async fn transfer(broker: &Broker, request: TransferRequest) -> AdminReply {
-    AdminReply { error: try_transfer(broker, request).await.err() }
+    AdminReply {
+        error: try_transfer(broker, request).await.err(),
+    }
 }
 
 async fn try_transfer(broker: &Broker, request: TransferRequest) -> Result<(), Error> {
-    let place = PartitionName { topic: &request.topic, partition: request.partition };
+    let place = PartitionName {
+        topic: &request.topic,
+        partition: request.partition,
+    };
     let group = find_group(broker, place)?;
     let to = request.to_node.map(NodeId);
     let invalid = |text| errors::error(ErrorCode::InvalidRequest, text);
@@ -249,7 +316,8 @@ async fn try_transfer(broker: &Broker, request: TransferRequest) -> Result<(), E
 fn why_cannot_lead(broker: &Broker, group: GroupId, node: NodeId) -> &'static str {
     let image = broker.view.image();
     let mut partitions = image.topics.iter().flat_map(|topic| &topic.partitions);
-    if partitions.any(|partition| partition.group == group && partition.witnesses().contains(&node)) {
+    if partitions.any(|partition| partition.group == group && partition.witnesses().contains(&node))
+    {
         "is a witness (a replica that stores no records). Choose another broker"
     } else if broker.liveness.snapshot().is_up(node) {
         "is not in sync with the leader. Try again when `raftline partition describe` shows it has caught up"

@@ -8,9 +8,9 @@ use raftline_proto::access::Operation::Describe;
 use raftline_proto::access::Resource;
 use raftline_proto::api::{
     AbortPartitionTransactionRequest, AbortTransactionRequest, AdminReply, DescribeProducersReply,
-    DescribeProducersRequest, DescribeTransactionReply, DescribeTransactionRequest, Error, ErrorCode,
-    ListTransactionsReply, ListTransactionsRequest, OpenTransaction, ProducerInfo, TopicPartitions,
-    TransactionInfo,
+    DescribeProducersRequest, DescribeTransactionReply, DescribeTransactionRequest, Error,
+    ErrorCode, ListTransactionsReply, ListTransactionsRequest, OpenTransaction, ProducerInfo,
+    TopicPartitions, TransactionInfo,
 };
 use raftline_proto::ids::{NodeId, Offset, ProducerId};
 use raftline_proto::time::Timestamp;
@@ -26,14 +26,26 @@ pub(crate) async fn list(
     context: &RequestContext,
     request: ListTransactionsRequest,
 ) -> Result<ListTransactionsReply, Error> {
-    let named = request.states.iter().map(|name| state(name)).collect::<Result<Vec<_>, _>>()?;
-    let states = TransactionState::ALL.into_iter().filter(|state| named.contains(state)).collect();
+    let named = request
+        .states
+        .iter()
+        .map(|name| state(name))
+        .collect::<Result<Vec<_>, _>>()?;
+    let states = TransactionState::ALL
+        .into_iter()
+        .filter(|state| named.contains(state))
+        .collect();
     let producers = BTreeSet::from_iter(request.producer_ids);
     let mut listed = list_all(broker, states).await?;
     listed.retain(|it| producers.is_empty() || producers.contains(&it.producer.id.0));
     let matching = listed.len();
-    listed.retain(|it| broker.admission.may(context, Describe, Resource::transactional_id(&it.id)));
-    let is_incomplete = listed.len() < matching && broker.admission.may(context, Describe, Resource::CLUSTER);
+    listed.retain(|it| {
+        broker
+            .admission
+            .may(context, Describe, Resource::transactional_id(&it.id))
+    });
+    let is_incomplete =
+        listed.len() < matching && broker.admission.may(context, Describe, Resource::CLUSTER);
     Ok(ListTransactionsReply {
         error: None,
         transactions: listed.into_iter().map(info).collect(),
@@ -55,12 +67,19 @@ pub(crate) async fn describe(
         .filter(|all| broker.admission.may_see_topic(context, &all[0].topic))
         .map(|all| TopicPartitions {
             topic: all[0].topic.clone(),
-            partitions: all.iter().map(|one| one.partition.cast_unsigned()).collect(),
+            partitions: all
+                .iter()
+                .map(|one| one.partition.cast_unsigned())
+                .collect(),
         })
         .collect();
     let coordinator = transactions::coordinator(broker, &id).await.ok().flatten();
-    let listing =
-        TransactionListing { id, producer: found.producer, state: found.state, started: found.started };
+    let listing = TransactionListing {
+        id,
+        producer: found.producer,
+        state: found.state,
+        started: found.started,
+    };
     Ok(DescribeTransactionReply {
         error: None,
         transaction: Some(info(listing)),
@@ -70,13 +89,19 @@ pub(crate) async fn describe(
     })
 }
 
-pub(crate) async fn abort(broker: &Broker, request: AbortTransactionRequest) -> Result<AdminReply, Error> {
+pub(crate) async fn abort(
+    broker: &Broker,
+    request: AbortTransactionRequest,
+) -> Result<AdminReply, Error> {
     let id = &request.transactional_id;
     match broker.transactions.abort(id).await {
         Ok(()) => Ok(AdminReply::default()),
         Err(TransactionError::InvalidState) => Err(errors::error(
             ErrorCode::InvalidTransactionState,
-            format!("transactional id `{}` has no ongoing transaction", display_name(id)),
+            format!(
+                "transactional id `{}` has no ongoing transaction",
+                display_name(id)
+            ),
         )),
         Err(error) => Err(errors::transaction(id, error)),
     }
@@ -86,32 +111,54 @@ pub(crate) async fn describe_producers(
     broker: &Broker,
     request: DescribeProducersRequest,
 ) -> Result<DescribeProducersReply, Error> {
-    let place = PartitionName { topic: &request.topic, partition: request.partition };
-    let producers = producers(broker, place).await?.into_iter().map(|it| ProducerInfo {
-        producer_id: it.producer.id.0,
-        producer_epoch: it.producer.epoch.into(),
-        last_sequence: it.last_sequence,
-        last_timestamp_ms: it.last_timestamp.get(),
-        open_transaction: it.open.map(|(first, age)| open_transaction(it.producer.id, first, age)),
-    });
-    Ok(DescribeProducersReply { error: None, producers: producers.collect() })
+    let place = PartitionName {
+        topic: &request.topic,
+        partition: request.partition,
+    };
+    let producers = producers(broker, place)
+        .await?
+        .into_iter()
+        .map(|it| ProducerInfo {
+            producer_id: it.producer.id.0,
+            producer_epoch: it.producer.epoch.into(),
+            last_sequence: it.last_sequence,
+            last_timestamp_ms: it.last_timestamp.get(),
+            open_transaction: it
+                .open
+                .map(|(first, age)| open_transaction(it.producer.id, first, age)),
+        });
+    Ok(DescribeProducersReply {
+        error: None,
+        producers: producers.collect(),
+    })
 }
 
 pub(crate) async fn abort_in_partition(
     broker: &Broker,
     request: AbortPartitionTransactionRequest,
 ) -> Result<AdminReply, Error> {
-    let place = PartitionName { topic: &request.topic, partition: request.partition };
+    let place = PartitionName {
+        topic: &request.topic,
+        partition: request.partition,
+    };
     let (id, group) = (ProducerId(request.producer_id), find_group(broker, place)?);
-    let partition =
-        Participant { topic: request.topic.clone(), partition: request.partition.cast_signed(), group };
+    let partition = Participant {
+        topic: request.topic.clone(),
+        partition: request.partition.cast_signed(),
+        group,
+    };
     let refuse = |cause: &str| {
-        let text = format!("nothing was aborted in {place}, because producer {} {cause}", id.0);
+        let text = format!(
+            "nothing was aborted in {place}, because producer {} {cause}",
+            id.0
+        );
         errors::error(ErrorCode::InvalidTransactionState, text)
     };
     let find_open = || async {
-        let open =
-            producers(broker, place).await?.into_iter().find(|it| it.producer.id == id && it.open.is_some());
+        let open = producers(broker, place)
+            .await?
+            .into_iter()
+            .find(|it| it.producer.id == id && it.open.is_some());
         open.ok_or_else(|| refuse("has no open transaction in that partition"))
     };
     let open = find_open().await?;
@@ -121,7 +168,9 @@ pub(crate) async fn abort_in_partition(
             let pending_since = (request.topic == GROUPS.name).then_some(it.last_timestamp);
             (it.producer, it.open.map(|(first, _)| first), pending_since)
         };
-        if is_coordinated(broker, id, &partition).await? || start(&find_open().await?) != start(&open) {
+        if is_coordinated(broker, id, &partition).await?
+            || start(&find_open().await?) != start(&open)
+        {
             return Err(refuse(
                 "still has an active transaction, which its coordinator will end. It is not hanging. To \
                  abort it anyway, find its transactional id with `raftline transaction list`, then run \
@@ -130,7 +179,11 @@ pub(crate) async fn abort_in_partition(
         }
     }
     let epoch = open.coordinator_epoch.unwrap_or(0);
-    match broker.transactions.abort_in_partition(&partition, open.producer, epoch).await {
+    match broker
+        .transactions
+        .abort_in_partition(&partition, open.producer, epoch)
+        .await
+    {
         Ok(()) => Ok(AdminReply::default()),
         Err(error) if error.is_retriable() => Err(errors::error(
             ErrorCode::TimedOut,
@@ -140,13 +193,23 @@ pub(crate) async fn abort_in_partition(
                 errors::OUTCOME_UNKNOWN
             ),
         )),
-        Err(_) => Err(refuse("has already ended its transaction in that partition")),
+        Err(_) => Err(refuse(
+            "has already ended its transaction in that partition",
+        )),
     }
 }
 
-pub(crate) fn open_transaction(producer: ProducerId, first: Offset, age: Duration) -> OpenTransaction {
+pub(crate) fn open_transaction(
+    producer: ProducerId,
+    first: Offset,
+    age: Duration,
+) -> OpenTransaction {
     let age_ms = age.as_millis().try_into().unwrap_or(u64::MAX);
-    OpenTransaction { producer_id: producer.0, first_offset: first.0, age_ms }
+    OpenTransaction {
+        producer_id: producer.0,
+        first_offset: first.0,
+        age_ms,
+    }
 }
 
 /// Returns whether a coordinator has an open transaction of this producer that includes the partition.
@@ -155,19 +218,28 @@ async fn is_coordinated(
     producer: ProducerId,
     partition: &Participant,
 ) -> Result<bool, Error> {
-    let open = TransactionState::ALL.into_iter().filter(|state| state.is_open()).collect();
-    let Some(TransactionListing { id, .. }) =
-        list_all(broker, open).await?.into_iter().find(|it| it.producer.id == producer)
+    let open = TransactionState::ALL
+        .into_iter()
+        .filter(|state| state.is_open())
+        .collect();
+    let Some(TransactionListing { id, .. }) = list_all(broker, open)
+        .await?
+        .into_iter()
+        .find(|it| it.producer.id == producer)
     else {
         return Ok(false);
     };
     let described = broker.transactions.describe(&id, Reach::Anywhere).await;
     // The message omits the id, which the client may not be allowed to see.
-    let found = described.map_err(|error| errors::error(errors::transaction_code(error), error.message()))?;
+    let found = described
+        .map_err(|error| errors::error(errors::transaction_code(error), error.message()))?;
     Ok(found.participants.contains(partition))
 }
 
-async fn list_all(broker: &Broker, states: Vec<TransactionState>) -> Result<Vec<TransactionListing>, Error> {
+async fn list_all(
+    broker: &Broker,
+    states: Vec<TransactionState>,
+) -> Result<Vec<TransactionListing>, Error> {
     broker.transactions.list(states, Reach::Anywhere).await.map_err(|_| {
         let text =
             "a transaction coordinator did not answer. Check `raftline cluster health`, then try again";
@@ -175,17 +247,29 @@ async fn list_all(broker: &Broker, states: Vec<TransactionState>) -> Result<Vec<
     })
 }
 
-async fn producers(broker: &Broker, place: PartitionName<'_>) -> Result<Vec<ProducerSummary>, Error> {
-    let described = broker.transactions.describe_producers(place.topic, find_group(broker, place)?).await;
+async fn producers(
+    broker: &Broker,
+    place: PartitionName<'_>,
+) -> Result<Vec<ProducerSummary>, Error> {
+    let described = broker
+        .transactions
+        .describe_producers(place.topic, find_group(broker, place)?)
+        .await;
     described.map_err(|error| errors::fetch(place, &error))
 }
 
 fn state(name: &str) -> Result<TransactionState, Error> {
-    TransactionState::ALL.into_iter().find(|state| state.name().eq_ignore_ascii_case(name)).ok_or_else(|| {
-        let known = TransactionState::ALL.map(TransactionState::name).join(", ");
-        let text = format!("`{}` is not a transaction state: use one of {known}", display_name(name));
-        errors::error(ErrorCode::InvalidRequest, text)
-    })
+    TransactionState::ALL
+        .into_iter()
+        .find(|state| state.name().eq_ignore_ascii_case(name))
+        .ok_or_else(|| {
+            let known = TransactionState::ALL.map(TransactionState::name).join(", ");
+            let text = format!(
+                "`{}` is not a transaction state: use one of {known}",
+                display_name(name)
+            );
+            errors::error(ErrorCode::InvalidRequest, text)
+        })
 }
 
 fn info(listing: TransactionListing) -> TransactionInfo {

@@ -36,7 +36,9 @@ use raftline_listener::client_identity::ClientIdentity;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{NodeId, TopicId};
 use raftline_services::admission::logins::Login;
-use raftline_services::admission::permissions::RequiredPermission::{self, ByName, OnCluster, Public};
+use raftline_services::admission::permissions::RequiredPermission::{
+    self, ByName, OnCluster, Public,
+};
 use raftline_services::broker::Broker;
 use raftline_services::groups::router::AllGroups;
 use raftline_services::inquiry::json_text;
@@ -132,7 +134,13 @@ impl<S: Sync> FromRequestParts<S> for Action {
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, HttpError> {
         let QueryParams(query) = QueryParams::from_request_parts(parts, state).await?;
-        Ok(Self(parts.extensions.remove().expect("the admission middleware has put it there"), query))
+        Ok(Self(
+            parts
+                .extensions
+                .remove()
+                .expect("the admission middleware has put it there"),
+            query,
+        ))
     }
 }
 
@@ -150,8 +158,10 @@ struct ListView<Row> {
 
 /// A function that renders the JSON for one console page. It may advance the query's cursor, so that the next refresh
 /// continues from there.
-type ConsoleView =
-    for<'a> fn(&'a Viewer, &'a mut ViewQuery) -> Pin<Box<dyn Future<Output = ViewResult> + Send + 'a>>;
+type ConsoleView = for<'a> fn(
+    &'a Viewer,
+    &'a mut ViewQuery,
+) -> Pin<Box<dyn Future<Output = ViewResult> + Send + 'a>>;
 
 macro_rules! view {
     ($make:path) => {
@@ -162,18 +172,46 @@ macro_rules! view {
 pub(crate) fn routes(paths: Routes) -> Routes {
     paths
         .serve("/console", ("ConsoleFile", Describe, Public), get(file))
-        .serve("/console/{file}", ("ConsoleFile", Describe, Public), get(file))
-        .serve("/console/api/session", ("ConsoleSession", Describe, Public), get(sessions::describe))
-        .serve("/console/api/session", ("ConsoleLogIn", Describe, ByName), put(sessions::log_in))
-        .serve("/console/api/session", ("ConsoleLogOut", Describe, ByName), delete(sessions::log_out))
+        .serve(
+            "/console/{file}",
+            ("ConsoleFile", Describe, Public),
+            get(file),
+        )
+        .serve(
+            "/console/api/session",
+            ("ConsoleSession", Describe, Public),
+            get(sessions::describe),
+        )
+        .serve(
+            "/console/api/session",
+            ("ConsoleLogIn", Describe, ByName),
+            put(sessions::log_in),
+        )
+        .serve(
+            "/console/api/session",
+            ("ConsoleLogOut", Describe, ByName),
+            delete(sessions::log_out),
+        )
         .serve(
             "/console/api/overview",
             ("ConsoleOverview", Describe, OnCluster(Operation::Describe)),
             view!(views::overview),
         )
-        .serve("/console/api/topics", ("ConsoleTopics", Describe, ByName), view!(topics::list))
-        .serve("/console/api/partitions", ("ConsolePartitions", Describe, ByName), view!(views::partitions))
-        .serve("/console/api/records", ("ConsoleRecords", Fetch, ByName), view!(records::records))
+        .serve(
+            "/console/api/topics",
+            ("ConsoleTopics", Describe, ByName),
+            view!(topics::list),
+        )
+        .serve(
+            "/console/api/partitions",
+            ("ConsolePartitions", Describe, ByName),
+            view!(views::partitions),
+        )
+        .serve(
+            "/console/api/records",
+            ("ConsoleRecords", Fetch, ByName),
+            view!(records::records),
+        )
         .serve(
             "/console/api/topic-configs",
             ("ConsoleTopicConfigs", Describe, ByName),
@@ -181,14 +219,38 @@ pub(crate) fn routes(paths: Routes) -> Routes {
         )
         .serve(
             "/console/api/broker-configs",
-            ("ConsoleBrokerConfigs", Describe, OnCluster(Operation::DescribeConfigs)),
+            (
+                "ConsoleBrokerConfigs",
+                Describe,
+                OnCluster(Operation::DescribeConfigs),
+            ),
             view!(views::broker_configs),
         )
-        .serve("/console/api/groups", ("ConsoleGroups", Describe, ByName), view!(groups::groups))
-        .serve("/console/api/group", ("ConsoleGroup", Describe, ByName), view!(groups::group))
-        .serve("/console/api/subjects", ("ConsoleSubjects", Describe, ByName), view!(views::subjects))
-        .serve("/console/api/subject", ("ConsoleSubject", Describe, ByName), view!(views::subject))
-        .serve("/console/api/schema", ("ConsoleSchema", Describe, ByName), get(schema))
+        .serve(
+            "/console/api/groups",
+            ("ConsoleGroups", Describe, ByName),
+            view!(groups::groups),
+        )
+        .serve(
+            "/console/api/group",
+            ("ConsoleGroup", Describe, ByName),
+            view!(groups::group),
+        )
+        .serve(
+            "/console/api/subjects",
+            ("ConsoleSubjects", Describe, ByName),
+            view!(views::subjects),
+        )
+        .serve(
+            "/console/api/subject",
+            ("ConsoleSubject", Describe, ByName),
+            view!(views::subject),
+        )
+        .serve(
+            "/console/api/schema",
+            ("ConsoleSchema", Describe, ByName),
+            get(schema),
+        )
         .serve(
             "/console/api/users",
             ("ConsoleUsers", Describe, OnCluster(Operation::Describe)),
@@ -199,48 +261,136 @@ pub(crate) fn routes(paths: Routes) -> Routes {
             ("ConsoleAcls", Describe, OnCluster(Operation::Describe)),
             view!(views::acls),
         )
-        .serve("/console/api/topic-configs", ("ConsoleAlterTopic", Alter, ByName), put(changes::alter_topic))
+        .serve(
+            "/console/api/topic-configs",
+            ("ConsoleAlterTopic", Alter, ByName),
+            put(changes::alter_topic),
+        )
         .serve(
             "/console/api/leader",
             ("ConsoleTransfer", Alter, OnCluster(Operation::Alter)),
             put(changes::transfer),
         )
-        .serve("/console/api/topic", ("ConsoleTopic", Describe, ByName), view!(topics::describe))
-        .serve("/console/api/topic", ("ConsoleCreateTopic", Alter, ByName), put(topics::create))
-        .serve("/console/api/topic", ("ConsoleDeleteTopic", Alter, ByName), delete(topics::delete))
+        .serve(
+            "/console/api/topic",
+            ("ConsoleTopic", Describe, ByName),
+            view!(topics::describe),
+        )
+        .serve(
+            "/console/api/topic",
+            ("ConsoleCreateTopic", Alter, ByName),
+            put(topics::create),
+        )
+        .serve(
+            "/console/api/topic",
+            ("ConsoleDeleteTopic", Alter, ByName),
+            delete(topics::delete),
+        )
         .serve(
             "/console/api/partitions",
             ("ConsoleAddPartitions", Alter, ByName),
             put(topics::add_partitions),
         )
-        .serve("/console/api/messages", ("ConsoleMessages", Fetch, ByName), view!(records::messages))
-        .serve("/console/api/records", ("ConsoleProduce", Produce, ByName), put(writes::produce))
+        .serve(
+            "/console/api/messages",
+            ("ConsoleMessages", Fetch, ByName),
+            view!(records::messages),
+        )
+        .serve(
+            "/console/api/records",
+            ("ConsoleProduce", Produce, ByName),
+            put(writes::produce),
+        )
         .serve(
             "/console/api/records",
             ("ConsoleDeleteRecords", Alter, ByName),
             delete(writes::delete_records),
         )
-        .serve("/console/api/offsets", ("ConsoleOffsets", Describe, ByName), view!(offsets::list))
-        .serve("/console/api/readers", ("ConsoleReaders", Describe, ByName), view!(groups::readers))
-        .serve("/console/api/reset", ("ConsolePreviewReset", Describe, ByName), view!(offsets::preview_reset))
-        .serve("/console/api/reset", ("ConsoleResetOffsets", Alter, ByName), put(offsets::commit))
-        .serve("/console/api/group", ("ConsoleDeleteGroup", Alter, ByName), delete(groups::delete))
-        .serve("/console/api/users", ("ConsoleSetUser", Alter, ALTERS), put(access::set_user))
-        .serve("/console/api/users", ("ConsoleDeleteUser", Alter, ALTERS), delete(access::delete_user))
-        .serve("/console/api/acls", ("ConsoleCreateAcl", Alter, ALTERS), put(access::create_acl))
-        .serve("/console/api/acls", ("ConsoleDeleteAcl", Alter, ALTERS), delete(access::delete_acl))
-        .serve("/console/api/quotas", ("ConsoleQuotas", Describe, READS_CONFIGS), view!(access::quotas))
-        .serve("/console/api/quotas", ("ConsoleSetQuota", Alter, CONFIGURES), put(access::set_quota))
-        .serve("/console/api/history", ("ConsoleHistory", Describe, DESCRIBES), view!(brokers::history))
-        .serve("/console/api/broker", ("ConsoleAlterBroker", Alter, CONFIGURES), put(brokers::alter))
+        .serve(
+            "/console/api/offsets",
+            ("ConsoleOffsets", Describe, ByName),
+            view!(offsets::list),
+        )
+        .serve(
+            "/console/api/readers",
+            ("ConsoleReaders", Describe, ByName),
+            view!(groups::readers),
+        )
+        .serve(
+            "/console/api/reset",
+            ("ConsolePreviewReset", Describe, ByName),
+            view!(offsets::preview_reset),
+        )
+        .serve(
+            "/console/api/reset",
+            ("ConsoleResetOffsets", Alter, ByName),
+            put(offsets::commit),
+        )
+        .serve(
+            "/console/api/group",
+            ("ConsoleDeleteGroup", Alter, ByName),
+            delete(groups::delete),
+        )
+        .serve(
+            "/console/api/users",
+            ("ConsoleSetUser", Alter, ALTERS),
+            put(access::set_user),
+        )
+        .serve(
+            "/console/api/users",
+            ("ConsoleDeleteUser", Alter, ALTERS),
+            delete(access::delete_user),
+        )
+        .serve(
+            "/console/api/acls",
+            ("ConsoleCreateAcl", Alter, ALTERS),
+            put(access::create_acl),
+        )
+        .serve(
+            "/console/api/acls",
+            ("ConsoleDeleteAcl", Alter, ALTERS),
+            delete(access::delete_acl),
+        )
+        .serve(
+            "/console/api/quotas",
+            ("ConsoleQuotas", Describe, READS_CONFIGS),
+            view!(access::quotas),
+        )
+        .serve(
+            "/console/api/quotas",
+            ("ConsoleSetQuota", Alter, CONFIGURES),
+            put(access::set_quota),
+        )
+        .serve(
+            "/console/api/history",
+            ("ConsoleHistory", Describe, DESCRIBES),
+            view!(brokers::history),
+        )
+        .serve(
+            "/console/api/broker",
+            ("ConsoleAlterBroker", Alter, CONFIGURES),
+            put(brokers::alter),
+        )
         .serve(
             "/console/api/drain",
             ("ConsolePreviewDrain", Describe, DESCRIBES),
             view!(brokers::preview_drain),
         )
-        .serve("/console/api/drain", ("ConsoleDrain", Alter, ALTERS), put(brokers::drain))
-        .serve("/console/api/moves", ("ConsoleMoves", Describe, DESCRIBES), view!(brokers::moves))
-        .serve("/console/api/moves", ("ConsoleCancelMove", Alter, ALTERS), delete(brokers::cancel_move))
+        .serve(
+            "/console/api/drain",
+            ("ConsoleDrain", Alter, ALTERS),
+            put(brokers::drain),
+        )
+        .serve(
+            "/console/api/moves",
+            ("ConsoleMoves", Describe, DESCRIBES),
+            view!(brokers::moves),
+        )
+        .serve(
+            "/console/api/moves",
+            ("ConsoleCancelMove", Alter, ALTERS),
+            delete(brokers::cancel_move),
+        )
         .serve(
             "/console/api/transactions",
             ("ConsoleTransactions", Describe, ByName),
@@ -251,14 +401,46 @@ pub(crate) fn routes(paths: Routes) -> Routes {
             ("ConsoleTransaction", Describe, ByName),
             view!(transactions::describe),
         )
-        .serve("/console/api/transaction", ("ConsoleAbort", Alter, ByName), delete(transactions::abort))
-        .serve("/console/api/share-groups", ("ConsoleShareGroups", Describe, ByName), view!(shares::list))
-        .serve("/console/api/share-group", ("ConsoleShareGroup", Describe, ByName), view!(shares::describe))
-        .serve("/console/api/share-group", ("ConsoleDeleteShareGroup", Alter, ByName), delete(shares::delete))
-        .serve("/console/api/tables", ("ConsoleTables", Describe, ByName), view!(tables::list))
-        .serve("/console/api/keys", ("ConsoleKeys", Fetch, ByName), view!(tables::keys))
-        .serve("/console/api/leases", ("ConsoleLeases", Fetch, ByName), view!(tables::leases))
-        .serve("/console/api/locks", ("ConsoleLocks", Fetch, ByName), view!(tables::locks))
+        .serve(
+            "/console/api/transaction",
+            ("ConsoleAbort", Alter, ByName),
+            delete(transactions::abort),
+        )
+        .serve(
+            "/console/api/share-groups",
+            ("ConsoleShareGroups", Describe, ByName),
+            view!(shares::list),
+        )
+        .serve(
+            "/console/api/share-group",
+            ("ConsoleShareGroup", Describe, ByName),
+            view!(shares::describe),
+        )
+        .serve(
+            "/console/api/share-group",
+            ("ConsoleDeleteShareGroup", Alter, ByName),
+            delete(shares::delete),
+        )
+        .serve(
+            "/console/api/tables",
+            ("ConsoleTables", Describe, ByName),
+            view!(tables::list),
+        )
+        .serve(
+            "/console/api/keys",
+            ("ConsoleKeys", Fetch, ByName),
+            view!(tables::keys),
+        )
+        .serve(
+            "/console/api/leases",
+            ("ConsoleLeases", Fetch, ByName),
+            view!(tables::leases),
+        )
+        .serve(
+            "/console/api/locks",
+            ("ConsoleLocks", Fetch, ByName),
+            view!(tables::locks),
+        )
 }
 
 const DESCRIBES: RequiredPermission = OnCluster(Operation::Describe);
@@ -272,7 +454,8 @@ const HOME: &str = "/console/home";
 /// Sends a browser that opens `/` to the console. Schema registry clients also request `/`, and Java's send
 /// `Accept: text/html` by default, so a browser is recognised by the XHTML media type.
 pub(crate) fn reroute_browser<B>(request: &mut hyper::Request<B>) {
-    let is_browser = || super::header_text(request.headers(), "accept").contains("application/xhtml+xml");
+    let is_browser =
+        || super::header_text(request.headers(), "accept").contains("application/xhtml+xml");
     if request.uri().path() == "/" && request.method() == Method::GET && is_browser() {
         *request.uri_mut() = Uri::from_static(HOME);
     }
@@ -289,7 +472,9 @@ async fn schema(
     Extension(viewer): Extension<Viewer>,
     QueryParams(query): QueryParams<ViewQuery>,
 ) -> Result<Response, HttpError> {
-    views::schema(&viewer, &query).await.map(event_stream::document)
+    views::schema(&viewer, &query)
+        .await
+        .map(event_stream::document)
 }
 
 async fn file(uri: Uri) -> Response {
@@ -335,27 +520,41 @@ impl Viewer {
     /// Looks up a topic. The permission is checked first, so that a denial does not reveal whether the topic exists.
     fn topic(&self, operation: Operation, name: &str) -> Result<Arc<TopicImage>, HttpError> {
         self.require(operation, Resource::topic(name))?;
-        self.broker.cluster.topic(name).ok_or_else(|| not_found(format!("there is no topic `{name:.255}`")))
+        self.broker
+            .cluster
+            .topic(name)
+            .ok_or_else(|| not_found(format!("there is no topic `{name:.255}`")))
     }
 
     fn require(&self, operation: Operation, resource: Resource<'_>) -> Result<(), HttpError> {
-        Ok(self.broker.admission.require(&self.context, operation, resource)?)
+        Ok(self
+            .broker
+            .admission
+            .require(&self.context, operation, resource)?)
     }
 
     /// Executes and audits a controller command that the caller has authorised.
     async fn execute(&self, command: ControllerCommand) -> Result<(), HttpError> {
-        Ok(self.broker.cluster.execute(command, self.context.deadline).await.map(drop)?)
+        Ok(self
+            .broker
+            .cluster
+            .execute(command, self.context.deadline)
+            .await
+            .map(drop)?)
     }
 
     fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.broker.admission.may(&self.context, operation, resource)
+        self.broker
+            .admission
+            .may(&self.context, operation, resource)
     }
 }
 
 impl ViewQuery {
     fn topic_id(&self) -> Result<Option<TopicId>, HttpError> {
         let id = (!self.id.is_empty()).then(|| u128::from_str_radix(&self.id, 16).map(TopicId));
-        id.transpose().map_err(|_| HttpError::malformed("the parameter `id` must be a topic id in hex"))
+        id.transpose()
+            .map_err(|_| HttpError::malformed("the parameter `id` must be a topic id in hex"))
     }
 
     /// Returns the total number of rows, and the rows of the requested page.
@@ -372,7 +571,10 @@ impl ViewQuery {
 }
 
 fn list_view(rows: impl IntoIterator<Item: Serialize>, rest: Value) -> String {
-    json_text(&ListView { rows: rows.into_iter().collect(), rest })
+    json_text(&ListView {
+        rows: rows.into_iter().collect(),
+        rest,
+    })
 }
 
 fn done<T>(_: T) -> Json<Value> {

@@ -12,12 +12,17 @@ use std::net::IpAddr;
 
 /// Rejects requests that another website sends to change something, and DNS rebinding attacks. Clients other than
 /// browsers send neither `Origin` nor `Sec-Fetch-Site`, and are accepted.
-pub(crate) fn check(broker: &Broker, request: &Request, is_for_browsers: bool) -> Result<(), HttpError> {
+pub(crate) fn check(
+    broker: &Broker,
+    request: &Request,
+    is_for_browsers: bool,
+) -> Result<(), HttpError> {
     let [host, origin, site] =
         ["host", "origin", "sec-fetch-site"].map(|name| header_text(request.headers(), name));
     let forbidden = |why: &str| Err(HttpError::new(StatusCode::FORBIDDEN, 40301, why));
     let config = &broker.security.config;
-    let trusts_loopback = !config.http.authenticates() && !config.http.needs_tls() && !config.insecure_listen;
+    let trusts_loopback =
+        !config.http.authenticates() && !config.http.needs_tls() && !config.insecure_listen;
     // DNS rebinding: any site can point its own name at 127.0.0.1, and then counts as the same origin.
     if trusts_loopback && (is_for_browsers || !origin.is_empty()) && !is_ip_or_localhost(host) {
         return forbidden(
@@ -28,7 +33,12 @@ pub(crate) fn check(broker: &Broker, request: &Request, is_for_browsers: bool) -
     }
     let is_own = match site {
         // Browsers send `Sec-Fetch-Site` only over TLS and to localhost.
-        "" => origin.is_empty() || origin.split_once("://").is_some_and(|(_, authority)| authority == host),
+        "" => {
+            origin.is_empty()
+                || origin
+                    .split_once("://")
+                    .is_some_and(|(_, authority)| authority == host)
+        }
         _ => matches!(site, "same-origin" | "none"),
     };
     if !is_own && !request.method().is_safe() {

@@ -18,15 +18,23 @@ use std::sync::Arc;
 
 pub(crate) fn routes(paths: Routes) -> Routes {
     let at = |judge: fn(&Health) -> Vec<String>| {
-        get(async move |State(broker): State<Arc<Broker>>, client: HealthClient| {
-            health_response(&broker, &client, judge(&broker.health))
-        })
+        get(
+            async move |State(broker): State<Arc<Broker>>, client: HealthClient| {
+                health_response(&broker, &client, judge(&broker.health))
+            },
+        )
     };
-    let safe_to_stop = get(async |State(broker): State<Arc<Broker>>, client: HealthClient| {
-        health_response(&broker, &client, broker.health.not_safe_to_stop().await)
-    });
+    let safe_to_stop = get(
+        async |State(broker): State<Arc<Broker>>, client: HealthClient| {
+            health_response(&broker, &client, broker.health.not_safe_to_stop().await)
+        },
+    );
     paths
-        .serve("/health/live", ("DescribeHealth", Describe, RequiredPermission::Public), at(Health::not_live))
+        .serve(
+            "/health/live",
+            ("DescribeHealth", Describe, RequiredPermission::Public),
+            at(Health::not_live),
+        )
         .serve(
             "/health/ready",
             ("DescribeHealth", Describe, RequiredPermission::Public),
@@ -34,7 +42,11 @@ pub(crate) fn routes(paths: Routes) -> Routes {
         )
         .serve(
             "/health/safe-to-stop",
-            ("DescribeHealth", Describe, RequiredPermission::OnCluster(Operation::Describe)),
+            (
+                "DescribeHealth",
+                Describe,
+                RequiredPermission::OnCluster(Operation::Describe),
+            ),
             safe_to_stop,
         )
 }
@@ -56,9 +68,28 @@ fn health_response(
         warnings: Vec<String>,
     }
     let ok = reasons.is_empty();
-    let status = if ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    let is_stranger = broker.security.config.http.authenticates() && &*client.principal == ANONYMOUS;
-    let is_told = !is_stranger && broker.admission.may(client, Operation::Describe, Resource::CLUSTER);
-    let (reasons, warnings) = if is_told { (reasons, broker.health.warnings()) } else { Default::default() };
-    (status, Json(HealthBody { ok, reasons, warnings }))
+    let status = if ok {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    };
+    let is_stranger =
+        broker.security.config.http.authenticates() && &*client.principal == ANONYMOUS;
+    let is_told = !is_stranger
+        && broker
+            .admission
+            .may(client, Operation::Describe, Resource::CLUSTER);
+    let (reasons, warnings) = if is_told {
+        (reasons, broker.health.warnings())
+    } else {
+        Default::default()
+    };
+    (
+        status,
+        Json(HealthBody {
+            ok,
+            reasons,
+            warnings,
+        }),
+    )
 }

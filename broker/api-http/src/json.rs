@@ -24,27 +24,48 @@ const RESPONSE_BYTES_HINT: usize = 8 << 10;
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
 /// The supported media types of requests and responses, in order of preference.
-const MEDIA_TYPES: [&str; 3] = [MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json"];
+const MEDIA_TYPES: [&str; 3] = [
+    MEDIA_TYPE,
+    "application/vnd.schemaregistry+json",
+    "application/json",
+];
 
 /// Runs the request and sets the response's media type from the `Accept` header. Returns 406 if the client accepts none
 /// of the supported types.
 pub(crate) async fn negotiate_media_type(request: Request, next: Next) -> Response {
-    let said = request.headers().get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
-    let ranges: Vec<String> = said.flat_map(|value| value.split(',')).map(str::to_ascii_lowercase).collect();
+    let said = request
+        .headers()
+        .get_all(header::ACCEPT)
+        .iter()
+        .filter_map(|value| value.to_str().ok());
+    let ranges: Vec<String> = said
+        .flat_map(|value| value.split(','))
+        .map(str::to_ascii_lowercase)
+        .collect();
     let wants = |kind: &&str| {
         ranges.iter().any(|range| {
             let (range, weight) = range.split_once(';').unwrap_or((range, ""));
-            let is_excluded = weight.trim().strip_prefix("q=").is_some_and(|q| q.parse() == Ok(0.0_f32));
+            let is_excluded = weight
+                .trim()
+                .strip_prefix("q=")
+                .is_some_and(|q| q.parse() == Ok(0.0_f32));
             ["*/*", "application/*", kind].contains(&range.trim()) && !is_excluded
         })
     };
-    let Some(kind) = MEDIA_TYPES.into_iter().find(|kind| ranges.is_empty() || wants(kind)) else {
-        let text =
-            format!("HTTP 406 Not Acceptable: the supported media types are {}", MEDIA_TYPES.join(", "));
+    let Some(kind) = MEDIA_TYPES
+        .into_iter()
+        .find(|kind| ranges.is_empty() || wants(kind))
+    else {
+        let text = format!(
+            "HTTP 406 Not Acceptable: the supported media types are {}",
+            MEDIA_TYPES.join(", ")
+        );
         return HttpError::new(StatusCode::NOT_ACCEPTABLE, 406, text).into_response();
     };
     let mut response = next.run(request).await;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
     response
 }
 
@@ -52,14 +73,20 @@ impl<T: Serialize> IntoResponse for RegistryJson<T> {
     fn into_response(self) -> Response {
         let mut body = Vec::with_capacity(RESPONSE_BYTES_HINT);
         match serde_json::to_writer(&mut body, &self.0) {
-            Ok(()) => ([(header::CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE))], body).into_response(),
+            Ok(()) => (
+                [(header::CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE))],
+                body,
+            )
+                .into_response(),
             Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
         }
     }
 }
 
 /// Streams a JSON array one item at a time, as fast as the client reads, so that the whole array is never in memory.
-pub(crate) fn stream_json_array<T: Serialize>(all: impl Iterator<Item = T> + Send + 'static) -> Response {
+pub(crate) fn stream_json_array<T: Serialize>(
+    all: impl Iterator<Item = T> + Send + 'static,
+) -> Response {
     let mut between = "[";
     let item = move |item: T| {
         let mut text = std::mem::replace(&mut between, ",").as_bytes().to_vec();
@@ -69,7 +96,11 @@ pub(crate) fn stream_json_array<T: Serialize>(all: impl Iterator<Item = T> + Sen
     let mut all = all.map(item).peekable();
     let end = if all.peek().is_none() { "[]" } else { "]" };
     let parts = all.chain(std::iter::once(Ok(Bytes::from_static(end.as_bytes()))));
-    ([(header::CONTENT_TYPE, MEDIA_TYPE)], Body::from_stream(tokio_stream::iter(parts))).into_response()
+    (
+        [(header::CONTENT_TYPE, MEDIA_TYPE)],
+        Body::from_stream(tokio_stream::iter(parts)),
+    )
+        .into_response()
 }
 
 /// Parses a boolean query parameter case-insensitively, because Python clients send `True`.
@@ -79,7 +110,9 @@ pub(crate) fn flag<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error>
         () if text.is_empty() => Ok(false),
         () if text.eq_ignore_ascii_case("true") => Ok(true),
         () if text.eq_ignore_ascii_case("false") => Ok(false),
-        () => Err(D::Error::custom(format!("\"{text}\" is neither true nor false"))),
+        () => Err(D::Error::custom(format!(
+            "\"{text}\" is neither true nor false"
+        ))),
     }
 }
 
@@ -93,7 +126,11 @@ pub(crate) struct HttpError {
 
 impl HttpError {
     pub(crate) fn new(status: StatusCode, code: u32, message: impl Into<String>) -> Self {
-        Self { status, code, message: message.into() }
+        Self {
+            status,
+            code,
+            message: message.into(),
+        }
     }
 
     /// Builds a 400 error, for a request that cannot be parsed.
@@ -114,7 +151,13 @@ impl IntoResponse for HttpError {
             error_code: u32,
             message: String,
         }
-        (self.status, RegistryJson(ErrorBody { error_code: self.code, message: self.message }))
+        (
+            self.status,
+            RegistryJson(ErrorBody {
+                error_code: self.code,
+                message: self.message,
+            }),
+        )
             .into_response()
     }
 }
@@ -162,7 +205,8 @@ impl<S: Sync, T: DeserializeOwned> FromRequestParts<S> for QueryParams<T> {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, HttpError> {
         let read = Query::try_from_uri(&parts.uri);
-        read.map(|Query(params)| Self(params)).map_err(|error| HttpError::malformed(error.body_text()))
+        read.map(|Query(params)| Self(params))
+            .map_err(|error| HttpError::malformed(error.body_text()))
     }
 }
 
@@ -174,7 +218,8 @@ impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for PathPar
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, HttpError> {
         let read = Path::<T>::from_request_parts(parts, state).await;
-        read.map(|Path(place)| Self(place)).map_err(|error| HttpError::malformed(error.body_text()))
+        read.map(|Path(place)| Self(place))
+            .map_err(|error| HttpError::malformed(error.body_text()))
     }
 }
 
@@ -194,8 +239,13 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
     type Rejection = HttpError;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, HttpError> {
-        let kind = request.headers().get(header::CONTENT_TYPE).map(|kind| kind.to_str().unwrap_or_default());
-        let kind = kind.and_then(|kind| kind.split(';').next()).map(|kind| kind.trim().to_ascii_lowercase());
+        let kind = request
+            .headers()
+            .get(header::CONTENT_TYPE)
+            .map(|kind| kind.to_str().unwrap_or_default());
+        let kind = kind
+            .and_then(|kind| kind.split(';').next())
+            .map(|kind| kind.trim().to_ascii_lowercase());
         if let Some(kind) = kind
             && !MEDIA_TYPES.contains(&kind.as_str())
             && kind != "application/octet-stream"
@@ -203,21 +253,38 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
             let text = format!(
                 "HTTP 415 Unsupported Media Type: send the body with the header Content-Type: {MEDIA_TYPE}"
             );
-            return Err(HttpError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, 415, text));
+            return Err(HttpError::new(
+                StatusCode::UNSUPPORTED_MEDIA_TYPE,
+                415,
+                text,
+            ));
         }
-        let bytes = Bytes::from_request(request, state).await.map_err(|error| match error.status() {
-            StatusCode::PAYLOAD_TOO_LARGE => HttpError::new(
-                StatusCode::PAYLOAD_TOO_LARGE,
-                413,
-                format!("the body exceeds the limit of {} bytes", limits::HTTP_BODY_BYTES_MAX),
-            ),
-            _ => HttpError::malformed(error.body_text()),
-        })?;
-        if bytes.trim_ascii_start().first().is_some_and(|first| *first != b'{') {
-            return Err(HttpError::malformed("invalid JSON body: it must be an object"));
+        let bytes =
+            Bytes::from_request(request, state)
+                .await
+                .map_err(|error| match error.status() {
+                    StatusCode::PAYLOAD_TOO_LARGE => HttpError::new(
+                        StatusCode::PAYLOAD_TOO_LARGE,
+                        413,
+                        format!(
+                            "the body exceeds the limit of {} bytes",
+                            limits::HTTP_BODY_BYTES_MAX
+                        ),
+                    ),
+                    _ => HttpError::malformed(error.body_text()),
+                })?;
+        if bytes
+            .trim_ascii_start()
+            .first()
+            .is_some_and(|first| *first != b'{')
+        {
+            return Err(HttpError::malformed(
+                "invalid JSON body: it must be an object",
+            ));
         }
         let read = serde_json::from_slice(&bytes);
-        read.map(Self).map_err(|error| HttpError::malformed(format!("invalid JSON body: {error}")))
+        read.map(Self)
+            .map_err(|error| HttpError::malformed(format!("invalid JSON body: {error}")))
     }
 }
 
@@ -230,7 +297,10 @@ pub(crate) async fn no_such_path(uri: Uri) -> HttpError {
 }
 
 pub(crate) async fn no_such_method(method: Method, uri: Uri) -> HttpError {
-    let text = format!("HTTP 405 Method Not Allowed: {} does not take {method}", uri.path());
+    let text = format!(
+        "HTTP 405 Method Not Allowed: {} does not take {method}",
+        uri.path()
+    );
     HttpError::new(StatusCode::METHOD_NOT_ALLOWED, 405, text)
 }
 

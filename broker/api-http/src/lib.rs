@@ -59,7 +59,9 @@ pub async fn serve(
             () = closes.cancelled() => break,
         };
         // A failed connection does not affect the listener.
-        let Some(Ok(connection)) = accepted else { continue };
+        let Some(Ok(connection)) = accepted else {
+            continue;
+        };
         connections.spawn(serve_connection(
             Arc::clone(&broker),
             connection,
@@ -71,7 +73,10 @@ pub async fn serve(
     // Close the socket, so that new clients are refused instead of waiting in the backlog.
     drop(incoming);
     if !connections.is_empty() {
-        tracing::info!(connections = connections.len(), "shutting down: finishing HTTP requests in progress");
+        tracing::info!(
+            connections = connections.len(),
+            "shutting down: finishing HTTP requests in progress"
+        );
     }
     let all = async { while connections.join_next().await.is_some() {} };
     // No request may take longer than this. A client that does not read its response by then is disconnected.
@@ -87,8 +92,13 @@ async fn serve_connection(
 ) {
     let from = connection.peer();
 
-    let Some(reception) =
-        ConnectionSetup::begin(&broker, HTTP.into(), broker.security.config.http, &mut connection).await
+    let Some(reception) = ConnectionSetup::begin(
+        &broker,
+        HTTP.into(),
+        broker.security.config.http,
+        &mut connection,
+    )
+    .await
     else {
         return;
     };
@@ -114,7 +124,9 @@ async fn serve_connection(
         }
         return;
     }
-    let Some(connection) = reception.finish(connection).await else { return };
+    let Some(connection) = reception.finish(connection).await else {
+        return;
+    };
     let visitor = Arc::clone(&connection.identity);
     let service = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
@@ -144,15 +156,24 @@ async fn serve_connection(
 }
 
 fn router(broker: &Arc<Broker>) -> Router {
-    let paths = Routes { broker: Arc::clone(broker), router: Router::new(), audience: Audience::Programs };
+    let paths = Routes {
+        broker: Arc::clone(broker),
+        router: Router::new(),
+        audience: Audience::Programs,
+    };
     let paths = schemas::routes(Routes {
         audience: Audience::RegistryClients,
         ..metrics::routes(health::routes(paths))
     });
-    let paths = console::routes(Routes { audience: Audience::Browsers(Arc::default()), ..paths });
+    let paths = console::routes(Routes {
+        audience: Audience::Browsers(Arc::default()),
+        ..paths
+    });
     let paths = schemas::console_routes(paths);
     let router = paths.router.with_state(Arc::clone(broker));
-    router.method_not_allowed_fallback(json::no_such_method).fallback(json::no_such_path)
+    router
+        .method_not_allowed_fallback(json::no_such_method)
+        .fallback(json::no_such_path)
 }
 
 /// A builder for the HTTP router. It wraps every route in the checks for authentication, ACLs and quotas, so no route
@@ -196,9 +217,16 @@ impl Routes {
         (api, work, right): (&'static str, Work, RequiredPermission),
         methods: MethodRouter<Arc<Broker>>,
     ) -> Self {
-        let asked =
-            Endpoint { broker: Arc::clone(&self.broker), api, work, right, audience: self.audience.clone() };
-        self.router = self.router.route(path, methods.layer(from_fn_with_state(asked, admit)));
+        let asked = Endpoint {
+            broker: Arc::clone(&self.broker),
+            api,
+            work,
+            right,
+            audience: self.audience.clone(),
+        };
+        self.router = self
+            .router
+            .route(path, methods.layer(from_fn_with_state(asked, admit)));
         self
     }
 }
@@ -225,9 +253,17 @@ async fn admit(State(asked): State<Endpoint>, request: Request, next: Next) -> R
 }
 
 async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Response {
-    let Endpoint { broker, api, work, right, audience } = asked;
-    let visitor: Arc<ClientIdentity> =
-        request.extensions_mut().remove().expect("its connection has put it there");
+    let Endpoint {
+        broker,
+        api,
+        work,
+        right,
+        audience,
+    } = asked;
+    let visitor: Arc<ClientIdentity> = request
+        .extensions_mut()
+        .remove()
+        .expect("its connection has put it there");
     let deadline = Some(broker.clock.after(limits::HTTP_REQUEST_TIMEOUT));
     let mut context = RequestContext {
         client_id: header_text(request.headers(), "user-agent").into(),
@@ -244,28 +280,43 @@ async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Re
             return refusal.into_response();
         }
     };
-    let needed = if session.is_some() { RequiredPermission::Public } else { right };
+    let needed = if session.is_some() {
+        RequiredPermission::Public
+    } else {
+        right
+    };
     if let Err(error) = visitor
-        .identify(&broker, &mut context, needed, authorization.as_ref().map(|value| value.as_bytes()))
+        .identify(
+            &broker,
+            &mut context,
+            needed,
+            authorization.as_ref().map(|value| value.as_bytes()),
+        )
         .await
     {
         broker.admission.count_unadmitted(&context);
         return not_logged_in(&visitor, error);
     }
     if let Some(session) = &session {
-        (context.principal, context.expires) = (Arc::clone(&session.login.principal), session.login.expires);
+        (context.principal, context.expires) =
+            (Arc::clone(&session.login.principal), session.login.expires);
         visitor.trusted.cancel();
         visitor.activity.note_request(&context);
     }
     let mut context = Arc::new(context);
     let Ok(admitted) = broker.admission.admit_after_throttle(&mut context).await else {
-        let text = format!("{} is not authorized for this request ({api})", context.principal);
+        let text = format!(
+            "{} is not authorized for this request ({api})",
+            context.principal
+        );
         return HttpError::new(StatusCode::FORBIDDEN, 40301, text).into_response();
     };
     let named = request.extract_parts::<RawPathParams>().await;
     let subject = named.iter().flatten().find(|(name, _)| *name == "subject");
     if let Err(denial) =
-        broker.admission.require_declared(&context, right, subject.map(|(_, subject)| subject))
+        broker
+            .admission
+            .require_declared(&context, right, subject.map(|(_, subject)| subject))
     {
         admitted.count_error();
         return HttpError::from(denial).into_response();
@@ -273,8 +324,11 @@ async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Re
     request.extensions_mut().insert(Arc::clone(&context));
     let negotiates = matches!(audience, Audience::RegistryClients);
     if let Audience::Browsers(console) = audience {
-        let (broker, context, login) =
-            (Arc::clone(&broker), Arc::clone(&context), authorization.and_then(|_| visitor.last_login()));
+        let (broker, context, login) = (
+            Arc::clone(&broker),
+            Arc::clone(&context),
+            authorization.and_then(|_| visitor.last_login()),
+        );
         request.extensions_mut().insert(console::Viewer {
             broker,
             context,
@@ -290,13 +344,23 @@ async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Re
         let _memory = match body_bytes_max(&request) {
             0..=limits::UNCOUNTED_BYTES_MAX => None,
             bytes => Some(
-                broker.admission.reserve_memory(&broker.budgets.http_bodies, &context.principal, bytes).await,
+                broker
+                    .admission
+                    .reserve_memory(&broker.budgets.http_bodies, &context.principal, bytes)
+                    .await,
             ),
         };
-        if negotiates { json::negotiate_media_type(request, next).await } else { next.run(request).await }
+        if negotiates {
+            json::negotiate_media_type(request, next).await
+        } else {
+            next.run(request).await
+        }
     };
-    match timeout(limits::HTTP_REQUEST_TIMEOUT, broker.admission.serve(&context, std::pin::pin!(answer)))
-        .await
+    match timeout(
+        limits::HTTP_REQUEST_TIMEOUT,
+        broker.admission.serve(&context, std::pin::pin!(answer)),
+    )
+    .await
     {
         Ok(response) if response.status() < StatusCode::BAD_REQUEST => response,
         Ok(refusal) => {
@@ -315,8 +379,14 @@ async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Re
 /// Returns an upper bound on the memory that a request's body needs. A chunked body does not state its size, so the
 /// largest size is assumed.
 fn body_bytes_max(request: &Request) -> usize {
-    let announced = request.body().size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
-    announced.unwrap_or(usize::MAX).min(limits::HTTP_BODY_BYTES_MAX)
+    let announced = request
+        .body()
+        .size_hint()
+        .upper()
+        .and_then(|bytes| usize::try_from(bytes).ok());
+    announced
+        .unwrap_or(usize::MAX)
+        .min(limits::HTTP_BODY_BYTES_MAX)
 }
 
 fn not_logged_in(visitor: &ClientIdentity, error: LoginError) -> Response {
@@ -329,7 +399,10 @@ fn not_logged_in(visitor: &ClientIdentity, error: LoginError) -> Response {
             HttpError::new(StatusCode::FORBIDDEN, 40301, why).into_response()
         }
         LoginError::Refused(why) => (
-            [(header::WWW_AUTHENTICATE, r#"Basic realm="raftline", charset="UTF-8""#)],
+            [(
+                header::WWW_AUTHENTICATE,
+                r#"Basic realm="raftline", charset="UTF-8""#,
+            )],
             HttpError::new(StatusCode::UNAUTHORIZED, 401, why),
         )
             .into_response(),
@@ -338,5 +411,8 @@ fn not_logged_in(visitor: &ClientIdentity, error: LoginError) -> Response {
 
 /// Returns a header's value, or an empty string if the header is missing or is not text.
 fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
-    headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+    headers
+        .get(name)
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or_default()
 }

@@ -15,17 +15,29 @@ use std::sync::Arc;
 pub(crate) fn routes(paths: Routes) -> Routes {
     paths.serve(
         "/metrics",
-        ("DescribeMetrics", Describe, RequiredPermission::OnCluster(Operation::Describe)),
+        (
+            "DescribeMetrics",
+            Describe,
+            RequiredPermission::OnCluster(Operation::Describe),
+        ),
         get(metrics),
     )
 }
 
 async fn metrics(State(broker): State<Arc<Broker>>, headers: HeaderMap) -> impl IntoResponse {
-    let (format, media_type) = match super::header_text(&headers, "accept")
-        .contains("application/openmetrics-text")
-    {
-        true => (ExpositionFormat::OpenMetrics, "application/openmetrics-text; version=1.0.0; charset=utf-8"),
-        false => (ExpositionFormat::Prometheus, "text/plain; version=0.0.4; charset=utf-8"),
-    };
-    ([(header::CONTENT_TYPE, media_type)], broker.metrics.text(format).await)
+    let (format, media_type) =
+        match super::header_text(&headers, "accept").contains("application/openmetrics-text") {
+            true => (
+                ExpositionFormat::OpenMetrics,
+                "application/openmetrics-text; version=1.0.0; charset=utf-8",
+            ),
+            false => (
+                ExpositionFormat::Prometheus,
+                "text/plain; version=0.0.4; charset=utf-8",
+            ),
+        };
+    (
+        [(header::CONTENT_TYPE, media_type)],
+        broker.metrics.text(format).await,
+    )
 }

@@ -11,7 +11,9 @@ use raftline_shard::image::schemas::DEFAULT_CONTEXT;
 /// Replaces an alias with the canonical path and query.
 pub(crate) fn canonicalize(uri: &mut Uri) {
     let path = uri.path().trim_end_matches('/');
-    let within = path.strip_prefix("/contexts/").and_then(|rest| rest.split_once('/'));
+    let within = path
+        .strip_prefix("/contexts/")
+        .and_then(|rest| rest.split_once('/'));
     if path.len() == uri.path().len() && within.is_none() {
         return;
     }
@@ -38,7 +40,11 @@ fn in_context(context: &str, path: &str, query: &str) -> (String, String) {
         name => format!(":.{name}:"),
     };
     let says_its_own = |name: &str| {
-        let start = name.get(..6).unwrap_or(name).replace("%3A", ":").replace("%3a", ":");
+        let start = name
+            .get(..6)
+            .unwrap_or(name)
+            .replace("%3A", ":")
+            .replace("%3a", ":");
         start.starts_with(":.") || start.starts_with(":*:")
     };
     let mut plain = String::new();
@@ -49,7 +55,8 @@ fn in_context(context: &str, path: &str, query: &str) -> (String, String) {
             plain.push_str(&prefix);
         }
         plain.push_str(part);
-        is_subject = !is_subject && (part == "subjects" || (at == 0 && matches!(part, "config" | "mode")));
+        is_subject =
+            !is_subject && (part == "subjects" || (at == 0 && matches!(part, "config" | "mode")));
     }
     if matches!(plain.as_str(), "/config" | "/mode") {
         plain = format!("{plain}/{prefix}");
@@ -59,15 +66,24 @@ fn in_context(context: &str, path: &str, query: &str) -> (String, String) {
         path if path.starts_with("/schemas/ids/") => Some("subject="),
         _ => None,
     };
-    let Some(named) = named else { return (plain, query.to_owned()) };
+    let Some(named) = named else {
+        return (plain, query.to_owned());
+    };
     let mut is_named = false;
-    let parts = query.split('&').filter(|part| !part.is_empty()).map(|part| match part.strip_prefix(named) {
-        Some(value) => {
-            is_named = true;
-            if says_its_own(value) { part.to_owned() } else { format!("{named}{prefix}{value}") }
-        }
-        None => part.to_owned(),
-    });
+    let parts = query
+        .split('&')
+        .filter(|part| !part.is_empty())
+        .map(|part| match part.strip_prefix(named) {
+            Some(value) => {
+                is_named = true;
+                if says_its_own(value) {
+                    part.to_owned()
+                } else {
+                    format!("{named}{prefix}{value}")
+                }
+            }
+            None => part.to_owned(),
+        });
     let mut parts: Vec<String> = parts.collect();
     if !is_named {
         parts.push(format!("{named}{prefix}"));
@@ -87,18 +103,33 @@ mod tests {
             ("/", "/"),
             ("/contexts", "/contexts"),
             ("/contexts/?x=1", "/contexts?x=1"),
-            ("/contexts/.c/subjects/s/versions/1", "/subjects/:.c:s/versions/1"),
+            (
+                "/contexts/.c/subjects/s/versions/1",
+                "/subjects/:.c:s/versions/1",
+            ),
             ("/contexts/:.c:/subjects/:.d:s", "/subjects/:.d:s"),
             (
                 "/contexts/%3A.c%3A/compatibility/subjects/s/versions",
                 "/compatibility/subjects/:.c:s/versions",
             ),
             ("/contexts/./subjects/s", "/subjects/:.:s"),
-            ("/contexts/c/subjects/?deleted=true", "/subjects?deleted=true&subjectPrefix=:.c:"),
-            ("/contexts/.c/schemas?subjectPrefix=a", "/schemas?subjectPrefix=:.c:a"),
-            ("/contexts/.c/schemas/ids/7?subject=s&format=x", "/schemas/ids/7?subject=:.c:s&format=x"),
+            (
+                "/contexts/c/subjects/?deleted=true",
+                "/subjects?deleted=true&subjectPrefix=:.c:",
+            ),
+            (
+                "/contexts/.c/schemas?subjectPrefix=a",
+                "/schemas?subjectPrefix=:.c:a",
+            ),
+            (
+                "/contexts/.c/schemas/ids/7?subject=s&format=x",
+                "/schemas/ids/7?subject=:.c:s&format=x",
+            ),
             ("/contexts/.c/config", "/config/:.c:"),
-            ("/contexts/.c/mode/config?force=true", "/mode/:.c:config?force=true"),
+            (
+                "/contexts/.c/mode/config?force=true",
+                "/mode/:.c:config?force=true",
+            ),
         ] {
             let mut uri: Uri = asked.parse().unwrap();
             canonicalize(&mut uri);

@@ -27,27 +27,111 @@ pub(crate) fn routes(mut paths: Routes) -> Routes {
     const VERSIONS: &str = "/subjects/{subject}/versions";
     const VERSION: &str = "/subjects/{subject}/versions/{version}";
     paths = paths
-        .serve("/", ("DescribeRegistry", Describe, ByName), get(async || RegistryJson(json!({}))))
-        .serve("/v1/metadata/id", ("DescribeRegistry", Describe, ByName), get(cluster_id))
-        .serve("/v1/metadata/version", ("DescribeRegistry", Describe, ByName), get(server_version))
-        .serve("/schemas/types", ("ListSchemaTypes", Describe, ByName), get(types))
-        .serve("/schemas", ("ListSchemas", Describe, ByName), get(subjects::schemas))
-        .serve("/schemas/ids/{id}", ("GetSchema", Describe, ByName), get(ids::schema))
-        .serve("/schemas/ids/{id}/schema", ("GetSchema", Describe, ByName), get(ids::text))
-        .serve("/schemas/ids/{id}/subjects", ("ListSchemaSubjects", Describe, ByName), get(ids::subjects))
-        .serve("/schemas/ids/{id}/versions", ("ListSchemaVersions", Describe, ByName), get(ids::versions))
-        .serve("/schemas/guids/{guid}", ("GetSchema", Describe, ByName), get(ids::by_guid))
-        .serve("/schemas/guids/{guid}/ids", ("ListSchemaIds", Describe, ByName), get(ids::of_guid))
-        .serve("/contexts", ("ListContexts", Describe, ByName), get(subjects::contexts))
-        .serve("/subjects", ("ListSubjects", Describe, ByName), get(subjects::list))
-        .serve(SUBJECT, ("LookUpSchema", Describe, READS), post(subjects::look_up))
-        .serve(SUBJECT, ("DeleteSubject", Alter, DELETES), delete(subjects::delete))
-        .serve(&format!("{SUBJECT}/metadata"), ("GetVersion", Describe, READS), get(subjects::with_metadata))
-        .serve(VERSIONS, ("ListVersions", Describe, READS), get(subjects::versions))
-        .serve(VERSIONS, ("RegisterSchema", Alter, WRITES), post(subjects::register))
-        .serve(VERSION, ("GetVersion", Describe, READS), get(subjects::version))
-        .serve(VERSION, ("DeleteVersion", Alter, DELETES), delete(subjects::delete_version))
-        .serve(&format!("{VERSION}/schema"), ("GetVersion", Describe, READS), get(subjects::text))
+        .serve(
+            "/",
+            ("DescribeRegistry", Describe, ByName),
+            get(async || RegistryJson(json!({}))),
+        )
+        .serve(
+            "/v1/metadata/id",
+            ("DescribeRegistry", Describe, ByName),
+            get(cluster_id),
+        )
+        .serve(
+            "/v1/metadata/version",
+            ("DescribeRegistry", Describe, ByName),
+            get(server_version),
+        )
+        .serve(
+            "/schemas/types",
+            ("ListSchemaTypes", Describe, ByName),
+            get(types),
+        )
+        .serve(
+            "/schemas",
+            ("ListSchemas", Describe, ByName),
+            get(subjects::schemas),
+        )
+        .serve(
+            "/schemas/ids/{id}",
+            ("GetSchema", Describe, ByName),
+            get(ids::schema),
+        )
+        .serve(
+            "/schemas/ids/{id}/schema",
+            ("GetSchema", Describe, ByName),
+            get(ids::text),
+        )
+        .serve(
+            "/schemas/ids/{id}/subjects",
+            ("ListSchemaSubjects", Describe, ByName),
+            get(ids::subjects),
+        )
+        .serve(
+            "/schemas/ids/{id}/versions",
+            ("ListSchemaVersions", Describe, ByName),
+            get(ids::versions),
+        )
+        .serve(
+            "/schemas/guids/{guid}",
+            ("GetSchema", Describe, ByName),
+            get(ids::by_guid),
+        )
+        .serve(
+            "/schemas/guids/{guid}/ids",
+            ("ListSchemaIds", Describe, ByName),
+            get(ids::of_guid),
+        )
+        .serve(
+            "/contexts",
+            ("ListContexts", Describe, ByName),
+            get(subjects::contexts),
+        )
+        .serve(
+            "/subjects",
+            ("ListSubjects", Describe, ByName),
+            get(subjects::list),
+        )
+        .serve(
+            SUBJECT,
+            ("LookUpSchema", Describe, READS),
+            post(subjects::look_up),
+        )
+        .serve(
+            SUBJECT,
+            ("DeleteSubject", Alter, DELETES),
+            delete(subjects::delete),
+        )
+        .serve(
+            &format!("{SUBJECT}/metadata"),
+            ("GetVersion", Describe, READS),
+            get(subjects::with_metadata),
+        )
+        .serve(
+            VERSIONS,
+            ("ListVersions", Describe, READS),
+            get(subjects::versions),
+        )
+        .serve(
+            VERSIONS,
+            ("RegisterSchema", Alter, WRITES),
+            post(subjects::register),
+        )
+        .serve(
+            VERSION,
+            ("GetVersion", Describe, READS),
+            get(subjects::version),
+        )
+        .serve(
+            VERSION,
+            ("DeleteVersion", Alter, DELETES),
+            delete(subjects::delete_version),
+        )
+        .serve(
+            &format!("{VERSION}/schema"),
+            ("GetVersion", Describe, READS),
+            get(subjects::text),
+        )
         .serve(
             &format!("{VERSION}/referencedby"),
             ("ListReferrers", Describe, READS),
@@ -65,15 +149,39 @@ pub(crate) fn routes(mut paths: Routes) -> Routes {
         );
     for path in ["/config", "/config/{subject}"] {
         paths = paths
-            .serve(path, ("GetCompatibility", Describe, READS_CONFIGS), get(settings::config))
-            .serve(path, ("SetCompatibility", Alter, CONFIGURES), put(settings::set_config))
-            .serve(path, ("ResetCompatibility", Alter, CONFIGURES), delete(settings::reset_config));
+            .serve(
+                path,
+                ("GetCompatibility", Describe, READS_CONFIGS),
+                get(settings::config),
+            )
+            .serve(
+                path,
+                ("SetCompatibility", Alter, CONFIGURES),
+                put(settings::set_config),
+            )
+            .serve(
+                path,
+                ("ResetCompatibility", Alter, CONFIGURES),
+                delete(settings::reset_config),
+            );
     }
     for path in ["/mode", "/mode/{subject}"] {
         paths = paths
-            .serve(path, ("GetMode", Describe, READS_CONFIGS), get(settings::mode))
-            .serve(path, ("SetMode", Alter, CONFIGURES), put(settings::set_mode))
-            .serve(path, ("ResetMode", Alter, CONFIGURES), delete(settings::reset_mode));
+            .serve(
+                path,
+                ("GetMode", Describe, READS_CONFIGS),
+                get(settings::mode),
+            )
+            .serve(
+                path,
+                ("SetMode", Alter, CONFIGURES),
+                put(settings::set_mode),
+            )
+            .serve(
+                path,
+                ("ResetMode", Alter, CONFIGURES),
+                delete(settings::reset_mode),
+            );
     }
     paths
 }
@@ -82,14 +190,26 @@ pub(crate) fn routes(mut paths: Routes) -> Routes {
 pub(crate) fn console_routes(paths: Routes) -> Routes {
     const SUBJECT: &str = "/console/api/subjects/{subject}";
     paths
-        .serve(SUBJECT, ("ConsoleRegisterSchema", Alter, WRITES), put(subjects::register))
-        .serve(SUBJECT, ("ConsoleDeleteSubject", Alter, DELETES), delete(subjects::delete))
+        .serve(
+            SUBJECT,
+            ("ConsoleRegisterSchema", Alter, WRITES),
+            put(subjects::register),
+        )
+        .serve(
+            SUBJECT,
+            ("ConsoleDeleteSubject", Alter, DELETES),
+            delete(subjects::delete),
+        )
         .serve(
             &format!("{SUBJECT}/{{version}}"),
             ("ConsoleDeleteVersion", Alter, DELETES),
             delete(subjects::delete_version),
         )
-        .serve(&format!("{SUBJECT}/check"), ("ConsoleCheckSchema", Describe, READS), put(subjects::check_all))
+        .serve(
+            &format!("{SUBJECT}/check"),
+            ("ConsoleCheckSchema", Describe, READS),
+            put(subjects::check_all),
+        )
         .serve(
             &format!("{SUBJECT}/config"),
             ("ConsoleSetCompatibility", Alter, CONFIGURES),
@@ -109,13 +229,23 @@ type JsonResult<T> = Result<RegistryJson<T>, HttpError>;
 
 /// Formats the name of a schema context (namespace) for a response: `.context`, or `.` for the default context.
 fn context_name(within: &str) -> String {
-    if within.is_empty() { ".".to_owned() } else { within.trim_matches(':').to_owned() }
+    if within.is_empty() {
+        ".".to_owned()
+    } else {
+        within.trim_matches(':').to_owned()
+    }
 }
 
 /// Reports the Kafka cluster's id. The response also needs a registry id, which Raftline lacks, so it uses Confluent's
 /// default value.
 async fn cluster_id(State(broker): BrokerState) -> RegistryJson<Value> {
-    let id = broker.view.image().cluster.as_ref().map(|(id, _)| id.to_string()).unwrap_or_default();
+    let id = broker
+        .view
+        .image()
+        .cluster
+        .as_ref()
+        .map(|(id, _)| id.to_string())
+        .unwrap_or_default();
     let clusters = json!({ "kafka-cluster": id, "schema-registry-cluster": "schema-registry" });
     RegistryJson(json!({ "scope": { "path": [], "clusters": clusters }, "id": "" }))
 }
@@ -127,7 +257,13 @@ async fn server_version() -> RegistryJson<Value> {
 }
 
 async fn types() -> RegistryJson<Vec<&'static str>> {
-    RegistryJson(Language::ALL.iter().rev().map(|language| language.name()).collect())
+    RegistryJson(
+        Language::ALL
+            .iter()
+            .rev()
+            .map(|language| language.name())
+            .collect(),
+    )
 }
 
 /// Parses a version: `latest`, `-1`, or a number from 1.

@@ -18,17 +18,30 @@ pub(crate) struct WriteTimeout<C> {
 
 impl<C> WriteTimeout<C> {
     pub(crate) const fn new(connection: C, at_most: Duration) -> Self {
-        Self { connection, at_most, timer: None }
+        Self {
+            connection,
+            at_most,
+            timer: None,
+        }
     }
 
-    fn bounded<T>(&mut self, written: Poll<io::Result<T>>, context: &mut Context<'_>) -> Poll<io::Result<T>> {
+    fn bounded<T>(
+        &mut self,
+        written: Poll<io::Result<T>>,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<T>> {
         if written.is_ready() {
             self.timer = None;
             return written;
         }
         let at_most = self.at_most;
-        let waits = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(at_most)));
-        waits.as_mut().poll(context).map(|()| Err(io::ErrorKind::TimedOut.into()))
+        let waits = self
+            .timer
+            .get_or_insert_with(|| Box::pin(tokio::time::sleep(at_most)));
+        waits
+            .as_mut()
+            .poll(context)
+            .map(|()| Err(io::ErrorKind::TimedOut.into()))
     }
 }
 

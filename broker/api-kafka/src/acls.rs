@@ -14,8 +14,8 @@ use raftline_kafka::kafka_protocol::messages::describe_acls_response::{
     AclDescription, DescribeAclsResource,
 };
 use raftline_kafka::kafka_protocol::messages::{
-    CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse, DescribeAclsRequest,
-    DescribeAclsResponse,
+    CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
+    DescribeAclsRequest, DescribeAclsResponse,
 };
 use raftline_kafka::kafka_protocol::protocol::StrBytes;
 use raftline_proto::access::{
@@ -38,10 +38,17 @@ pub(crate) async fn describe(
     let found = matching(
         &current(listener, call).await,
         codes,
-        [request.resource_name_filter, request.principal_filter, request.host_filter],
+        [
+            request.resource_name_filter,
+            request.principal_filter,
+            request.host_filter,
+        ],
     );
-    let resources =
-        found.as_deref().unwrap_or_default().chunk_by(|one, next| one.pattern == next.pattern).map(|acls| {
+    let resources = found
+        .as_deref()
+        .unwrap_or_default()
+        .chunk_by(|one, next| one.pattern == next.pattern)
+        .map(|acls| {
             let described = acls.iter().map(|acl| {
                 AclDescription::default()
                     .with_principal(text(&acl.principal))
@@ -69,13 +76,25 @@ pub(crate) async fn create(
 ) -> CreateAclsResponse {
     let asked = request.creations.iter().map(|asked| {
         check_mode(listener)?;
-        let codes =
-            [asked.resource_type, asked.resource_pattern_type, asked.operation, asked.permission_type];
-        Acl::from_parts(codes.map(i32::from), [&asked.resource_name, &asked.principal, &asked.host])
-            .map_err(invalid)
+        let codes = [
+            asked.resource_type,
+            asked.resource_pattern_type,
+            asked.operation,
+            asked.permission_type,
+        ];
+        Acl::from_parts(
+            codes.map(i32::from),
+            [&asked.resource_name, &asked.principal, &asked.host],
+        )
+        .map_err(invalid)
     });
     let asked: Vec<_> = asked.collect();
-    let changes: Vec<_> = asked.iter().flatten().cloned().map(AccessRecord::AclCreated).collect();
+    let changes: Vec<_> = asked
+        .iter()
+        .flatten()
+        .cloned()
+        .map(AccessRecord::AclCreated)
+        .collect();
     let done = listener
         .broker
         .cluster
@@ -84,7 +103,9 @@ pub(crate) async fn create(
         .map_err(errors::controller_error);
     let results = asked.into_iter().map(|acl| {
         let (error, why) = outcome(acl.and(done.clone()));
-        AclCreationResult::default().with_error_code(error).with_error_message(why)
+        AclCreationResult::default()
+            .with_error_code(error)
+            .with_error_message(why)
     });
     CreateAclsResponse::default().with_results(results.collect())
 }
@@ -106,9 +127,18 @@ pub(crate) async fn delete(
         let found = matching(
             &access,
             codes,
-            [filter.resource_name_filter, filter.principal_filter, filter.host_filter],
+            [
+                filter.resource_name_filter,
+                filter.principal_filter,
+                filter.host_filter,
+            ],
         );
-        let changes: Vec<_> = found.iter().flatten().cloned().map(AccessRecord::AclDeleted).collect();
+        let changes: Vec<_> = found
+            .iter()
+            .flatten()
+            .cloned()
+            .map(AccessRecord::AclDeleted)
+            .collect();
         let found = listener
             .broker
             .cluster
@@ -151,7 +181,12 @@ fn check_mode(listener: &ListenerState) -> Result<(), KafkaError> {
 
 async fn current(listener: &ListenerState, call: &Call) -> Result<Access, KafkaError> {
     check_mode(listener)?;
-    listener.broker.cluster.confirmed_access(&call.context).await.map_err(errors::controller_error)
+    listener
+        .broker
+        .cluster
+        .confirmed_access(&call.context)
+        .await
+        .map_err(errors::controller_error)
 }
 
 /// Returns the ACLs that match a filter, whose fields are in the order of [`Acl::from_parts`].
@@ -162,11 +197,20 @@ fn matching(
 ) -> Result<Vec<Acl>, KafkaError> {
     let access = access.as_ref().map_err(Clone::clone)?;
     if codes.iter().any(|code| *code < ANY) {
-        return Err(invalid("a field of the ACL filter has the value UNKNOWN: use ANY or a specific value"));
+        return Err(invalid(
+            "a field of the ACL filter has the value UNKNOWN: use ANY or a specific value",
+        ));
     }
     // A filter with a value that no ACL can have matches nothing.
-    let Some(filter) = filter(codes, texts) else { return Ok(Vec::new()) };
-    Ok(access.acls.iter().filter(|acl| filter.matches(acl)).cloned().collect())
+    let Some(filter) = filter(codes, texts) else {
+        return Ok(Vec::new());
+    };
+    Ok(access
+        .acls
+        .iter()
+        .filter(|acl| filter.matches(acl))
+        .cloned()
+        .collect())
 }
 
 fn filter(
@@ -174,7 +218,11 @@ fn filter(
     texts: [Option<StrBytes>; 3],
 ) -> Option<AclFilter> {
     fn any_or<T>(code: i8, certain: fn(i8) -> Option<T>) -> Option<Option<T>> {
-        if code == ANY { Some(None) } else { certain(code).map(Some) }
+        if code == ANY {
+            Some(None)
+        } else {
+            certain(code).map(Some)
+        }
     }
     let [name, principal, host] = texts.map(|text| text.map(|text| text.to_string()));
     let pattern = match pattern {

@@ -28,10 +28,19 @@ type ConfigRow = (&'static str, String, i8, &'static str);
 /// Returns all broker configs, sorted by name.
 pub(crate) fn all(listener: &ListenerState) -> Vec<BrokerConfig> {
     let config = |is_default| {
-        move |(name, value, kind, meaning)| BrokerConfig { name, value, kind, meaning, is_default }
+        move |(name, value, kind, meaning)| BrokerConfig {
+            name,
+            value,
+            kind,
+            meaning,
+            is_default,
+        }
     };
     let given = startup_configs(listener).into_iter().map(config(false));
-    let mut all: Vec<_> = given.chain(built_in().map(config(true))).chain(topic_defaults(listener)).collect();
+    let mut all: Vec<_> = given
+        .chain(built_in().map(config(true)))
+        .chain(topic_defaults(listener))
+        .collect();
     all.sort_unstable();
     all
 }
@@ -100,7 +109,12 @@ fn startup_configs(listener: &ListenerState) -> Vec<ConfigRow> {
             INT,
             "The minimum session timeout for members of classic groups (--group-min-session-timeout-ms).",
         ),
-        ("node.id", metadata::node_id(node).to_string(), INT, "The id of this broker (--node-id)."),
+        (
+            "node.id",
+            metadata::node_id(node).to_string(),
+            INT,
+            "The id of this broker (--node-id).",
+        ),
         (
             "num.partitions",
             broker.cluster.new_topics().partitions.to_string(),
@@ -139,18 +153,44 @@ fn startup_configs(listener: &ListenerState) -> Vec<ConfigRow> {
         ),
     ];
     let image = broker.view.image();
-    if let Some(record) = image.brokers.get(&node).filter(|record| !record.kafka.is_empty()) {
+    if let Some(record) = image
+        .brokers
+        .get(&node)
+        .filter(|record| !record.kafka.is_empty())
+    {
         let meaning = "The addresses advertised to Kafka clients (--advertise-kafka).";
-        let listeners = record.kafka.iter().map(|(name, address)| format!("{name}://{address}"));
-        values.push(("advertised.listeners", listeners.collect::<Vec<_>>().join(","), LIST, meaning));
+        let listeners = record
+            .kafka
+            .iter()
+            .map(|(name, address)| format!("{name}://{address}"));
+        values.push((
+            "advertised.listeners",
+            listeners.collect::<Vec<_>>().join(","),
+            LIST,
+            meaning,
+        ));
     }
     if let Some(rack) = image.rack(node) {
-        values.push(("broker.rack", rack.to_owned(), STRING, "The rack or zone of this broker (--rack)."));
+        values.push((
+            "broker.rack",
+            rack.to_owned(),
+            STRING,
+            "The rack or zone of this broker (--rack).",
+        ));
     }
-    let segment = broker.cluster.new_topics().segment_bytes.unwrap_or(DEFAULT_SEGMENT_BYTES);
+    let segment = broker
+        .cluster
+        .new_topics()
+        .segment_bytes
+        .unwrap_or(DEFAULT_SEGMENT_BYTES);
     let meaning = "The default segment.bytes for new topics (--default-segment-bytes).";
     values.push(("log.segment.bytes", segment.to_string(), INT, meaning));
-    values.push(("broker.id", metadata::node_id(node).to_string(), INT, "The same as node.id."));
+    values.push((
+        "broker.id",
+        metadata::node_id(node).to_string(),
+        INT,
+        "The same as node.id.",
+    ));
     values.push((
         "log.dirs",
         broker.identity.directory().display().to_string(),
@@ -175,7 +215,11 @@ fn built_in() -> impl Iterator<Item = ConfigRow> {
             "Always true: leadership returns to each partition's preferred leader automatically. To turn \
              that off, start the brokers with --preferred-leader-after-ms 0.",
         ),
-        ("delete.topic.enable", "true", "Always true: topic deletion cannot be turned off."),
+        (
+            "delete.topic.enable",
+            "true",
+            "Always true: topic deletion cannot be turned off.",
+        ),
         (
             "unclean.leader.election.enable",
             "false",
@@ -185,7 +229,12 @@ fn built_in() -> impl Iterator<Item = ConfigRow> {
     let fixed = fixed.map(|(name, value, meaning)| (name, value.to_owned(), BOOLEAN, meaning));
     let meaning = "The Kafka version whose client protocol this broker supports. Admin tools read it to \
         decide which features to use.";
-    fixed.into_iter().chain([("inter.broker.protocol.version", KAFKA_VERSION.to_owned(), STRING, meaning)])
+    fixed.into_iter().chain([(
+        "inter.broker.protocol.version",
+        KAFKA_VERSION.to_owned(),
+        STRING,
+        meaning,
+    )])
 }
 
 /// Returns the default configs of new topics, under the names of Kafka's broker configs.
@@ -199,15 +248,31 @@ fn topic_defaults(listener: &ListenerState) -> Vec<BrokerConfig> {
         ("message.max.bytes", "max.message.bytes"),
         ("min.insync.replicas", "min.insync.replicas"),
     ];
-    let replicas = usize::try_from(listener.broker.cluster.default_replication()).unwrap_or(usize::MAX);
-    let set: BTreeMap<_, _> = listener.broker.cluster.new_topics().configs.entries().collect();
+    let replicas =
+        usize::try_from(listener.broker.cluster.default_replication()).unwrap_or(usize::MAX);
+    let set: BTreeMap<_, _> = listener
+        .broker
+        .cluster
+        .new_topics()
+        .configs
+        .entries()
+        .collect();
     let mut configs = Vec::new();
-    for (name, key) in of_topics.into_iter().filter_map(|(name, key)| Some((name, ConfigKey::find(key)?))) {
+    for (name, key) in of_topics
+        .into_iter()
+        .filter_map(|(name, key)| Some((name, ConfigKey::find(key)?)))
+    {
         let (value, is_default) = (effective(key, &set, replicas), !set.contains_key(key.name));
         if let ("log.retention.ms", Ok(ms)) = (name, value.parse::<i64>()) {
             let value = ms.div_euclid(3_600_000).min(i32::MAX.into()).to_string();
             let meaning = "The same as log.retention.ms, in hours.";
-            configs.push(BrokerConfig { name: "log.retention.hours", value, kind: INT, meaning, is_default });
+            configs.push(BrokerConfig {
+                name: "log.retention.hours",
+                value,
+                kind: INT,
+                meaning,
+                is_default,
+            });
         }
         configs.push(BrokerConfig {
             name,

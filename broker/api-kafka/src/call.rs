@@ -58,22 +58,31 @@ impl Call {
 pub(crate) type ResponseFrames = Vec<Bytes>;
 
 /// A response that completes later.
-pub(crate) type PendingResponse = Pin<Box<dyn Future<Output = Result<ResponseFrames, CloseReason>> + Send>>;
+pub(crate) type PendingResponse =
+    Pin<Box<dyn Future<Output = Result<ResponseFrames, CloseReason>> + Send>>;
 
 /// The return value of a handler.
 pub(crate) trait HandlerOutput {
     /// Converts the value into the future of its encoded response.
-    fn into_pending(self, call: &Call, admission: &Admission) -> Result<PendingResponse, CloseReason>;
+    fn into_pending(
+        self,
+        call: &Call,
+        admission: &Admission,
+    ) -> Result<PendingResponse, CloseReason>;
 }
 
 impl<A: messages::Response> HandlerOutput for A {
-    fn into_pending(mut self, call: &Call, admission: &Admission) -> Result<PendingResponse, CloseReason> {
+    fn into_pending(
+        mut self,
+        call: &Call,
+        admission: &Admission,
+    ) -> Result<PendingResponse, CloseReason> {
         if self.has_error() {
             admission.count_error(&call.context);
         }
         self.set_throttle_time(call.throttle_ms());
-        let frame =
-            messages::encode(call.version(), call.correlation_id, &self).map_err(CloseReason::refused)?;
+        let frame = messages::encode(call.version(), call.correlation_id, &self)
+            .map_err(CloseReason::refused)?;
         Ok(Box::pin(ready(Ok(vec![frame]))))
     }
 }

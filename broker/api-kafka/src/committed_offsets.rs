@@ -5,8 +5,8 @@ use super::errors::OK;
 use super::groups::{ask_audited, owned, unexpected};
 use super::listener::{ListenerState, text};
 use raftline_coordinators::consumer_groups::types::{
-    CommitOffset, FetchedOffset, GroupError, GroupRequest, GroupResponse, OffsetCommit, OffsetDelete,
-    OffsetFetch, TopicPartition,
+    CommitOffset, FetchedOffset, GroupError, GroupRequest, GroupResponse, OffsetCommit,
+    OffsetDelete, OffsetFetch, TopicPartition,
 };
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::offset_commit_response::{
@@ -20,8 +20,8 @@ use raftline_kafka::kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use raftline_kafka::kafka_protocol::messages::{
-    OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest,
-    OffsetFetchResponse, TopicName,
+    OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
+    OffsetFetchRequest, OffsetFetchResponse, TopicName,
 };
 use raftline_proto::access::Operation;
 use std::collections::{BTreeSet, VecDeque};
@@ -33,15 +33,23 @@ pub(crate) async fn commit(
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
     let group = request.group_id.to_string();
-    let denied = denied(listener, call, request.topics.iter().map(|topic| &topic.name));
-    let offsets = request.topics.iter().filter(|topic| !denied.contains(&topic.name)).flat_map(|topic| {
-        topic.partitions.iter().map(|partition| CommitOffset {
-            topic_partition: topic_partition(&topic.name, partition.partition_index),
-            offset: partition.committed_offset,
-            leader_epoch: partition.committed_leader_epoch,
-            metadata: owned(partition.committed_metadata.as_ref()).unwrap_or_default(),
-        })
-    });
+    let denied = denied(
+        listener,
+        call,
+        request.topics.iter().map(|topic| &topic.name),
+    );
+    let offsets = request
+        .topics
+        .iter()
+        .filter(|topic| !denied.contains(&topic.name))
+        .flat_map(|topic| {
+            topic.partitions.iter().map(|partition| CommitOffset {
+                topic_partition: topic_partition(&topic.name, partition.partition_index),
+                offset: partition.committed_offset,
+                leader_epoch: partition.committed_leader_epoch,
+                metadata: owned(partition.committed_metadata.as_ref()).unwrap_or_default(),
+            })
+        });
     let asked = OffsetCommit {
         group: group.clone(),
         member_id: request.member_id.to_string(),
@@ -51,12 +59,19 @@ pub(crate) async fn commit(
     };
     let answer = listener.groups.ask(GroupRequest::OffsetCommit(asked)).await;
     // Until this broker has all the metadata, it cannot claim that a partition is unknown.
-    let is_refused =
-        answer.is_err() && !listener.broker.view.may_lack_topics(listener.broker.identity.node());
+    let is_refused = answer.is_err()
+        && !listener
+            .broker
+            .view
+            .may_lack_topics(listener.broker.identity.node());
     let mut codes = codes(answer);
     let topics = request.topics.into_iter().map(|topic| {
         // An error for the whole request applies only to the partitions that exist.
-        let known = if is_refused { listener.broker.cluster.topic(&topic.name) } else { None };
+        let known = if is_refused {
+            listener.broker.cluster.topic(&topic.name)
+        } else {
+            None
+        };
         let known = known.map_or(0, |topic| topic.partitions.len());
         let partitions = topic.partitions.iter().map(|partition| {
             let is_there = usize::try_from(partition.partition_index).is_ok_and(|at| at < known);
@@ -72,7 +87,9 @@ pub(crate) async fn commit(
                 .with_error_code(code)
         });
         let partitions = partitions.collect();
-        OffsetCommitResponseTopic::default().with_name(topic.name).with_partitions(partitions)
+        OffsetCommitResponseTopic::default()
+            .with_name(topic.name)
+            .with_partitions(partitions)
     });
     let topics = topics.collect();
     OffsetCommitResponse::default().with_topics(topics)
@@ -85,11 +102,25 @@ pub(crate) async fn delete(
     request: OffsetDeleteRequest,
 ) -> OffsetDeleteResponse {
     let group = request.group_id.to_string();
-    let denied = denied(listener, call, request.topics.iter().map(|topic| &topic.name));
-    let partitions = request.topics.iter().filter(|topic| !denied.contains(&topic.name)).flat_map(|topic| {
-        topic.partitions.iter().map(|partition| topic_partition(&topic.name, partition.partition_index))
-    });
-    let asked = OffsetDelete { group: group.clone(), partitions: partitions.collect() };
+    let denied = denied(
+        listener,
+        call,
+        request.topics.iter().map(|topic| &topic.name),
+    );
+    let partitions = request
+        .topics
+        .iter()
+        .filter(|topic| !denied.contains(&topic.name))
+        .flat_map(|topic| {
+            topic
+                .partitions
+                .iter()
+                .map(|partition| topic_partition(&topic.name, partition.partition_index))
+        });
+    let asked = OffsetDelete {
+        group: group.clone(),
+        partitions: partitions.collect(),
+    };
     let answer = ask_audited(listener, GroupRequest::OffsetDelete(asked)).await;
     if let Err(error) = &answer {
         return OffsetDeleteResponse::default().with_error_code(error.code());
@@ -99,10 +130,16 @@ pub(crate) async fn delete(
         let partitions = topic.partitions.iter().map(|partition| {
             OffsetDeleteResponsePartition::default()
                 .with_partition_index(partition.partition_index)
-                .with_error_code(if denied.contains(&topic.name) { DENIED } else { codes.next() })
+                .with_error_code(if denied.contains(&topic.name) {
+                    DENIED
+                } else {
+                    codes.next()
+                })
         });
         let partitions = partitions.collect();
-        OffsetDeleteResponseTopic::default().with_name(topic.name).with_partitions(partitions)
+        OffsetDeleteResponseTopic::default()
+            .with_name(topic.name)
+            .with_partitions(partitions)
     });
     let topics = topics.collect();
     OffsetDeleteResponse::default().with_topics(topics)
@@ -114,11 +151,17 @@ pub(crate) fn denied<'a>(
     call: &Call,
     topics: impl Iterator<Item = &'a TopicName>,
 ) -> BTreeSet<TopicName> {
-    topics.filter(|name| listener.require_topic(call, Operation::Read, name).is_err()).cloned().collect()
+    topics
+        .filter(|name| listener.require_topic(call, Operation::Read, name).is_err())
+        .cloned()
+        .collect()
 }
 
 pub(crate) fn topic_partition(topic: &TopicName, partition: i32) -> TopicPartition {
-    TopicPartition { topic: topic.to_string(), partition }
+    TopicPartition {
+        topic: topic.to_string(),
+        partition,
+    }
 }
 
 /// The error code of each partition of a request, in request order.
@@ -131,7 +174,10 @@ pub(crate) struct Codes {
 impl Codes {
     /// Returns the same code for every partition.
     pub(crate) const fn all(code: i16) -> Self {
-        Self { each: VecDeque::new(), all: code }
+        Self {
+            each: VecDeque::new(),
+            all: code,
+        }
     }
 
     pub(crate) fn next(&mut self) -> i16 {
@@ -142,8 +188,13 @@ impl Codes {
 pub(crate) fn codes(answer: Result<GroupResponse, GroupError>) -> Codes {
     match answer {
         Ok(GroupResponse::Partitions(outcomes)) => {
-            let each = outcomes.into_iter().map(|outcome| outcome.error.map_or(OK, |error| error.code()));
-            Codes { each: each.collect(), all: OK }
+            let each = outcomes
+                .into_iter()
+                .map(|outcome| outcome.error.map_or(OK, |error| error.code()));
+            Codes {
+                each: each.collect(),
+                all: OK,
+            }
         }
         Ok(other) => Codes::all(unexpected(&other)),
         Err(error) => Codes::all(error.code()),
@@ -161,7 +212,9 @@ pub(crate) async fn fetch(
         let mut groups = Vec::with_capacity(request.groups.len());
         for group in request.groups {
             let partitions = group.topics.map(|topics| {
-                let topics = topics.into_iter().map(|topic| (topic.name, topic.partition_indexes));
+                let topics = topics
+                    .into_iter()
+                    .map(|topic| (topic.name, topic.partition_indexes));
                 topics.collect::<Vec<_>>()
             });
             let asked = OffsetFetch {
@@ -182,7 +235,9 @@ pub(crate) async fn fetch(
                             .with_committed_leader_epoch(found.leader_epoch)
                             .with_metadata(Some(text(found.metadata)))
                     });
-                    OffsetFetchResponseTopics::default().with_name(name).with_partitions(partitions.collect())
+                    OffsetFetchResponseTopics::default()
+                        .with_name(name)
+                        .with_partitions(partitions.collect())
                 })),
                 Err(error) => response.with_error_code(error),
             });
@@ -190,7 +245,10 @@ pub(crate) async fn fetch(
         return OffsetFetchResponse::default().with_groups(groups);
     }
     let topics = request.topics.map(|topics| {
-        topics.into_iter().map(|topic| (topic.name, topic.partition_indexes)).collect::<Vec<_>>()
+        topics
+            .into_iter()
+            .map(|topic| (topic.name, topic.partition_indexes))
+            .collect::<Vec<_>>()
     });
     let asked = OffsetFetch {
         group: request.group_id.to_string(),
@@ -203,7 +261,11 @@ pub(crate) async fn fetch(
     match fetch_group_offsets(listener, call, asked).await {
         Ok(offsets) => response.with_topics(by_topic(offsets, |name, partitions| {
             let partitions = partitions.into_iter().map(|(found, code)| {
-                let epoch = if version >= EPOCHS_FROM { found.leader_epoch } else { -1 };
+                let epoch = if version >= EPOCHS_FROM {
+                    found.leader_epoch
+                } else {
+                    -1
+                };
                 OffsetFetchResponsePartition::default()
                     .with_partition_index(found.topic_partition.partition)
                     .with_error_code(code)
@@ -211,30 +273,39 @@ pub(crate) async fn fetch(
                     .with_committed_leader_epoch(epoch)
                     .with_metadata(Some(text(found.metadata)))
             });
-            OffsetFetchResponseTopic::default().with_name(name).with_partitions(partitions.collect())
+            OffsetFetchResponseTopic::default()
+                .with_name(name)
+                .with_partitions(partitions.collect())
         })),
         Err(error) if version >= ERROR_FROM => response.with_error_code(error),
         // Version 1 has no top-level error code, so each partition carries the error.
         Err(error) => {
-            let refused = topics.unwrap_or_default().into_iter().map(|(name, partitions)| {
-                let partitions = partitions.into_iter().map(|partition| {
-                    OffsetFetchResponsePartition::default()
-                        .with_partition_index(partition)
-                        .with_committed_offset(-1)
-                        .with_metadata(Some(text("")))
-                        .with_error_code(error)
+            let refused = topics
+                .unwrap_or_default()
+                .into_iter()
+                .map(|(name, partitions)| {
+                    let partitions = partitions.into_iter().map(|partition| {
+                        OffsetFetchResponsePartition::default()
+                            .with_partition_index(partition)
+                            .with_committed_offset(-1)
+                            .with_metadata(Some(text("")))
+                            .with_error_code(error)
+                    });
+                    OffsetFetchResponseTopic::default()
+                        .with_name(name)
+                        .with_partitions(partitions.collect())
                 });
-                OffsetFetchResponseTopic::default().with_name(name).with_partitions(partitions.collect())
-            });
             response.with_topics(refused.collect())
         }
     }
 }
 
 fn topic_partitions(topics: &[(TopicName, Vec<i32>)]) -> Vec<TopicPartition> {
-    let all = topics
-        .iter()
-        .flat_map(|(name, partitions)| partitions.iter().map(|partition| topic_partition(name, *partition)));
+    let all = topics.iter().flat_map(|(name, partitions)| {
+        partitions
+            .iter()
+            .map(|partition| topic_partition(name, *partition))
+    });
     all.collect()
 }
 
@@ -249,19 +320,40 @@ async fn fetch_group_offsets(
     let is_of_all = asked.partitions.is_none();
     let judge = |found: FetchedOffset| {
         let topic = &found.topic_partition.topic;
-        let code = if found.is_unstable { ErrorCode::UnstableOffsetCommit.code() } else { OK };
+        let code = if found.is_unstable {
+            ErrorCode::UnstableOffsetCommit.code()
+        } else {
+            OK
+        };
         if is_of_all {
-            return listener.broker.admission.may_see_topic(&call.context, topic).then_some((found, code));
+            return listener
+                .broker
+                .admission
+                .may_see_topic(&call.context, topic)
+                .then_some((found, code));
         }
-        Some(match listener.require_topic(call, Operation::Describe, topic) {
-            Ok(()) => (found, code),
-            Err(_) => {
-                (FetchedOffset { offset: -1, leader_epoch: -1, metadata: String::new(), ..found }, DENIED)
-            }
-        })
+        Some(
+            match listener.require_topic(call, Operation::Describe, topic) {
+                Ok(()) => (found, code),
+                Err(_) => (
+                    FetchedOffset {
+                        offset: -1,
+                        leader_epoch: -1,
+                        metadata: String::new(),
+                        ..found
+                    },
+                    DENIED,
+                ),
+            },
+        )
     };
     let deadline = call.arrived + crate::limits::OFFSET_FETCH_FORWARD_WAIT;
-    match listener.broker.group_router.fetch_offsets_anywhere(asked, deadline).await {
+    match listener
+        .broker
+        .group_router
+        .fetch_offsets_anywhere(asked, deadline)
+        .await
+    {
         Ok(GroupResponse::Offsets(offsets)) => Ok(offsets.into_iter().filter_map(judge).collect()),
         Ok(other) => Err(unexpected(&other)),
         Err(error) => Err(error.code()),
@@ -276,11 +368,16 @@ fn by_topic<T>(
     let mut topics: Vec<(String, Vec<(FetchedOffset, i16)>)> = Vec::new();
     for offset in offsets {
         match topics.last_mut() {
-            Some((topic, partitions)) if *topic == offset.0.topic_partition.topic => partitions.push(offset),
+            Some((topic, partitions)) if *topic == offset.0.topic_partition.topic => {
+                partitions.push(offset)
+            }
             _ => topics.push((offset.0.topic_partition.topic.clone(), vec![offset])),
         }
     }
-    topics.into_iter().map(|(topic, partitions)| make(TopicName(text(topic)), partitions)).collect()
+    topics
+        .into_iter()
+        .map(|(topic, partitions)| make(TopicName(text(topic)), partitions))
+        .collect()
 }
 
 pub(crate) const DENIED: i16 = ErrorCode::TopicAuthorizationFailed.code();

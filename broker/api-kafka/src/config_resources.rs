@@ -5,7 +5,9 @@ use super::configs::{BROKER, GROUP, TOPIC};
 use super::listener::{ListenerState, text};
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::list_config_resources_response::ConfigResource;
-use raftline_kafka::kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
+use raftline_kafka::kafka_protocol::messages::{
+    ListConfigResourcesRequest, ListConfigResourcesResponse,
+};
 
 /// Kafka's config resource types for broker loggers and client metrics. Raftline has no configs of these types,
 /// so none are listed.
@@ -18,27 +20,47 @@ pub(crate) async fn list(
     call: &Call,
     request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
-    let (response, types) = (ListConfigResourcesResponse::default(), request.resource_types);
-    if !types.iter().all(|kind| [TOPIC, BROKER, GROUP].contains(kind) || TYPES_WITHOUT_CONFIGS.contains(kind))
+    let (response, types) = (
+        ListConfigResourcesResponse::default(),
+        request.resource_types,
+    );
+    if !types
+        .iter()
+        .all(|kind| [TOPIC, BROKER, GROUP].contains(kind) || TYPES_WITHOUT_CONFIGS.contains(kind))
     {
         return response.with_error_code(ErrorCode::UnsupportedVersion.code());
     }
     let is_wanted = |kind| call.version() > 0 && (types.is_empty() || types.contains(&kind));
-    let resource =
-        |kind, name: &str| ConfigResource::default().with_resource_type(kind).with_resource_name(text(name));
+    let resource = |kind, name: &str| {
+        ConfigResource::default()
+            .with_resource_type(kind)
+            .with_resource_name(text(name))
+    };
     let (image, mut resources) = (listener.broker.view.image(), Vec::new());
     if is_wanted(TOPIC) {
-        let shown = image
-            .topics
-            .iter()
-            .filter(|topic| listener.broker.admission.may_see_topic(&call.context, &topic.name));
+        let shown = image.topics.iter().filter(|topic| {
+            listener
+                .broker
+                .admission
+                .may_see_topic(&call.context, &topic.name)
+        });
         resources.extend(shown.map(|topic| resource(TOPIC, &topic.name)));
     }
     if is_wanted(BROKER) {
-        resources.extend(image.brokers.keys().map(|node| resource(BROKER, &node.to_string())));
+        resources.extend(
+            image
+                .brokers
+                .keys()
+                .map(|node| resource(BROKER, &node.to_string())),
+        );
     }
     if is_wanted(GROUP) {
-        resources.extend(image.group_configs.keys().map(|group| resource(GROUP, group)));
+        resources.extend(
+            image
+                .group_configs
+                .keys()
+                .map(|group| resource(GROUP, group)),
+        );
     }
     response.with_config_resources(resources)
 }

@@ -40,8 +40,13 @@ pub(crate) async fn describe(
             acl_resource(resource.resource_type, &resource.resource_name),
         );
         match allowed.and_then(|()| described(listener, &resource, synonyms, documentation)) {
-            Ok(configs) => result.with_error_code(OK).with_error_message(None).with_configs(configs),
-            Err((error, why)) => result.with_error_code(error.code()).with_error_message(Some(text(why))),
+            Ok(configs) => result
+                .with_error_code(OK)
+                .with_error_message(None)
+                .with_configs(configs),
+            Err((error, why)) => result
+                .with_error_code(error.code())
+                .with_error_message(Some(text(why))),
         }
     });
     DescribeConfigsResponse::default().with_results(results.collect())
@@ -54,11 +59,18 @@ fn described(
     documentation: bool,
 ) -> Result<Vec<DescribeConfigsResourceResult>, KafkaError> {
     let asked = |name: &str| {
-        resource.configuration_keys.as_ref().is_none_or(|keys| keys.iter().any(|key| &**key == name))
+        resource
+            .configuration_keys
+            .as_ref()
+            .is_none_or(|keys| keys.iter().any(|key| &**key == name))
     };
     match resource.resource_type {
         TOPIC => {
-            let topic = listener.broker.cluster.find(&resource.resource_name).map_err(errors::no_topic)?;
+            let topic = listener
+                .broker
+                .cluster
+                .find(&resource.resource_name)
+                .map_err(errors::no_topic)?;
             let keys = CONFIG_KEYS.iter().filter(|key| asked(key.name));
             Ok(keys
                 .map(|key| {
@@ -83,25 +95,34 @@ fn described(
                 return Err((ErrorCode::InvalidRequest, why));
             }
             // Settings from the broker's flags and config file are read-only.
-            let values = broker_configs::all(listener).into_iter().filter(|config| asked(config.name));
-            let mut told: Vec<_> = values.map(|config| read_only(config, documentation)).collect();
+            let values = broker_configs::all(listener)
+                .into_iter()
+                .filter(|config| asked(config.name));
+            let mut told: Vec<_> = values
+                .map(|config| read_only(config, documentation))
+                .collect();
             if !resource.resource_name.is_empty() {
-                let set =
-                    listener.broker.cluster.configs_set(ConfigOwner::Broker(listener.broker.identity.node()));
+                let set = listener
+                    .broker
+                    .cluster
+                    .configs_set(ConfigOwner::Broker(listener.broker.identity.node()));
                 let keys = BROKER_CONFIG_KEYS.iter().filter(|key| asked(key.name));
-                told.extend(
-                    keys.map(|key| {
-                        describe_key(key, (&set, FROM_RUNNING_BROKER), 1, synonyms, documentation)
-                    }),
-                );
+                told.extend(keys.map(|key| {
+                    describe_key(key, (&set, FROM_RUNNING_BROKER), 1, synonyms, documentation)
+                }));
             }
             told.sort_by(|one, other| one.name.cmp(&other.name));
             Ok(told)
         }
         GROUP => {
-            let set = listener.broker.cluster.configs_set(owner(GROUP, &resource.resource_name)?);
+            let set = listener
+                .broker
+                .cluster
+                .configs_set(owner(GROUP, &resource.resource_name)?);
             let keys = GROUP_CONFIG_KEYS.iter().filter(|key| asked(key.name));
-            Ok(keys.map(|key| describe_key(key, (&set, FROM_GROUP), 1, synonyms, documentation)).collect())
+            Ok(keys
+                .map(|key| describe_key(key, (&set, FROM_GROUP), 1, synonyms, documentation))
+                .collect())
         }
         other => {
             let name = match other {
@@ -128,7 +149,11 @@ fn describe_key(
     let mut result = DescribeConfigsResourceResult::default()
         .with_name(text(key.name))
         .with_value(Some(text(effective(key, configs, replicas))))
-        .with_config_source(if configs.contains_key(key.name) { set_by } else { FROM_DEFAULT })
+        .with_config_source(if configs.contains_key(key.name) {
+            set_by
+        } else {
+            FROM_DEFAULT
+        })
         .with_config_type(config_type(key.kind))
         .with_documentation(documentation.then(|| text(key.documentation)));
     if synonyms {
@@ -139,7 +164,9 @@ fn describe_key(
                 .with_value(Some(text(value)))
                 .with_source(source)
         };
-        let own = configs.get(key.name).map(|value| synonym(value.clone(), set_by));
+        let own = configs
+            .get(key.name)
+            .map(|value| synonym(value.clone(), set_by));
         let default = synonym(key.default_for(configs, replicas), FROM_DEFAULT);
         result.synonyms = own.into_iter().chain([default]).collect();
     }
@@ -151,14 +178,22 @@ fn read_only(config: BrokerConfig, documentation: bool) -> DescribeConfigsResour
         .with_name(text(config.name))
         .with_value(Some(text(config.value)))
         .with_read_only(true)
-        .with_config_source(if config.is_default { FROM_DEFAULT } else { FROM_BROKER })
+        .with_config_source(if config.is_default {
+            FROM_DEFAULT
+        } else {
+            FROM_BROKER
+        })
         .with_config_type(config.kind)
         .with_documentation(documentation.then(|| text(config.meaning)))
 }
 
 /// Returns Kafka's code for the source of a topic config's value.
 pub(crate) fn source(key: &ConfigKey, configs: &BTreeMap<String, String>) -> i8 {
-    if configs.contains_key(key.name) { FROM_TOPIC } else { FROM_DEFAULT }
+    if configs.contains_key(key.name) {
+        FROM_TOPIC
+    } else {
+        FROM_DEFAULT
+    }
 }
 
 pub(crate) const fn config_type(kind: ConfigKind) -> i8 {
@@ -181,8 +216,12 @@ pub(crate) async fn alter(
     let mut responses = Vec::with_capacity(request.resources.len());
     for resource in request.resources {
         let configs = resource.configs.into_iter();
-        let wanted =
-            configs.map(|config| (config.name.to_string(), config.value.map(|value| value.to_string())));
+        let wanted = configs.map(|config| {
+            (
+                config.name.to_string(),
+                config.value.map(|value| value.to_string()),
+            )
+        });
         let done = async {
             listener.require(
                 call,
@@ -190,15 +229,18 @@ pub(crate) async fn alter(
                 acl_resource(resource.resource_type, &resource.resource_name),
             )?;
             let owner = owner(resource.resource_type, &resource.resource_name)?;
-            let wanted: BTreeMap<_, _> =
-                wanted.filter(|(name, value)| value.is_some() || is_known(owner, name)).collect();
+            let wanted: BTreeMap<_, _> = wanted
+                .filter(|(name, value)| value.is_some() || is_known(owner, name))
+                .collect();
             require_dead_letter_topic(
                 listener,
                 call,
                 wanted.get(DEAD_LETTER_TOPIC.name).and_then(Option::as_ref),
             )?;
             let cluster = &listener.broker.cluster;
-            let done = cluster.replace_configs(owner, wanted, request.validate_only).await;
+            let done = cluster
+                .replace_configs(owner, wanted, request.validate_only)
+                .await;
             done.map_err(errors::no_topic)
         };
         let (error, why) = outcome(done.await);
@@ -257,7 +299,8 @@ pub(crate) async fn alter_incrementally(
             )?;
             let mut changes = changes?;
             let owner = owner(resource.resource_type, &resource.resource_name)?;
-            changes.retain(|(name, change)| *change != ConfigChange::Reset || is_known(owner, name));
+            changes
+                .retain(|(name, change)| *change != ConfigChange::Reset || is_known(owner, name));
             for (name, change) in &changes {
                 if let ConfigChange::Set(topic) = change
                     && name == DEAD_LETTER_TOPIC.name
@@ -266,7 +309,9 @@ pub(crate) async fn alter_incrementally(
                 }
             }
             let cluster = &listener.broker.cluster;
-            let done = cluster.alter_configs(owner, changes, request.validate_only).await;
+            let done = cluster
+                .alter_configs(owner, changes, request.validate_only)
+                .await;
             done.map_err(errors::no_topic)
         };
         let (error, why) = outcome(done.await);
@@ -287,8 +332,12 @@ fn require_dead_letter_topic(
     call: &Call,
     topic: Option<&String>,
 ) -> Result<(), KafkaError> {
-    let topic = topic.map(|topic| topic.trim()).filter(|topic| !topic.is_empty());
-    topic.map_or(Ok(()), |topic| listener.require(call, Operation::Write, Resource::topic(topic)))
+    let topic = topic
+        .map(|topic| topic.trim())
+        .filter(|topic| !topic.is_empty());
+    topic.map_or(Ok(()), |topic| {
+        listener.require(call, Operation::Write, Resource::topic(topic))
+    })
 }
 
 /// Returns false for an unknown topic config. As in Kafka, resetting such a config succeeds and has no effect.
@@ -302,8 +351,12 @@ fn owner(resource_type: i8, name: &str) -> Result<ConfigOwner<'_>, KafkaError> {
         BROKER => name
             .parse()
             .map(|node| ConfigOwner::Broker(NodeId(node)))
-            .or(Err("specify one broker by its id: cluster-wide broker configs are not supported")),
-        GROUP if name.is_empty() => Err("specify a group by its id: default group configs are not supported"),
+            .or(Err(
+                "specify one broker by its id: cluster-wide broker configs are not supported",
+            )),
+        GROUP if name.is_empty() => {
+            Err("specify a group by its id: default group configs are not supported")
+        }
         GROUP => Ok(ConfigOwner::Group(name)),
         _ => Err("only the configs of topics, brokers and groups can be changed"),
     };

@@ -47,14 +47,22 @@ use tokio::time::timeout;
 pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) {
     let number = ConnectionId(listener.connections.fetch_add(1, Ordering::Relaxed));
     let address = connection.peer();
-    let Some(connection) =
-        secure(&listener.broker, Arc::clone(&listener.name), listener.security, connection).await
+    let Some(connection) = secure(
+        &listener.broker,
+        Arc::clone(&listener.name),
+        listener.security,
+        connection,
+    )
+    .await
     else {
         return;
     };
     let visitor = Arc::clone(&connection.identity);
     if let Some(why) = visitor.refusal {
-        return listener.broker.admission.reject_unauthenticated(&visitor.client, why);
+        return listener
+            .broker
+            .admission
+            .reject_unauthenticated(&visitor.client, why);
     }
     let (reader, writer) = tokio::io::split(connection);
     let (answers, queue) = mpsc::channel(limits::KAFKA_PIPELINE_MAX);
@@ -84,7 +92,9 @@ pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
         Ok(Ok(())) | Err(_) => ended,
     };
     match ended {
-        Ok(()) | Err(CloseReason::Stopping | CloseReason::WrongProtocol | CloseReason::Unauthenticated) => {}
+        Ok(())
+        | Err(CloseReason::Stopping | CloseReason::WrongProtocol | CloseReason::Unauthenticated) => {
+        }
         Err(CloseReason::Gone(error)) => {
             tracing::debug!(peer = address.map(tracing::field::display), %error, "Kafka connection lost")
         }
@@ -155,7 +165,9 @@ impl ConnectionReader {
                 // The writer has ended, so further requests could not be answered.
                 () = answers.closed() => return Ok(()),
             };
-            let Some((frame, permit)) = frame else { return Ok(()) };
+            let Some((frame, permit)) = frame else {
+                return Ok(());
+            };
             self.handle_frame(&frame, permit).await?;
         }
     }
@@ -173,22 +185,31 @@ impl ConnectionReader {
         loop {
             let expected = announced(&self.received);
             let arrived = self.received.len();
-            if permit.is_none() && expected > FRAME_RESERVE_BYTES_MIN && arrived >= FRAME_RESERVE_BYTES_MIN {
+            if permit.is_none()
+                && expected > FRAME_RESERVE_BYTES_MIN
+                && arrived >= FRAME_RESERVE_BYTES_MIN
+            {
                 // Reserve before reading more than a small buffer, so that large requests queue instead of exhausting
                 // memory. Do not reserve earlier: a client that announces a large frame and sends nothing must not
                 // block others.
                 let (broker, principal) = (&self.listener.broker, &self.session.client.principal);
                 permit = Some(
-                    broker.admission.reserve_memory(&broker.budgets.kafka_frames, principal, expected).await,
+                    broker
+                        .admission
+                        .reserve_memory(&broker.budgets.kafka_frames, principal, expected)
+                        .await,
                 );
                 // The frame's memory is now accounted for. Growing the buffer in steps would copy it again.
-                self.received.reserve((size_of::<i32>() + expected).saturating_sub(arrived));
+                self.received
+                    .reserve((size_of::<i32>() + expected).saturating_sub(arrived));
             }
             let begun = !self.received.is_empty();
             let read = self.reader.read_buf(&mut self.received);
             let read = if begun {
                 timeout(
-                    permit.as_ref().map_or(limits::KAFKA_FRAME_TIMEOUT, ReceiveMemory::read_timeout),
+                    permit
+                        .as_ref()
+                        .map_or(limits::KAFKA_FRAME_TIMEOUT, ReceiveMemory::read_timeout),
                     read,
                 )
                 .await
@@ -202,7 +223,9 @@ impl ConnectionReader {
                 read.await
             };
             match read {
-                Ok(0) if begun => return Err(CloseReason::Gone(io::ErrorKind::UnexpectedEof.into())),
+                Ok(0) if begun => {
+                    return Err(CloseReason::Gone(io::ErrorKind::UnexpectedEof.into()));
+                }
                 Ok(0) => return Ok(None),
                 Ok(_) => {}
                 Err(error) => return Err(CloseReason::Gone(error)),
@@ -219,7 +242,11 @@ impl ConnectionReader {
     /// Removes the first complete frame from the receive buffer. If the frame size is invalid, checks whether the
     /// client speaks another protocol.
     async fn split(&mut self, splitter: Splitter) -> Result<Option<Bytes>, CloseReason> {
-        let first = self.received.first_chunk::<4>().copied().unwrap_or_default();
+        let first = self
+            .received
+            .first_chunk::<4>()
+            .copied()
+            .unwrap_or_default();
         match splitter.next(&mut self.received) {
             Ok(frame) => Ok(frame),
             Err(error) => Err(self
@@ -233,7 +260,9 @@ impl ConnectionReader {
     async fn report_wrong_protocol(&mut self, caller: ClientProtocol) -> Option<CloseReason> {
         let why = self.listener.hints.at_kafka(caller)?;
         self.listener.hints.warn_at_kafka(self.address, &why);
-        if caller == ClientProtocol::Grpc && self.respond_now(vec![go_away(&why).into()]).await.is_ok() {
+        if caller == ClientProtocol::Grpc
+            && self.respond_now(vec![go_away(&why).into()]).await.is_ok()
+        {
             // Wait for the client to close after reading that. Closing first, with unread bytes, would reset the
             // connection and could discard the explanation.
             self.received.clear();
@@ -274,12 +303,14 @@ impl ConnectionReader {
         let lost_before = pages_lost();
         let properties = dispatch::properties(request.header.api);
         let mut call = self.call(&request.header, properties, body.client_timeout());
-        self.wait_out_earlier_throttle(request.header.api, &call.context).await?;
+        self.wait_out_earlier_throttle(request.header.api, &call.context)
+            .await?;
         let admitted = match self.admit(&mut call, &body, frame.len()) {
             Ok(admitted) => admitted,
             Err(Denied) => {
                 self.listener.broker.admission.count_error(&call.context);
-                let refusal = unauthorized::deny(body, call.version(), call.correlation_id, dispatch::SERVED);
+                let refusal =
+                    unauthorized::deny(body, call.version(), call.correlation_id, dispatch::SERVED);
                 let refusal = refusal.map_err(CloseReason::refused)?;
                 if refusal.is_empty() {
                     return Err(CloseReason::Unacknowledged(
@@ -291,19 +322,28 @@ impl ConnectionReader {
         };
 
         if properties.overlap == Overlap::Overlaps {
-            let place =
-                Arc::clone(&self.undecided).acquire_owned().await.map_err(|_| CloseReason::Stopping)?;
+            let place = Arc::clone(&self.undecided)
+                .acquire_owned()
+                .await
+                .map_err(|_| CloseReason::Stopping)?;
             let share = self.flow.take(call.arrived, frame.len() as u64).await;
             // All batches that await a majority share one budget, including those of the gRPC API.
-            let kibibytes = u32::try_from(frame.len().div_ceil(1024)).unwrap_or(u32::MAX).max(1);
-            let bytes = Arc::clone(&self.listener.broker.budgets.produce).acquire_many_owned(kibibytes).await;
+            let kibibytes = u32::try_from(frame.len().div_ceil(1024))
+                .unwrap_or(u32::MAX)
+                .max(1);
+            let bytes = Arc::clone(&self.listener.broker.budgets.produce)
+                .acquire_many_owned(kibibytes)
+                .await;
             let bytes = bytes.map_err(|_| CloseReason::Stopping)?;
             call.permits = Some(Arc::new((share, bytes, memory)));
             let decided = self
                 .listener
                 .broker
                 .admission
-                .metered(&call.context, pin!(dispatch::handle(&self.listener, &call, body)))
+                .metered(
+                    &call.context,
+                    pin!(dispatch::handle(&self.listener, &call, body)),
+                )
                 .await?;
             drop(call);
             let later = async move {
@@ -311,16 +351,30 @@ impl ConnectionReader {
                 drop((place, admitted));
                 answer
             };
-            return self.queue(QueuedResponse { later: Box::pin(later), lost_before }).await;
+            return self
+                .queue(QueuedResponse {
+                    later: Box::pin(later),
+                    lost_before,
+                })
+                .await;
         }
         // Once every permit has been returned, all earlier requests have completed.
         let all = u32::try_from(limits::KAFKA_PIPELINE_MAX).unwrap_or(u32::MAX);
-        drop(self.undecided.acquire_many(all).await.map_err(|_| CloseReason::Stopping)?);
+        drop(
+            self.undecided
+                .acquire_many(all)
+                .await
+                .map_err(|_| CloseReason::Stopping)?,
+        );
         let context = Arc::clone(&call.context);
         let later = self.serve(properties.overlap, call, body).await?;
         if matches!(request.header.api, Api::Fetch | Api::ShareFetch) {
             // The handler has already charged the response to the quota and reported the throttle time.
-            self.muted = self.muted.max(self.listener.broker.admission.charge(&context, QuotaKind::Fetch, 0));
+            self.muted = self.muted.max(self.listener.broker.admission.charge(
+                &context,
+                QuotaKind::Fetch,
+                0,
+            ));
         }
         drop((memory, admitted));
         self.queue(QueuedResponse { later, lost_before }).await
@@ -342,8 +396,11 @@ impl ConnectionReader {
         for kind in kinds {
             if !self.settled.contains(kind) {
                 self.settled.push(*kind);
-                Box::pin(mute(&self.listener, self.listener.broker.admission.charge(client, *kind, 0)))
-                    .await?;
+                Box::pin(mute(
+                    &self.listener,
+                    self.listener.broker.admission.charge(client, *kind, 0),
+                ))
+                .await?;
             }
         }
         Ok(())
@@ -351,16 +408,28 @@ impl ConnectionReader {
 
     /// Applies quotas to a request, and checks the permission that the request as a whole requires. A produce request's
     /// bytes are also charged to the client's quota.
-    fn admit(&mut self, call: &mut Call, body: &Body, frame_bytes: usize) -> Result<Admitted, Denied> {
+    fn admit(
+        &mut self,
+        call: &mut Call,
+        body: &Body,
+        frame_bytes: usize,
+    ) -> Result<Admitted, Denied> {
         let broker = &self.listener.broker;
         let admitted = broker.admission.admit(&mut call.context, call.arrived)?;
         call.trace.clone_from(&admitted.arrival.trace);
         if let Body::Produce(_) = body {
-            call.throttle(broker.admission.charge(&call.context, QuotaKind::Produce, frame_bytes));
+            call.throttle(
+                broker
+                    .admission
+                    .charge(&call.context, QuotaKind::Produce, frame_bytes),
+            );
         }
         self.muted = call.context.throttled;
         if let Some((operation, resource)) = permissions::required_by_request(body) {
-            broker.admission.require(&call.context, operation, resource).or(Err(Denied))?;
+            broker
+                .admission
+                .require(&call.context, operation, resource)
+                .or(Err(Denied))?;
         }
         Ok(admitted)
     }
@@ -393,7 +462,11 @@ impl ConnectionReader {
             throttled: Duration::ZERO,
         };
         self.session.identity.activity.note_request(&context);
-        tracing::trace!(?context, correlation_id = header.correlation_id, "Kafka request");
+        tracing::trace!(
+            ?context,
+            correlation_id = header.correlation_id,
+            "Kafka request"
+        );
         let correlation_id = header.correlation_id;
         Call {
             context: Arc::new(context),
@@ -426,7 +499,11 @@ impl ConnectionReader {
     }
 
     async fn respond_now(&mut self, answer: ResponseFrames) -> Result<(), CloseReason> {
-        self.queue(QueuedResponse { later: Box::pin(ready(Ok(answer))), lost_before: pages_lost() }).await
+        self.queue(QueuedResponse {
+            later: Box::pin(ready(Ok(answer))),
+            lost_before: pages_lost(),
+        })
+        .await
     }
 
     async fn queue(&mut self, answer: QueuedResponse) -> Result<(), CloseReason> {
@@ -438,7 +515,11 @@ impl ConnectionReader {
 /// Stops reading the connection for a throttle time. A disconnect goes unnoticed while nothing is read, so the pause
 /// lasts at most `MUTE_MAX`. If the throttle time is longer, the connection is then closed.
 async fn mute(listener: &ListenerState, time: Duration) -> Result<(), CloseReason> {
-    listener.broker.admission.throttle(time.min(limits::MUTE_MAX)).await;
+    listener
+        .broker
+        .admission
+        .throttle(time.min(limits::MUTE_MAX))
+        .await;
     if time > limits::MUTE_MAX {
         Err(CloseReason::refused(format!(
             "the client exceeded a quota by so much that it would be throttled for more than {}s. Slow the \
@@ -452,12 +533,17 @@ async fn mute(listener: &ListenerState, time: Duration) -> Result<(), CloseReaso
 
 /// Returns the size prefix of the frame at the start of `received`, or 0 if the prefix is incomplete or negative.
 fn announced(received: &BytesMut) -> usize {
-    let size = received.first_chunk::<4>().map_or(0, |size| i32::from_be_bytes(*size));
+    let size = received
+        .first_chunk::<4>()
+        .map_or(0, |size| i32::from_be_bytes(*size));
     usize::try_from(size).unwrap_or(0)
 }
 
 /// Reads ahead by a small amount to detect a disconnect. Returns only when the client is gone.
-async fn wait_for_disconnect(reader: &mut ReadHalf<SecuredConnection>, received: &mut BytesMut) -> io::Error {
+async fn wait_for_disconnect(
+    reader: &mut ReadHalf<SecuredConnection>,
+    received: &mut BytesMut,
+) -> io::Error {
     while received.len() < FRAME_RESERVE_BYTES_MIN {
         received.reserve(FRAME_RESERVE_BYTES_MIN - received.len());
         match reader.read_buf(received).await {
@@ -490,7 +576,10 @@ async fn write_responses(
             Ok(Err(error)) => return Err(CloseReason::Gone(error)),
             Err(_) => {
                 let why = "the client is not reading its responses";
-                return Err(CloseReason::Gone(io::Error::new(io::ErrorKind::TimedOut, why)));
+                return Err(CloseReason::Gone(io::Error::new(
+                    io::ErrorKind::TimedOut,
+                    why,
+                )));
             }
         }
     }
@@ -500,12 +589,18 @@ async fn write_responses(
 }
 
 /// Writes all buffers of a response with vectored writes, without copying them.
-async fn write_all(writer: &mut WriteHalf<SecuredConnection>, mut pieces: ResponseFrames) -> io::Result<()> {
+async fn write_all(
+    writer: &mut WriteHalf<SecuredConnection>,
+    mut pieces: ResponseFrames,
+) -> io::Result<()> {
     let (mut first, mut skip) = (0, 0);
     pieces.retain(|piece| !piece.is_empty());
     while first < pieces.len() {
-        let mut slices: Vec<_> =
-            pieces[first..].iter().take(SLICES_MAX).map(|piece| IoSlice::new(piece)).collect();
+        let mut slices: Vec<_> = pieces[first..]
+            .iter()
+            .take(SLICES_MAX)
+            .map(|piece| IoSlice::new(piece))
+            .collect();
         slices[0].advance(skip);
         let mut written = writer.write_vectored(&slices).await?;
         if written == 0 {

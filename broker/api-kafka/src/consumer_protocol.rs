@@ -7,7 +7,8 @@ use super::listener::{ListenerState, text};
 use super::metadata;
 use raftline_coordinators::consumer_groups::record::Assignment;
 use raftline_coordinators::consumer_groups::types::{
-    ConsumerDescription, ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupError, GroupRequest, GroupResponse,
+    ConsumerDescription, ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupError, GroupRequest,
+    GroupResponse,
 };
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::{
@@ -32,7 +33,9 @@ pub(crate) async fn heartbeat(
         .flatten()
         .try_for_each(|name| listener.require(call, Operation::Describe, Resource::topic(name)))
     {
-        return response.with_error_code(error.code()).with_error_message(Some(text(why)));
+        return response
+            .with_error_code(error.code())
+            .with_error_message(Some(text(why)));
     }
     if request.member_epoch == 0 && listener.broker.shares.exists(&group).await {
         let why = "the group is a share group, not a consumer group: choose another id";
@@ -50,17 +53,28 @@ pub(crate) async fn heartbeat(
         rebalance_timeout_ms: request.rebalance_timeout_ms,
         subscribed_topics: request.subscribed_topic_names.map(names),
         subscribed_regex: owned(request.subscribed_topic_regex.as_ref()),
-        topic_filter: listener.broker.admission.topic_filter(&call.context.principal, call.context.ip()),
+        topic_filter: listener
+            .broker
+            .admission
+            .topic_filter(&call.context.principal, call.context.ip()),
         server_assignor: owned(request.server_assignor.as_ref()),
-        owned: request.topic_partitions.map(|topics| by_name(listener, topics)),
+        owned: request
+            .topic_partitions
+            .map(|topics| by_name(listener, topics)),
         client_id: call.context.client_id.to_string(),
         client_host: call.context.host(),
         fresh_id: rand::random(),
     };
-    match listener.groups.ask(GroupRequest::ConsumerHeartbeat(asked)).await {
+    match listener
+        .groups
+        .ask(GroupRequest::ConsumerHeartbeat(asked))
+        .await
+    {
         Ok(GroupResponse::ConsumerHeartbeat(answer)) => accepted(listener, call, response, answer),
         Ok(other) => response.with_error_code(unexpected(&other)),
-        Err(error) => response.with_error_code(error.code()).with_error_message(Some(text(error.message()))),
+        Err(error) => response
+            .with_error_code(error.code())
+            .with_error_message(Some(text(error.message()))),
     }
 }
 
@@ -72,9 +86,16 @@ fn accepted(
 ) -> ConsumerGroupHeartbeatResponse {
     let assignment = answer.assignment.map(|mut assignment| {
         // A coordinator of an older version may have assigned topics that the client may not describe.
-        assignment.retain(|topic, _| listener.broker.admission.may_see_topic(&call.context, topic));
+        assignment.retain(|topic, _| {
+            listener
+                .broker
+                .admission
+                .may_see_topic(&call.context, topic)
+        });
         let topics = by_id(listener, &assignment).map(|(_, id, partitions)| {
-            told::TopicPartitions::default().with_topic_id(metadata::uuid(id)).with_partitions(partitions)
+            told::TopicPartitions::default()
+                .with_topic_id(metadata::uuid(id))
+                .with_partitions(partitions)
         });
         told::Assignment::default().with_topic_partitions(topics.collect())
     });
@@ -89,9 +110,15 @@ fn accepted(
 fn by_name(listener: &ListenerState, topics: Vec<asked::TopicPartitions>) -> Assignment {
     let image = listener.broker.view.image();
     let mut assignment = Assignment::new();
-    for topic in topics.into_iter().filter(|topic| !topic.partitions.is_empty()) {
+    for topic in topics
+        .into_iter()
+        .filter(|topic| !topic.partitions.is_empty())
+    {
         if let Some(known) = image.topics.get(TopicId(topic.topic_id.as_u128())) {
-            assignment.entry(known.name.clone()).or_default().extend(topic.partitions);
+            assignment
+                .entry(known.name.clone())
+                .or_default()
+                .extend(topic.partitions);
         }
     }
     assignment
@@ -117,19 +144,28 @@ pub(crate) async fn describe(
 ) -> ConsumerGroupDescribeResponse {
     let mut groups = Vec::with_capacity(request.group_ids.len());
     for group in request.group_ids {
-        let asked = GroupRequest::ConsumerDescribe { group: group.to_string() };
+        let asked = GroupRequest::ConsumerDescribe {
+            group: group.to_string(),
+        };
         let mut response = described::DescribedGroup::default().with_group_id(group.clone());
         if let Err(code) = listener.require_group(call, Operation::Describe, &group) {
             groups.push(response.with_error_code(code));
             continue;
         }
         if request.include_authorized_operations {
-            response.authorized_operations =
-                listener.broker.admission.allowed_operations(&call.context, Resource::group(&group));
+            response.authorized_operations = listener
+                .broker
+                .admission
+                .allowed_operations(&call.context, Resource::group(&group));
         }
         groups.push(match listener.groups.ask(asked).await {
             Ok(GroupResponse::ConsumerDescribed(mut found)) => {
-                let is_shown = |topic: &String| listener.broker.admission.may_see_topic(&call.context, topic);
+                let is_shown = |topic: &String| {
+                    listener
+                        .broker
+                        .admission
+                        .may_see_topic(&call.context, topic)
+                };
                 for member in &mut found.members {
                     member.subscribed_topics.retain(is_shown);
                     member.assignment.retain(|topic, _| is_shown(topic));
@@ -143,7 +179,9 @@ pub(crate) async fn describe(
                     GroupError::NotCoordinator => ErrorCode::NotCoordinator.code(),
                     ref other => other.code(),
                 };
-                response.with_error_code(code).with_error_message(Some(text(error.message())))
+                response
+                    .with_error_code(code)
+                    .with_error_message(Some(text(error.message())))
             }
         });
     }
@@ -166,7 +204,10 @@ fn described_group(
         described::Assignment::default().with_topic_partitions(topics.collect())
     };
     let members = found.members.into_iter().map(|member| {
-        let topics = member.subscribed_topics.into_iter().map(|name| TopicName(text(name)));
+        let topics = member
+            .subscribed_topics
+            .into_iter()
+            .map(|name| TopicName(text(name)));
         let described = described::Member::default()
             .with_instance_id(member.instance_id.map(text))
             .with_rack_id(member.rack_id.map(text))
@@ -179,8 +220,16 @@ fn described_group(
             .with_target_assignment(assignment(&member.target))
             .with_member_id(text(member.member_id));
         // Version 1 adds the protocol that each member uses.
-        let member_type = if member.is_classic { CLASSIC_MEMBER } else { CONSUMER_MEMBER };
-        if version >= 1 { described.with_member_type(member_type) } else { described }
+        let member_type = if member.is_classic {
+            CLASSIC_MEMBER
+        } else {
+            CONSUMER_MEMBER
+        };
+        if version >= 1 {
+            described.with_member_type(member_type)
+        } else {
+            described
+        }
     });
     response
         .with_group_state(text(found.state))

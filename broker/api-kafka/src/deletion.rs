@@ -26,8 +26,10 @@ pub(crate) async fn delete(
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
     let millis = u64::try_from(request.timeout_ms).unwrap_or(0);
-    let wait =
-        Duration::from_millis(millis).clamp(limits::KAFKA_PRODUCE_TIMEOUT_MIN, limits::PRODUCE_TIMEOUT_MAX);
+    let wait = Duration::from_millis(millis).clamp(
+        limits::KAFKA_PRODUCE_TIMEOUT_MIN,
+        limits::PRODUCE_TIMEOUT_MAX,
+    );
     let deadline = listener.broker.clock.after(wait);
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
@@ -36,11 +38,18 @@ pub(crate) async fn delete(
             .map(|()| metadata::topic(listener, &topic.name));
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for wanted in topic.partitions {
-            let result = DeleteRecordsPartitionResult::default().with_partition_index(wanted.partition_index);
+            let result = DeleteRecordsPartitionResult::default()
+                .with_partition_index(wanted.partition_index);
             let place: (&str, i32) = (&topic.name, wanted.partition_index);
             let deleted = async {
-                delete_from_partition(listener, image.clone()?.as_deref(), place, wanted.offset, deadline)
-                    .await
+                delete_from_partition(
+                    listener,
+                    image.clone()?.as_deref(),
+                    place,
+                    wanted.offset,
+                    deadline,
+                )
+                .await
             };
             partitions.push(match deleted.await {
                 Ok(low) => {
@@ -50,7 +59,11 @@ pub(crate) async fn delete(
                 Err(error) => result.with_error_code(error.code()).with_low_watermark(-1),
             });
         }
-        topics.push(DeleteRecordsTopicResult::default().with_name(topic.name).with_partitions(partitions));
+        topics.push(
+            DeleteRecordsTopicResult::default()
+                .with_name(topic.name)
+                .with_partitions(partitions),
+        );
     }
     DeleteRecordsResponse::default().with_topics(topics)
 }
@@ -77,8 +90,14 @@ async fn delete_from_partition(
             DeleteUpTo::Offset(Offset(offset))
         }
     };
-    let deleted = listener.broker.partitions.delete_records(writable, record.group, up_to, deadline).await;
-    deleted.map_err(errors::overloaded)?.map_err(|found| errors::deletion(&found))
+    let deleted = listener
+        .broker
+        .partitions
+        .delete_records(writable, record.group, up_to, deadline)
+        .await;
+    deleted
+        .map_err(errors::overloaded)?
+        .map_err(|found| errors::deletion(&found))
 }
 
 /// The offset that means "up to the high watermark".

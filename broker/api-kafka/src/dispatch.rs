@@ -3,9 +3,10 @@
 use super::call::{Call, CloseReason, EncodedResponse, HandlerOutput, PendingResponse};
 use super::listener::ListenerState;
 use super::{
-    acls, committed_offsets, config_resources, configs, consumer_protocol, deletion, elections, fetch,
-    groups, log_dirs, metadata, offsets, produce, quorum, quotas, reassignments, sasl, share_fetch,
-    share_groups, topic_pages, topics, transaction_admin, transactions, unregister_broker, users,
+    acls, committed_offsets, config_resources, configs, consumer_protocol, deletion, elections,
+    fetch, groups, log_dirs, metadata, offsets, produce, quorum, quotas, reassignments, sasl,
+    share_fetch, share_groups, topic_pages, topics, transaction_admin, transactions,
+    unregister_broker, users,
 };
 use raftline_kafka::api::{Api, ServedApis};
 use raftline_kafka::api_versions::{ApiVersionsRequest, Features};
@@ -138,9 +139,15 @@ apis! {
 }
 
 /// Handles ApiVersions.
-async fn versions(listener: &ListenerState, call: &Call, request: ApiVersionsRequest) -> EncodedResponse {
-    let error =
-        request.check(&metadata::cluster_id(listener), metadata::node_id(listener.broker.identity.node()));
+async fn versions(
+    listener: &ListenerState,
+    call: &Call,
+    request: ApiVersionsRequest,
+) -> EncodedResponse {
+    let error = request.check(
+        &metadata::cluster_id(listener),
+        metadata::node_id(listener.broker.identity.node()),
+    );
     if error != raftline_kafka::error::ErrorCode::None {
         listener.broker.admission.count_error(&call.context);
     }
@@ -149,7 +156,9 @@ async fn versions(listener: &ListenerState, call: &Call, request: ApiVersionsReq
         error,
         call.throttle_ms(),
         SERVED,
-        Features { has_transactions: listener.broker.view.image().feature_level >= TRANSACTIONS_LEVEL },
+        Features {
+            has_transactions: listener.broker.view.image().feature_level >= TRANSACTIONS_LEVEL,
+        },
     )]))
 }
 
@@ -160,6 +169,10 @@ mod tests {
         fn bytes<A, B, C, F>(_: impl Fn(A, B, C) -> F) -> usize {
             size_of::<F>()
         }
-        assert!(bytes(super::handle) <= 4096, "{} bytes", bytes(super::handle));
+        assert!(
+            bytes(super::handle) <= 4096,
+            "{} bytes",
+            bytes(super::handle)
+        );
     }
 }

@@ -8,7 +8,9 @@ use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::elect_leaders_response::{
     PartitionResult, ReplicaElectionResult,
 };
-use raftline_kafka::kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
+use raftline_kafka::kafka_protocol::messages::{
+    ElectLeadersRequest, ElectLeadersResponse, TopicName,
+};
 use raftline_proto::ids::NodeId;
 use raftline_services::leadership::TransferFailure;
 use raftline_shard::controller::broker_configs::preferred_leader;
@@ -40,9 +42,14 @@ pub(crate) async fn elect(
     let asked: Vec<(TopicName, i32)> = match request.topic_partitions {
         Some(topics) => {
             let each = |partitions: Vec<i32>, topic: TopicName| {
-                partitions.into_iter().map(move |index| (topic.clone(), index))
+                partitions
+                    .into_iter()
+                    .map(move |index| (topic.clone(), index))
             };
-            topics.into_iter().flat_map(|topic| each(topic.partitions, topic.topic)).collect()
+            topics
+                .into_iter()
+                .flat_map(|topic| each(topic.partitions, topic.topic))
+                .collect()
         }
         None => all(listener),
     };
@@ -52,7 +59,9 @@ pub(crate) async fn elect(
         let result = match elected {
             Ok(()) => result.with_error_code(OK).with_error_message(None),
             Err((ErrorCode::ElectionNotNeeded, _)) if wants_all => return,
-            Err((error, why)) => result.with_error_code(error.code()).with_error_message(Some(text(why))),
+            Err((error, why)) => result
+                .with_error_code(error.code())
+                .with_error_message(Some(text(why))),
         };
         results.entry(topic).or_default().push(result);
     };
@@ -74,9 +83,13 @@ pub(crate) async fn elect(
     }
     let results = results.into_iter().map(|(topic, mut partitions)| {
         partitions.sort_by_key(|partition| partition.partition_id);
-        ReplicaElectionResult::default().with_topic(topic).with_partition_result(partitions)
+        ReplicaElectionResult::default()
+            .with_topic(topic)
+            .with_partition_result(partitions)
     });
-    ElectLeadersResponse::default().with_error_code(OK).with_replica_election_results(results.collect())
+    ElectLeadersResponse::default()
+        .with_error_code(OK)
+        .with_replica_election_results(results.collect())
 }
 
 /// Returns every partition in the cluster.
@@ -84,7 +97,9 @@ fn all(listener: &ListenerState) -> Vec<(TopicName, i32)> {
     let image = listener.broker.view.image();
     let partitions = image.topics.iter().flat_map(|topic| {
         let name = TopicName(text(topic.name.as_str()));
-        (0..).zip(&topic.partitions).map(move |(index, _)| (name.clone(), index))
+        (0..)
+            .zip(&topic.partitions)
+            .map(move |(index, _)| (name.clone(), index))
     });
     partitions.collect()
 }
@@ -97,16 +112,28 @@ async fn elect_one(
 ) -> Result<(), KafkaError> {
     let refused = |error, why: &str| Err((error, why.to_owned()));
     let image = metadata::topic(listener, topic);
-    let partition = image
-        .as_ref()
-        .and_then(|image| usize::try_from(index).ok().and_then(|index| image.partitions.get(index)));
+    let partition = image.as_ref().and_then(|image| {
+        usize::try_from(index)
+            .ok()
+            .and_then(|index| image.partitions.get(index))
+    });
     let Some(partition) = partition else {
-        return refused(ErrorCode::UnknownTopicOrPartition, "there is no such partition");
+        return refused(
+            ErrorCode::UnknownTopicOrPartition,
+            "there is no such partition",
+        );
     };
-    let leader = listener.broker.view.leader(partition.group).and_then(|known| known.leader);
+    let leader = listener
+        .broker
+        .view
+        .leader(partition.group)
+        .and_then(|known| known.leader);
     if is_unclean {
         return match leader {
-            Some(_) => refused(ErrorCode::ElectionNotNeeded, "the partition already has a leader"),
+            Some(_) => refused(
+                ErrorCode::ElectionNotNeeded,
+                "the partition already has a leader",
+            ),
             None => refused(
                 ErrorCode::EligibleLeadersNotAvailable,
                 "no leader can be elected until a majority of the replicas is up. Raftline does not perform \
@@ -122,9 +149,17 @@ async fn elect_one(
         );
     };
     if leader == Some(preferred) {
-        return refused(ErrorCode::ElectionNotNeeded, "the preferred replica is already the leader");
+        return refused(
+            ErrorCode::ElectionNotNeeded,
+            "the preferred replica is already the leader",
+        );
     }
-    match listener.broker.leadership.transfer_and_wait(partition.group, Some(preferred)).await {
+    match listener
+        .broker
+        .leadership
+        .transfer_and_wait(partition.group, Some(preferred))
+        .await
+    {
         Ok(Some(_)) => Ok(()),
         Ok(None) => {
             let late = format!(
@@ -133,10 +168,14 @@ async fn elect_one(
             );
             refused(ErrorCode::PreferredLeaderNotAvailable, &late)
         }
-        Err(TransferFailure::AlreadyLeader(_)) => {
-            refused(ErrorCode::ElectionNotNeeded, "the preferred replica is already the leader")
-        }
-        Err(why) => refused(ErrorCode::PreferredLeaderNotAvailable, &unavailable(listener, preferred, &why)),
+        Err(TransferFailure::AlreadyLeader(_)) => refused(
+            ErrorCode::ElectionNotNeeded,
+            "the preferred replica is already the leader",
+        ),
+        Err(why) => refused(
+            ErrorCode::PreferredLeaderNotAvailable,
+            &unavailable(listener, preferred, &why),
+        ),
     }
 }
 
@@ -146,7 +185,9 @@ fn unavailable(listener: &ListenerState, preferred: NodeId, why: &TransferFailur
             "does not exist yet, because the partition is being reassigned. Try again when the \
              reassignment has finished"
         }
-        TransferFailure::Closed(_) => "is offline after a storage error. Run `raftline cluster health`",
+        TransferFailure::Closed(_) => {
+            "is offline after a storage error. Run `raftline cluster health`"
+        }
         TransferFailure::NoCandidate if listener.broker.liveness.snapshot().is_up(preferred) => {
             "is not in sync with the leader. Try again when it has caught up"
         }
@@ -155,7 +196,9 @@ fn unavailable(listener: &ListenerState, preferred: NodeId, why: &TransferFailur
             "cannot take over while the partition has no reachable leader. Try again shortly. If this \
              persists, run `raftline cluster health`"
         }
-        TransferFailure::Busy => "cannot take over, because the current leader is overloaded. Try again",
+        TransferFailure::Busy => {
+            "cannot take over, because the current leader is overloaded. Try again"
+        }
         TransferFailure::AlreadyLeader(_) => "leads",
     };
     format!("the preferred replica, on broker {preferred}, {why}")

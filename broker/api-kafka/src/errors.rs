@@ -121,7 +121,8 @@ pub(crate) fn no_topic(why: TopicError) -> KafkaError {
             "the topic does not exist: create it, or check its name".to_owned(),
         ),
         TopicError::MetadataStale => {
-            let text = "this broker's metadata is not current: try again, or use another broker".to_owned();
+            let text = "this broker's metadata is not current: try again, or use another broker"
+                .to_owned();
             (ErrorCode::LeaderNotAvailable, text)
         }
         TopicError::Denied => (
@@ -142,21 +143,55 @@ mod tests {
     fn produce_errors_map_to_specific_codes() {
         let refusals = [
             (ProduceError::UnknownGroup, 6),
-            (ProduceError::NotLeader { leader: None, term: Term(1) }, 6),
+            (
+                ProduceError::NotLeader {
+                    leader: None,
+                    term: Term(1),
+                },
+                6,
+            ),
             (ProduceError::LeadershipLost { leader: None }, 6),
             (ProduceError::Stopping, 6),
             (ProduceError::TimedOut, 7),
             (ProduceError::Busy, 19),
-            (ProduceError::DiskFull { free_bytes: 0, reserve_bytes: 1 }, 56),
+            (
+                ProduceError::DiskFull {
+                    free_bytes: 0,
+                    reserve_bytes: 1,
+                },
+                56,
+            ),
         ];
         for (refusal, code) in refusals {
             let error = produce(&refusal);
-            assert_eq!((error.code(), error.retry()), (code, Retry::Allowed), "{refusal:?}");
+            assert_eq!(
+                (error.code(), error.retry()),
+                (code, Retry::Allowed),
+                "{refusal:?}"
+            );
         }
         let finals = [
-            (ProduceError::TooLarge { batch_bytes: 2, bytes_max: 1 }, 10),
-            (ProduceError::OutOfOrderSequence { expected: 1, found: 2 }, 45),
-            (ProduceError::ProducerFenced { current: 1, found: 0 }, 47),
+            (
+                ProduceError::TooLarge {
+                    batch_bytes: 2,
+                    bytes_max: 1,
+                },
+                10,
+            ),
+            (
+                ProduceError::OutOfOrderSequence {
+                    expected: 1,
+                    found: 2,
+                },
+                45,
+            ),
+            (
+                ProduceError::ProducerFenced {
+                    current: 1,
+                    found: 0,
+                },
+                47,
+            ),
         ];
         for (refusal, code) in finals {
             assert_eq!(produce(&refusal).code(), code);
@@ -172,10 +207,16 @@ mod tests {
         };
         for refusal in [
             FetchError::UnknownGroup,
-            FetchError::NotLeader { leader: None, term: Term(1) },
+            FetchError::NotLeader {
+                leader: None,
+                term: Term(1),
+            },
             out_of_range,
             FetchError::NotYet,
-            FetchError::UnknownTerm { asked: Term(2), term: Term(1) },
+            FetchError::UnknownTerm {
+                asked: Term(2),
+                term: Term(1),
+            },
             FetchError::Busy,
             FetchError::Storage("damaged".into()),
         ] {

@@ -25,7 +25,11 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 /// Handles Fetch.
-pub(crate) async fn fetch(listener: &ListenerState, call: &Call, request: FetchRequest) -> EncodedResponse {
+pub(crate) async fn fetch(
+    listener: &ListenerState,
+    call: &Call,
+    request: FetchRequest,
+) -> EncodedResponse {
     EncodedResponse::now(handle_fetch(listener, call, request).await)
 }
 
@@ -35,44 +39,81 @@ async fn handle_fetch(
     request: FetchRequest,
 ) -> Result<ResponseFrames, CloseReason> {
     let version = call.version();
-    let begun = listener.sessions.begin(call.arrived, call.connection, version, &request);
+    let begun = listener
+        .sessions
+        .begin(call.arrived, call.connection, version, &request);
     let (turn, partitions) = match begun {
         Ok(begun) => begun,
         Err(error) => {
-            let told = SessionAnswer { error, session_id: 0, partitions: Vec::new() };
+            let told = SessionAnswer {
+                error,
+                session_id: 0,
+                partitions: Vec::new(),
+            };
             return Ok(encode(listener, call, told));
         }
     };
-    let FetchRequest { wait_ms_max, bytes_min, bytes_max, isolation, rack_id, .. } = request;
+    let FetchRequest {
+        wait_ms_max,
+        bytes_min,
+        bytes_max,
+        isolation,
+        rack_id,
+        ..
+    } = request;
     let bytes = |bytes: i32| u64::try_from(bytes).unwrap_or(0);
     let wait = Duration::from_millis(bytes(wait_ms_max)).min(limits::FETCH_WAIT_MAX);
     let bytes_max = bytes(bytes_max)
         .min(limits::KAFKA_FETCH_BYTES_MAX)
         .min(listener.broker.admission.fetch_bytes_max(&call.context));
-    let shared = SharedOptions { bytes_max, rack: &rack_id, isolation };
+    let shared = SharedOptions {
+        bytes_max,
+        rack: &rack_id,
+        isolation,
+    };
     let (topics, mut reads) = reads(listener, call, partitions, shared);
     // If any partition has an error, respond at once.
     let waits = !wait.is_zero() && reads.iter().all(|read| read.fetch.is_ok());
     let deadline = waits.then(|| listener.broker.clock.after(wait));
-    let mut fetches: Vec<_> = reads.iter_mut().filter_map(|read| read.fetch.as_mut().ok()).collect();
-    let enough = FetchLimits { bytes_min: bytes(bytes_min), bytes_max, deadline };
+    let mut fetches: Vec<_> = reads
+        .iter_mut()
+        .filter_map(|read| read.fetch.as_mut().ok())
+        .collect();
+    let enough = FetchLimits {
+        bytes_min: bytes(bytes_min),
+        bytes_max,
+        deadline,
+    };
     let advance = |from, to| {
-        call.trace.as_ref().map(|trace| trace.advance(from, to, listener.broker.clock.monotonic()))
+        call.trace
+            .as_ref()
+            .map(|trace| trace.advance(from, to, listener.broker.clock.monotonic()))
     };
     advance(trace::API_STAGE, trace::READ);
-    listener.broker.partitions.fetch_all(&mut fetches, enough).await;
+    listener
+        .broker
+        .partitions
+        .fetch_all(&mut fetches, enough)
+        .await;
     advance(trace::READ, trace::ENCODE);
     if listener.stop.is_cancelled()
-        && fetches.iter().any(|read| matches!(read.found, Some(Err(FetchError::Busy))))
+        && fetches
+            .iter()
+            .any(|read| matches!(read.found, Some(Err(FetchError::Busy))))
     {
         return Err(CloseReason::Stopping);
     }
-    let found = topics.into_iter().zip(reads).map(|(topic, read)| FetchedPartition {
-        topic,
-        asked: read.wanted,
-        answer: read.answer(listener, isolation),
-    });
-    let told = listener.sessions.finish(listener.broker.clock.monotonic(), turn, found.collect());
+    let found = topics
+        .into_iter()
+        .zip(reads)
+        .map(|(topic, read)| FetchedPartition {
+            topic,
+            asked: read.wanted,
+            answer: read.answer(listener, isolation),
+        });
+    let told = listener
+        .sessions
+        .finish(listener.broker.clock.monotonic(), turn, found.collect());
     Ok(encode(listener, call, told))
 }
 
@@ -94,17 +135,23 @@ fn reads(
 ) -> (Vec<TopicKey>, Vec<PartitionRead>) {
     let image = listener.broker.view.image();
     let mut last: Option<(TopicKey, Result<&TopicImage, ErrorCode>)> = None;
-    let reads = partitions.into_iter().map(|fetch_sessions::RequestedPartition { topic, partition }| {
-        let known = match &last {
-            Some((same, known)) if *same == topic => *known,
-            _ => {
-                let known = readable(listener, call, &image, &topic);
-                last = Some((topic.clone(), known));
-                known
-            }
-        };
-        (topic, PartitionRead::new(listener, (partition, shared), known))
-    });
+    let reads =
+        partitions
+            .into_iter()
+            .map(|fetch_sessions::RequestedPartition { topic, partition }| {
+                let known = match &last {
+                    Some((same, known)) if *same == topic => *known,
+                    _ => {
+                        let known = readable(listener, call, &image, &topic);
+                        last = Some((topic.clone(), known));
+                        known
+                    }
+                };
+                (
+                    topic,
+                    PartitionRead::new(listener, (partition, shared), known),
+                )
+            });
     reads.unzip()
 }
 
@@ -132,22 +179,37 @@ fn readable<'a>(
 
 /// Charges the response to the fetch quota and encodes it, with the partitions grouped by topic.
 fn encode(listener: &ListenerState, call: &Call, told: SessionAnswer) -> ResponseFrames {
-    let SessionAnswer { error, session_id, partitions } = told;
-    if error != ErrorCode::None || partitions.iter().any(|found| found.answer.error != ErrorCode::None) {
+    let SessionAnswer {
+        error,
+        session_id,
+        partitions,
+    } = told;
+    if error != ErrorCode::None
+        || partitions
+            .iter()
+            .any(|found| found.answer.error != ErrorCode::None)
+    {
         listener.broker.admission.count_error(&call.context);
     }
-    let (mut call, records) = (call.clone(), partitions.iter().flat_map(|found| &found.answer.records));
+    let (mut call, records) = (
+        call.clone(),
+        partitions.iter().flat_map(|found| &found.answer.records),
+    );
     call.throttle(listener.broker.admission.charge(
         &call.context,
         QuotaKind::Fetch,
         records.map(|batch| batch.len()).sum(),
     ));
-    let leaders: Vec<i32> =
-        partitions.iter().filter_map(|found| Some(found.answer.current_leader?.id)).collect();
+    let leaders: Vec<i32> = partitions
+        .iter()
+        .filter_map(|found| Some(found.answer.current_leader?.id))
+        .collect();
     let node_endpoints = if leaders.is_empty() {
         Vec::new()
     } else {
-        metadata::endpoints(listener).filter(|endpoint| leaders.contains(&endpoint.id)).collect()
+        metadata::endpoints(listener)
+            .filter(|endpoint| leaders.contains(&endpoint.id))
+            .collect()
     };
     let mut topics: Vec<FetchTopicResponse> = Vec::new();
     let mut places: HashMap<TopicKey, usize> = HashMap::new();
@@ -157,12 +219,22 @@ fn encode(listener: &ListenerState, call: &Call, told: SessionAnswer) -> Respons
                 TopicKey::Name(name) => (name.clone(), Uuid::nil()),
                 TopicKey::Id(id) => (StrBytes::new(), *id),
             };
-            topics.push(FetchTopicResponse { name, id, partitions: Vec::new() });
+            topics.push(FetchTopicResponse {
+                name,
+                id,
+                partitions: Vec::new(),
+            });
             topics.len() - 1
         });
         topics[place].partitions.push(answer);
     }
-    let answer = FetchResponse { throttle_ms: call.throttle_ms(), error, session_id, topics, node_endpoints };
+    let answer = FetchResponse {
+        throttle_ms: call.throttle_ms(),
+        error,
+        session_id,
+        topics,
+        node_endpoints,
+    };
     answer.encode(call.version(), call.correlation_id)
 }
 
@@ -182,30 +254,59 @@ impl PartitionRead {
     ) -> Self {
         let topic = match topic {
             Ok(topic) => topic,
-            Err(error) => return Self { wanted, record: None, fetch: Err(error) },
-        };
-        let (record, fetch) = match listener.broker.partitions.find(topic, wanted.index) {
-            Ok(record) => (Some(record), Self::begin(listener, record, (wanted, shared))),
-            Err(NotHosted::Elsewhere(record)) => (Some(record), Err(ErrorCode::NotLeaderOrFollower)),
-            Err(NotHosted::Unknown) => {
-                (None, Err(listener.missing_partition(ErrorCode::UnknownTopicOrPartition)))
+            Err(error) => {
+                return Self {
+                    wanted,
+                    record: None,
+                    fetch: Err(error),
+                };
             }
         };
-        Self { wanted, record: record.cloned(), fetch }
+        let (record, fetch) = match listener.broker.partitions.find(topic, wanted.index) {
+            Ok(record) => (
+                Some(record),
+                Self::begin(listener, record, (wanted, shared)),
+            ),
+            Err(NotHosted::Elsewhere(record)) => {
+                (Some(record), Err(ErrorCode::NotLeaderOrFollower))
+            }
+            Err(NotHosted::Unknown) => (
+                None,
+                Err(listener.missing_partition(ErrorCode::UnknownTopicOrPartition)),
+            ),
+        };
+        Self {
+            wanted,
+            record: record.cloned(),
+            fetch,
+        }
     }
 
     fn begin(
         listener: &ListenerState,
         record: &PartitionRecord,
-        (wanted, SharedOptions { bytes_max, rack, isolation }): (FetchPartition, SharedOptions<'_>),
+        (
+            wanted,
+            SharedOptions {
+                bytes_max,
+                rack,
+                isolation,
+            },
+        ): (FetchPartition, SharedOptions<'_>),
     ) -> Result<PartitionFetch, ErrorCode> {
         metadata::check_epoch(listener, record, wanted.current_leader_epoch)?;
         Ok(PartitionFetch {
             group: record.group,
             from: wanted.fetch_offset.ok_or(ErrorCode::OffsetOutOfRange)?,
-            bytes_max: u64::try_from(wanted.bytes_max).unwrap_or(0).min(bytes_max).max(1),
+            bytes_max: u64::try_from(wanted.bytes_max)
+                .unwrap_or(0)
+                .min(bytes_max)
+                .max(1),
             route: listener.broker.liveness.read_route(record, rack),
-            known_term: wanted.current_leader_epoch.and_then(|epoch| u64::try_from(epoch).ok()).map(Term),
+            known_term: wanted
+                .current_leader_epoch
+                .and_then(|epoch| u64::try_from(epoch).ok())
+                .map(Term),
             isolation,
             found: None,
         })
@@ -214,7 +315,10 @@ impl PartitionRead {
     fn answer(self, listener: &ListenerState, isolation: Isolation) -> FetchPartitionResponse {
         let index = self.wanted.index;
         let preferred_read_replica = match self.fetch {
-            Ok(PartitionFetch { route: ReadRoute::Follower(node), .. }) => Some(metadata::node_id(node)),
+            Ok(PartitionFetch {
+                route: ReadRoute::Follower(node),
+                ..
+            }) => Some(metadata::node_id(node)),
             _ => None,
         };
         let found = self.fetch.and_then(|fetch| {
@@ -246,9 +350,14 @@ impl PartitionRead {
             },
             // Include the current leader in the response (KIP-951).
             Err(error @ (ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)) => {
-                let current_leader =
-                    self.record.as_ref().and_then(|record| metadata::leader_hint(listener, record));
-                FetchPartitionResponse { current_leader, ..FetchPartitionResponse::of_error(index, error) }
+                let current_leader = self
+                    .record
+                    .as_ref()
+                    .and_then(|record| metadata::leader_hint(listener, record));
+                FetchPartitionResponse {
+                    current_leader,
+                    ..FetchPartitionResponse::of_error(index, error)
+                }
             }
             Err(error) => FetchPartitionResponse::of_error(index, error),
         }

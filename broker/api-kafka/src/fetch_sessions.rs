@@ -68,7 +68,10 @@ pub(crate) enum SessionUse {
     /// The request has no session, and does not want one.
     Sessionless,
     /// The request asks for a new session.
-    First { connection: ConnectionId, naming: Naming },
+    First {
+        connection: ConnectionId,
+        naming: Naming,
+    },
     /// The request continues a session.
     Next { id: i32, epoch: i32 },
 }
@@ -95,7 +98,11 @@ impl Sessions {
         version: i16,
         request: &FetchRequest,
     ) -> Result<(SessionUse, Vec<RequestedPartition>), ErrorCode> {
-        let naming = if version >= TOPIC_IDS_FROM { Naming::Ids } else { Naming::Names };
+        let naming = if version >= TOPIC_IDS_FROM {
+            Naming::Ids
+        } else {
+            Naming::Names
+        };
         let (id, epoch) = (request.session_id, request.session_epoch);
         if epoch != FIRST_EPOCH && epoch != NO_EPOCH {
             return self.next(now, naming, request);
@@ -164,7 +171,11 @@ impl Sessions {
         turn: SessionUse,
         mut found: Vec<FetchedPartition>,
     ) -> SessionAnswer {
-        let told = |error, session_id, partitions| SessionAnswer { error, session_id, partitions };
+        let told = |error, session_id, partitions| SessionAnswer {
+            error,
+            session_id,
+            partitions,
+        };
         match turn {
             SessionUse::Sessionless => told(ErrorCode::None, NO_SESSION, found),
             SessionUse::First { connection, naming } => {
@@ -228,7 +239,10 @@ fn wanted(request: &FetchRequest, naming: Naming) -> Vec<RequestedPartition> {
         topic
             .partitions
             .iter()
-            .map(move |partition| RequestedPartition { topic: key.clone(), partition: *partition })
+            .map(move |partition| RequestedPartition {
+                topic: key.clone(),
+                partition: *partition,
+            })
     });
     each.collect()
 }

@@ -8,8 +8,9 @@ use super::metadata;
 use super::{share_groups, transactions};
 use bytes::Bytes;
 use raftline_coordinators::consumer_groups::types::{
-    ClassicDescription, ClassicMemberDescription, GroupError, GroupProtocol, GroupRequest, GroupResponse,
-    GroupType, Heartbeat, JoinGroup, Joined, LeaveGroup, LeavingMember, ListGroups, MemberIdRule, SyncGroup,
+    ClassicDescription, ClassicMemberDescription, GroupError, GroupProtocol, GroupRequest,
+    GroupResponse, GroupType, Heartbeat, JoinGroup, Joined, LeaveGroup, LeavingMember, ListGroups,
+    MemberIdRule, SyncGroup,
 };
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::describe_groups_response::{
@@ -20,10 +21,11 @@ use raftline_kafka::kafka_protocol::messages::join_group_response::JoinGroupResp
 use raftline_kafka::kafka_protocol::messages::leave_group_response::MemberResponse;
 use raftline_kafka::kafka_protocol::messages::list_groups_response::ListedGroup;
 use raftline_kafka::kafka_protocol::messages::{
-    BrokerId, DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest, DescribeGroupsResponse,
-    FindCoordinatorRequest, FindCoordinatorResponse, GroupId, HeartbeatRequest, HeartbeatResponse,
-    JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, ListGroupsRequest,
-    ListGroupsResponse, SyncGroupRequest, SyncGroupResponse, delete_groups_response::DeletableGroupResult,
+    BrokerId, DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest,
+    DescribeGroupsResponse, FindCoordinatorRequest, FindCoordinatorResponse, GroupId,
+    HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
+    LeaveGroupResponse, ListGroupsRequest, ListGroupsResponse, SyncGroupRequest, SyncGroupResponse,
+    delete_groups_response::DeletableGroupResult,
 };
 use raftline_kafka::kafka_protocol::protocol::StrBytes;
 use raftline_kafka::leader::NodeEndpoint;
@@ -38,7 +40,11 @@ pub(crate) async fn find(
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
     let version = call.version();
-    let keys = if version >= BATCHED_FROM { request.coordinator_keys } else { vec![request.key] };
+    let keys = if version >= BATCHED_FROM {
+        request.coordinator_keys
+    } else {
+        vec![request.key]
+    };
     let mut coordinators = Vec::with_capacity(keys.len());
     for key in keys {
         let found = match request.key_type {
@@ -77,7 +83,9 @@ pub(crate) async fn find(
             .with_error_message(Some(text(why)))
             .with_node_id(BrokerId(-1))
             .with_port(-1),
-        None => FindCoordinatorResponse::default().with_error_code(ErrorCode::InvalidRequest.code()),
+        None => {
+            FindCoordinatorResponse::default().with_error_code(ErrorCode::InvalidRequest.code())
+        }
     }
 }
 
@@ -91,7 +99,11 @@ async fn group_coordinator(
         return Err((ErrorCode::InvalidGroupId, "the group id is empty".into()));
     }
     if listener.groups.partition_of(group).is_none()
-        && let Err(refused) = listener.broker.cluster.create_internal_topic(&internal_topics::GROUPS).await
+        && let Err(refused) = listener
+            .broker
+            .cluster
+            .create_internal_topic(&internal_topics::GROUPS)
+            .await
     {
         return Err((ErrorCode::CoordinatorNotAvailable, refused.text));
     }
@@ -101,9 +113,14 @@ async fn group_coordinator(
             "the group has no coordinator at the moment: try again".to_owned(),
         )
     };
-    let partition = listener.groups.partition_of(group).ok_or_else(unavailable)?;
+    let partition = listener
+        .groups
+        .partition_of(group)
+        .ok_or_else(unavailable)?;
     let leader = metadata::leader(listener, &partition).id;
-    metadata::endpoints(listener).find(|endpoint| endpoint.id == leader).ok_or_else(unavailable)
+    metadata::endpoints(listener)
+        .find(|endpoint| endpoint.id == leader)
+        .ok_or_else(unavailable)
 }
 
 /// Handles JoinGroup. Responds once all members of the generation have joined.
@@ -133,7 +150,11 @@ pub(crate) async fn join(
         rebalance_timeout_ms,
         protocol_type: request.protocol_type.to_string(),
         protocols: protocols.collect(),
-        member_id_rule: if version >= 4 { MemberIdRule::Required } else { MemberIdRule::NotRequired },
+        member_id_rule: if version >= 4 {
+            MemberIdRule::Required
+        } else {
+            MemberIdRule::NotRequired
+        },
         can_skip_assignment: version >= 9,
         fresh_id: rand::random(),
     };
@@ -141,15 +162,25 @@ pub(crate) async fn join(
         true => Err(GroupError::InconsistentGroupProtocol),
         false => listener.groups.ask(GroupRequest::Join(asked)).await,
     };
-    let no_protocol = if version >= 7 { None } else { Some(StrBytes::new()) };
-    let response = JoinGroupResponse::default().with_generation_id(-1).with_protocol_name(no_protocol);
+    let no_protocol = if version >= 7 {
+        None
+    } else {
+        Some(StrBytes::new())
+    };
+    let response = JoinGroupResponse::default()
+        .with_generation_id(-1)
+        .with_protocol_name(no_protocol);
     match answer {
         Ok(GroupResponse::Joined(joined)) => has_joined(response, version, joined),
-        Ok(other) => response.with_error_code(unexpected(&other)).with_member_id(member_id),
-        Err(GroupError::MemberIdRequired { member_id }) => {
-            response.with_error_code(ErrorCode::MemberIdRequired.code()).with_member_id(text(member_id))
-        }
-        Err(error) => response.with_error_code(error.code()).with_member_id(member_id),
+        Ok(other) => response
+            .with_error_code(unexpected(&other))
+            .with_member_id(member_id),
+        Err(GroupError::MemberIdRequired { member_id }) => response
+            .with_error_code(ErrorCode::MemberIdRequired.code())
+            .with_member_id(text(member_id)),
+        Err(error) => response
+            .with_error_code(error.code())
+            .with_member_id(member_id),
     }
 }
 
@@ -187,7 +218,9 @@ pub(crate) async fn sync(
         generation: request.generation_id,
         protocol_type: owned(request.protocol_type.as_ref()),
         protocol: owned(request.protocol_name.as_ref()),
-        assignments: assignments.map(|one| (one.member_id.to_string(), one.assignment.to_vec())).collect(),
+        assignments: assignments
+            .map(|one| (one.member_id.to_string(), one.assignment.to_vec()))
+            .collect(),
     };
     let response = SyncGroupResponse::default();
     match listener.groups.ask(GroupRequest::Sync(asked)).await {
@@ -232,9 +265,15 @@ pub(crate) async fn leave(
         });
         members.collect()
     } else {
-        vec![LeavingMember { member_id: request.member_id.to_string(), instance_id: None }]
+        vec![LeavingMember {
+            member_id: request.member_id.to_string(),
+            instance_id: None,
+        }]
     };
-    let asked = LeaveGroup { group: group.clone(), members };
+    let asked = LeaveGroup {
+        group: group.clone(),
+        members,
+    };
     let response = LeaveGroupResponse::default();
     match listener.groups.ask(GroupRequest::Leave(asked)).await {
         Ok(GroupResponse::Left(left)) if version >= BATCHED_LEAVE_FROM => {
@@ -264,23 +303,31 @@ pub(crate) async fn describe(
     let version = call.version();
     let mut groups = Vec::with_capacity(request.groups.len());
     for group in request.groups {
-        let asked = GroupRequest::Describe { group: group.to_string() };
+        let asked = GroupRequest::Describe {
+            group: group.to_string(),
+        };
         let mut described = DescribedGroup::default().with_group_id(group.clone());
         if let Err(code) = listener.require_group(call, Operation::Describe, &group) {
             groups.push(described.with_error_code(code));
             continue;
         }
         if request.include_authorized_operations {
-            described.authorized_operations =
-                listener.broker.admission.allowed_operations(&call.context, Resource::group(&group));
+            described.authorized_operations = listener
+                .broker
+                .admission
+                .allowed_operations(&call.context, Resource::group(&group));
         }
         groups.push(match listener.groups.ask(asked).await {
             Ok(GroupResponse::Described(found)) => described_group(described, found),
             Ok(other) => described.with_error_code(unexpected(&other)),
             // Before version 6, a group that does not exist is reported as `Dead`, without an error.
-            Err(GroupError::GroupIdNotFound) if version < 6 => described.with_group_state(text("Dead")),
+            Err(GroupError::GroupIdNotFound) if version < 6 => {
+                described.with_group_state(text("Dead"))
+            }
             Err(error) => {
-                let described = described.with_error_code(error.code()).with_group_state(text("Dead"));
+                let described = described
+                    .with_error_code(error.code())
+                    .with_group_state(text("Dead"));
                 if version >= 6 {
                     described.with_error_message(Some(text(error.message())))
                 } else {
@@ -293,15 +340,18 @@ pub(crate) async fn describe(
 }
 
 fn described_group(described: DescribedGroup, found: ClassicDescription) -> DescribedGroup {
-    let members = found.members.into_iter().map(|member: ClassicMemberDescription| {
-        DescribedGroupMember::default()
-            .with_member_id(text(member.member_id))
-            .with_group_instance_id(member.instance_id.map(text))
-            .with_client_id(text(member.client_id))
-            .with_client_host(text(member.client_host))
-            .with_member_metadata(Bytes::from(member.metadata))
-            .with_member_assignment(Bytes::from(member.assignment))
-    });
+    let members = found
+        .members
+        .into_iter()
+        .map(|member: ClassicMemberDescription| {
+            DescribedGroupMember::default()
+                .with_member_id(text(member.member_id))
+                .with_group_instance_id(member.instance_id.map(text))
+                .with_client_id(text(member.client_id))
+                .with_client_host(text(member.client_host))
+                .with_member_metadata(Bytes::from(member.metadata))
+                .with_member_assignment(Bytes::from(member.assignment))
+        });
     described
         .with_group_state(text(found.state))
         .with_protocol_type(text(found.protocol_type))
@@ -317,20 +367,29 @@ pub(crate) async fn list(
 ) -> ListGroupsResponse {
     let version = call.version();
     let words = |words: Vec<StrBytes>| words.iter().map(ToString::to_string).collect();
-    let asked = ListGroups { states: words(request.states_filter), types: words(request.types_filter) };
+    let asked = ListGroups {
+        states: words(request.states_filter),
+        types: words(request.types_filter),
+    };
     let (found, refused) = listener.groups.list(&asked).await;
     if let Some(error) = refused {
         return ListGroupsResponse::default().with_error_code(error.code());
     }
-    let shown = found
-        .groups
-        .into_iter()
-        .filter(|found| listener.broker.admission.may_see_group(&call.context, &found.group));
+    let shown = found.groups.into_iter().filter(|found| {
+        listener
+            .broker
+            .admission
+            .may_see_group(&call.context, &found.group)
+    });
     let groups = shown.map(|found| {
         let listed = ListedGroup::default()
             .with_group_id(GroupId(text(found.group)))
             .with_protocol_type(text(found.protocol_type));
-        let listed = if version >= 4 { listed.with_group_state(text(found.state)) } else { listed };
+        let listed = if version >= 4 {
+            listed.with_group_state(text(found.state))
+        } else {
+            listed
+        };
         if version < 5 {
             return listed;
         }
@@ -353,7 +412,9 @@ pub(crate) async fn delete(
 ) -> DeleteGroupsResponse {
     let mut results = Vec::with_capacity(request.groups_names.len());
     for group in request.groups_names {
-        let asked = GroupRequest::DeleteGroup { group: group.to_string() };
+        let asked = GroupRequest::DeleteGroup {
+            group: group.to_string(),
+        };
         let error = match listener.require_group(call, Operation::Delete, &group) {
             Ok(()) if listener.broker.shares.exists(&group).await => listener
                 .broker
@@ -364,7 +425,11 @@ pub(crate) async fn delete(
             Ok(()) => done(ask_audited(listener, asked).await),
             Err(code) => code,
         };
-        results.push(DeletableGroupResult::default().with_group_id(group).with_error_code(error));
+        results.push(
+            DeletableGroupResult::default()
+                .with_group_id(group)
+                .with_error_code(error),
+        );
     }
     DeleteGroupsResponse::default().with_results(results)
 }

@@ -90,12 +90,22 @@ pub async fn serve(
     let share_sessions = Arc::default();
     let closes = Arc::new(LogLimit::new(limits::KAFKA_CLOSE_LINES_PER_SECOND));
     let transactional = Arc::new(KeyedLogLimit::new(limits::REPEATED_LOG_INTERVAL));
-    let bound = listeners
-        .iter()
-        .filter_map(|listener| Some(format!("{}://{}", listener.name, listener.socket.local_addr().ok()?)));
+    let bound = listeners.iter().filter_map(|listener| {
+        Some(format!(
+            "{}://{}",
+            listener.name,
+            listener.socket.local_addr().ok()?
+        ))
+    });
     let bound: Arc<str> = bound.collect::<Vec<_>>().join(",").into();
     let mut listening = JoinSet::new();
-    for Listener { name, socket, security, .. } in listeners {
+    for Listener {
+        name,
+        socket,
+        security,
+        ..
+    } in listeners
+    {
         let listener = Arc::new(ListenerState {
             name: name.into(),
             security,
@@ -111,7 +121,10 @@ pub async fn serve(
             hints: Arc::clone(&signposts),
             stop: stop.clone(),
         });
-        listening.spawn(accept_connections(listener, Incoming::new(socket, Arc::clone(&places), security)));
+        listening.spawn(accept_connections(
+            listener,
+            Incoming::new(socket, Arc::clone(&places), security),
+        ));
     }
     while let Some(ended) = listening.join_next().await {
         if let Err(error) = ended

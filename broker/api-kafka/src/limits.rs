@@ -1,7 +1,9 @@
 //! The sizes, counts and timeouts that this crate enforces.
 
 pub(crate) use raftline_common::limits::REGISTRATION_WAIT;
-pub(crate) use raftline_listener::limits::{FETCH_WAIT_MAX, PRODUCE_TIMEOUT_MAX, PROTOCOL_MISMATCH_WAIT};
+pub(crate) use raftline_listener::limits::{
+    FETCH_WAIT_MAX, PRODUCE_TIMEOUT_MAX, PROTOCOL_MISMATCH_WAIT,
+};
 pub(crate) use raftline_services::limits::{KAFKA_FRAME_TIMEOUT, REPEATED_LOG_INTERVAL};
 use std::time::Duration;
 

@@ -45,7 +45,15 @@ impl ListenerState {
     /// metadata may be incomplete, so this returns `retriable`. It returns `unknown` once the broker has applied all
     /// metadata that was committed before its start.
     pub(crate) fn missing(&self, unknown: ErrorCode, retriable: ErrorCode) -> ErrorCode {
-        if self.broker.view.may_lack_topics(self.broker.identity.node()) { retriable } else { unknown }
+        if self
+            .broker
+            .view
+            .may_lack_topics(self.broker.identity.node())
+        {
+            retriable
+        } else {
+            unknown
+        }
     }
 
     /// Chooses the error code for a partition that this broker does not know: `NOT_LEADER_OR_FOLLOWER` while its

@@ -8,7 +8,9 @@ use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
-use raftline_kafka::kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName};
+use raftline_kafka::kafka_protocol::messages::{
+    DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName,
+};
 use raftline_proto::ids::GroupId;
 use raftline_shard::image::TopicImage;
 use std::collections::BTreeSet;
@@ -25,7 +27,9 @@ pub(crate) async fn describe(
         let mut partitions = Vec::new();
         for index in indexes {
             let at = usize::try_from(index).ok();
-            let Some(record) = at.and_then(|at| topic.partitions.get(at)) else { continue };
+            let Some(record) = at.and_then(|at| topic.partitions.get(at)) else {
+                continue;
+            };
             if record.replicas.contains(&listener.broker.identity.node())
                 && let Some(partition) = describe_partition(listener, record.group, index).await
             {
@@ -34,7 +38,11 @@ pub(crate) async fn describe(
         }
         if !partitions.is_empty() {
             let name = TopicName(text(topic.name.as_str()));
-            topics.push(DescribeLogDirsTopic::default().with_name(name).with_partitions(partitions));
+            topics.push(
+                DescribeLogDirsTopic::default()
+                    .with_name(name)
+                    .with_partitions(partitions),
+            );
         }
     }
     let directory = listener.broker.identity.directory();
@@ -48,16 +56,23 @@ pub(crate) async fn describe(
             .with_usable_bytes(wire(facts.f_bavail.saturating_mul(facts.f_frsize))),
         Err(_) => result.with_error_code(ErrorCode::KafkaStorageError.code()),
     };
-    DescribeLogDirsResponse::default().with_error_code(OK).with_results(vec![result])
+    DescribeLogDirsResponse::default()
+        .with_error_code(OK)
+        .with_results(vec![result])
 }
 
 /// Returns the requested topics and partitions, without duplicates. A null list means all.
-fn asked(listener: &ListenerState, request: DescribeLogDirsRequest) -> Vec<(Arc<TopicImage>, BTreeSet<i32>)> {
+fn asked(
+    listener: &ListenerState,
+    request: DescribeLogDirsRequest,
+) -> Vec<(Arc<TopicImage>, BTreeSet<i32>)> {
     match request.topics {
         Some(topics) => {
             let mut asked: Vec<(Arc<TopicImage>, BTreeSet<i32>)> = Vec::new();
             for wanted in topics {
-                let Some(topic) = metadata::topic(listener, &wanted.topic) else { continue };
+                let Some(topic) = metadata::topic(listener, &wanted.topic) else {
+                    continue;
+                };
                 match asked.iter_mut().find(|(known, _)| known.id == topic.id) {
                     Some((_, indexes)) => indexes.extend(wanted.partitions),
                     None => asked.push((topic, wanted.partitions.into_iter().collect())),
@@ -66,10 +81,19 @@ fn asked(listener: &ListenerState, request: DescribeLogDirsRequest) -> Vec<(Arc<
             asked
         }
         None => {
-            let mut all: Vec<_> = listener.broker.view.image().topics.iter().cloned().collect();
+            let mut all: Vec<_> = listener
+                .broker
+                .view
+                .image()
+                .topics
+                .iter()
+                .cloned()
+                .collect();
             all.sort_by(|left, right| left.name.cmp(&right.name));
             let indexes = |topic: &TopicImage| (0..).take(topic.partitions.len()).collect();
-            all.into_iter().map(|topic| (Arc::clone(&topic), indexes(&topic))).collect()
+            all.into_iter()
+                .map(|topic| (Arc::clone(&topic), indexes(&topic)))
+                .collect()
         }
     }
 }
@@ -82,7 +106,10 @@ async fn describe_partition(
 ) -> Option<DescribeLogDirsPartition> {
     let (description, log_bytes) = listener.broker.replicas.describe_with_size(group).await?;
     // As in Kafka, the lag is measured against the high watermark that the replica knows.
-    let lag = description.high_watermark.0.saturating_sub(description.end_offset.0);
+    let lag = description
+        .high_watermark
+        .0
+        .saturating_sub(description.end_offset.0);
     let partition = DescribeLogDirsPartition::default()
         .with_partition_index(index)
         .with_partition_size(wire(log_bytes))

@@ -10,8 +10,8 @@ use raftline_kafka::kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use raftline_kafka::kafka_protocol::messages::{
-    BrokerId, DescribeClusterRequest, DescribeClusterResponse, MetadataRequest, MetadataResponse, TopicName,
-    describe_cluster_response::DescribeClusterBroker,
+    BrokerId, DescribeClusterRequest, DescribeClusterResponse, MetadataRequest, MetadataResponse,
+    TopicName, describe_cluster_response::DescribeClusterBroker,
 };
 use raftline_kafka::leader::{Leader, NodeEndpoint};
 use raftline_kafka::uuid::Uuid;
@@ -37,7 +37,10 @@ pub(crate) async fn wait_until_registered(listener: &ListenerState) {
     let is_known = || endpoints(listener).any(|endpoint| endpoint.id == node_id(own));
     let mut changes = listener.broker.view.changes();
     let known = async { while !is_known() && changes.changed().await.is_ok() {} };
-    if tokio::time::timeout(limits::REGISTRATION_WAIT, known).await.is_ok() {
+    if tokio::time::timeout(limits::REGISTRATION_WAIT, known)
+        .await
+        .is_ok()
+    {
         listener.registered.store(true, Ordering::Relaxed);
     }
 }
@@ -50,18 +53,29 @@ pub(crate) async fn metadata(
 ) -> MetadataResponse {
     let version = call.version();
     let broker = &listener.broker;
-    let (of_cluster, of_topics) =
-        (request.include_cluster_authorized_operations, request.include_topic_authorized_operations);
+    let (of_cluster, of_topics) = (
+        request.include_cluster_authorized_operations,
+        request.include_topic_authorized_operations,
+    );
     let mut topics = match request.topics {
         // Version 0 has no null list, so an empty list means all topics.
         Some(topics) if !(topics.is_empty() && version == 0) => {
             let image = broker.view.image();
-            let known: Vec<_> = topics.iter().filter_map(|wanted| named(&image, wanted)).collect();
+            let known: Vec<_> = topics
+                .iter()
+                .filter_map(|wanted| named(&image, wanted))
+                .collect();
             broker.view.first_leaders(&known).await;
             let mut found = Vec::with_capacity(topics.len());
             for topic in topics {
                 found.push(
-                    describe_requested_topic(listener, call, topic, request.allow_auto_topic_creation).await,
+                    describe_requested_topic(
+                        listener,
+                        call,
+                        topic,
+                        request.allow_auto_topic_creation,
+                    )
+                    .await,
                 );
             }
             found
@@ -71,7 +85,9 @@ pub(crate) async fn metadata(
             all.retain(|topic| broker.admission.may_see_topic(&call.context, &topic.name));
             all.sort_by(|left, right| left.name.cmp(&right.name));
             broker.view.first_leaders(&all).await;
-            all.iter().map(|topic| describe(listener, version, topic)).collect()
+            all.iter()
+                .map(|topic| describe(listener, version, topic))
+                .collect()
         }
     };
     let brokers = endpoints(listener).map(|endpoint| {
@@ -85,8 +101,9 @@ pub(crate) async fn metadata(
         // Set this for missing topics too, as Kafka does, because kafka-python 2 cannot parse the "unknown" value.
         for topic in &mut topics {
             let name = topic.name.as_ref().map_or("", |name| name.as_str());
-            topic.topic_authorized_operations =
-                broker.admission.allowed_operations(&call.context, Resource::topic(name));
+            topic.topic_authorized_operations = broker
+                .admission
+                .allowed_operations(&call.context, Resource::topic(name));
         }
     }
     let mut answer = MetadataResponse::default();
@@ -141,8 +158,13 @@ pub(crate) async fn describe_cluster(
 /// gets none.
 fn cluster_operations(listener: &ListenerState, call: &Call) -> i32 {
     let (broker, client) = (&listener.broker, &call.context);
-    if broker.admission.may(client, Operation::Describe, Resource::CLUSTER) {
-        broker.admission.allowed_operations(client, Resource::CLUSTER)
+    if broker
+        .admission
+        .may(client, Operation::Describe, Resource::CLUSTER)
+    {
+        broker
+            .admission
+            .allowed_operations(client, Resource::CLUSTER)
     } else {
         0
     }
@@ -166,8 +188,11 @@ async fn describe_requested_topic(
                 Ok(()) => describe(listener, version, topic),
                 Err(error) => refused(None, error).with_topic_id(wanted.topic_id),
             },
-            None => refused(None, listener.missing(ErrorCode::UnknownTopicId, ErrorCode::LeaderNotAvailable))
-                .with_topic_id(wanted.topic_id),
+            None => refused(
+                None,
+                listener.missing(ErrorCode::UnknownTopicId, ErrorCode::LeaderNotAvailable),
+            )
+            .with_topic_id(wanted.topic_id),
         };
     };
     if check_topic_name(&name).is_err() {
@@ -179,7 +204,12 @@ async fn describe_requested_topic(
     match listener
         .broker
         .cluster
-        .find_or_create(&listener.broker.admission, &call.context, &name, is_creation_wanted)
+        .find_or_create(
+            &listener.broker.admission,
+            &call.context,
+            &name,
+            is_creation_wanted,
+        )
         .await
     {
         Ok(topic) => describe(listener, version, &topic),
@@ -198,12 +228,19 @@ fn named(image: &MetadataImage, wanted: &MetadataRequestTopic) -> Option<Arc<Top
 }
 
 fn refused(name: Option<TopicName>, error: ErrorCode) -> MetadataResponseTopic {
-    MetadataResponseTopic::default().with_error_code(error.code()).with_name(name)
+    MetadataResponseTopic::default()
+        .with_error_code(error.code())
+        .with_name(name)
 }
 
 fn describe(listener: &ListenerState, version: i16, topic: &TopicImage) -> MetadataResponseTopic {
-    let (partitions, outlook) = (topic.partitions.iter().zip(0..), listener.broker.liveness.snapshot());
-    let found: Vec<i32> = registered_endpoints(listener).map(|(_, endpoint)| endpoint.id).collect();
+    let (partitions, outlook) = (
+        topic.partitions.iter().zip(0..),
+        listener.broker.liveness.snapshot(),
+    );
+    let found: Vec<i32> = registered_endpoints(listener)
+        .map(|(_, endpoint)| endpoint.id)
+        .collect();
     let partitions = partitions.map(|(record, index)| {
         let told = partition(listener, &outlook, record, index);
         if told.leader_id.0 < 0 || found.contains(&told.leader_id.0) {
@@ -215,7 +252,8 @@ fn describe(listener: &ListenerState, version: i16, topic: &TopicImage) -> Metad
         } else {
             ErrorCode::LeaderNotAvailable
         };
-        told.with_error_code(error.code()).with_leader_id(BrokerId(-1))
+        told.with_error_code(error.code())
+            .with_leader_id(BrokerId(-1))
     });
     let partitions = partitions.collect();
     MetadataResponseTopic::default()
@@ -234,14 +272,31 @@ pub(crate) fn partition(
     let leader = leader_by(listener, outlook, record);
     let leads = |node: &NodeId| node_id(*node) == leader.id;
     let leading = record.replicas.iter().copied().find(leads);
-    let ReplicaSets { mut in_sync, offline } = outlook.replicas(&listener.broker.view, record, leading);
+    let ReplicaSets {
+        mut in_sync,
+        offline,
+    } = outlook.replicas(&listener.broker.view, record, leading);
     if outlook.has_unreachable_majority(&record.replicas) {
         // The leader is unreachable from here, so the reachable replicas cannot be in sync with it.
         in_sync.retain(leads);
     }
-    let all: Vec<NodeId> = record.replicas.iter().copied().chain(record.awaited()).collect();
-    let ids = |nodes: &[NodeId]| nodes.iter().map(|node| BrokerId(node_id(*node))).collect::<Vec<_>>();
-    let error = if leader.id < 0 { ErrorCode::LeaderNotAvailable } else { ErrorCode::None };
+    let all: Vec<NodeId> = record
+        .replicas
+        .iter()
+        .copied()
+        .chain(record.awaited())
+        .collect();
+    let ids = |nodes: &[NodeId]| {
+        nodes
+            .iter()
+            .map(|node| BrokerId(node_id(*node)))
+            .collect::<Vec<_>>()
+    };
+    let error = if leader.id < 0 {
+        ErrorCode::LeaderNotAvailable
+    } else {
+        ErrorCode::None
+    };
     MetadataResponsePartition::default()
         .with_error_code(error.code())
         .with_partition_index(index)
@@ -263,11 +318,16 @@ pub(crate) fn hosted_partition<'a>(
     topic: Option<&'a TopicImage>,
     index: i32,
 ) -> Result<&'a PartitionRecord, ErrorCode> {
-    let topic = topic.ok_or_else(|| listener.missing_partition(ErrorCode::UnknownTopicOrPartition))?;
-    listener.broker.partitions.find(topic, index).map_err(|why| match why {
-        NotHosted::Unknown => listener.missing_partition(ErrorCode::UnknownTopicOrPartition),
-        NotHosted::Elsewhere(_) => ErrorCode::NotLeaderOrFollower,
-    })
+    let topic =
+        topic.ok_or_else(|| listener.missing_partition(ErrorCode::UnknownTopicOrPartition))?;
+    listener
+        .broker
+        .partitions
+        .find(topic, index)
+        .map_err(|why| match why {
+            NotHosted::Unknown => listener.missing_partition(ErrorCode::UnknownTopicOrPartition),
+            NotHosted::Elsewhere(_) => ErrorCode::NotLeaderOrFollower,
+        })
 }
 
 /// Checks the client's leader epoch against this broker's.
@@ -276,11 +336,17 @@ pub(crate) fn check_epoch(
     record: &PartitionRecord,
     known: Option<i32>,
 ) -> Result<(), ErrorCode> {
-    let Some(known) = known.and_then(|epoch| u64::try_from(epoch).ok()) else { return Ok(()) };
-    listener.broker.liveness.check_term(record, Term(known)).map_err(|other| match other {
-        TermMismatch::Earlier => ErrorCode::FencedLeaderEpoch,
-        TermMismatch::Later => ErrorCode::UnknownLeaderEpoch,
-    })
+    let Some(known) = known.and_then(|epoch| u64::try_from(epoch).ok()) else {
+        return Ok(());
+    };
+    listener
+        .broker
+        .liveness
+        .check_term(record, Term(known))
+        .map_err(|other| match other {
+            TermMismatch::Earlier => ErrorCode::FencedLeaderEpoch,
+            TermMismatch::Later => ErrorCode::UnknownLeaderEpoch,
+        })
 }
 
 /// Returns a partition's leader as far as this broker knows. The id is -1 if there is no leader, or if the leader is
@@ -293,15 +359,28 @@ pub(crate) fn leader(listener: &ListenerState, record: &PartitionRecord) -> Lead
 /// later epoch, so the hint names only a broker that is known to lead in this epoch. [`leader`] is less strict: it may
 /// name a broker that this broker cannot reach, because clients may still reach it.
 pub(crate) fn leader_hint(listener: &ListenerState, record: &PartitionRecord) -> Option<Leader> {
-    let (node, term) = listener.broker.liveness.known_leader(&listener.broker.liveness.snapshot(), record);
-    node.map(|node| Leader { id: node_id(node), epoch: epoch(term) })
+    let (node, term) = listener
+        .broker
+        .liveness
+        .known_leader(&listener.broker.liveness.snapshot(), record);
+    node.map(|node| Leader {
+        id: node_id(node),
+        epoch: epoch(term),
+    })
 }
 
-fn leader_by(listener: &ListenerState, outlook: &LivenessSnapshot, record: &PartitionRecord) -> Leader {
+fn leader_by(
+    listener: &ListenerState,
+    outlook: &LivenessSnapshot,
+    record: &PartitionRecord,
+) -> Leader {
     let (leader, term) = listener.broker.liveness.advertised_leader(outlook, record);
     // Epoch 0 precedes every leader, so a client that knows a later epoch keeps it. An epoch of -1 would make the
     // client forget it (Java's `Metadata.updateLatestMetadata`).
-    Leader { id: leader.map_or(-1, node_id), epoch: epoch(term) }
+    Leader {
+        id: leader.map_or(-1, node_id),
+        epoch: epoch(term),
+    }
 }
 
 /// Returns the endpoints to advertise to clients: those of every broker that is not fenced and has a listener with this
@@ -309,11 +388,14 @@ fn leader_by(listener: &ListenerState, outlook: &LivenessSnapshot, record: &Part
 pub(crate) fn endpoints(listener: &ListenerState) -> impl Iterator<Item = NodeEndpoint> {
     let outlook = listener.broker.liveness.snapshot();
     let all = registered_endpoints(listener);
-    all.filter(move |(node, _)| outlook.is_advertised(*node)).map(|(_, endpoint)| endpoint)
+    all.filter(move |(node, _)| outlook.is_advertised(*node))
+        .map(|(_, endpoint)| endpoint)
 }
 
 /// Returns every broker that has a listener with this listener's name, including brokers that are down.
-fn registered_endpoints(listener: &ListenerState) -> impl Iterator<Item = (NodeId, NodeEndpoint)> + use<> {
+fn registered_endpoints(
+    listener: &ListenerState,
+) -> impl Iterator<Item = (NodeId, NodeEndpoint)> + use<> {
     let image = listener.broker.view.image();
     let endpoints: Vec<(NodeId, NodeEndpoint)> = image
         .brokers
@@ -335,7 +417,11 @@ fn registered_endpoints(listener: &ListenerState) -> impl Iterator<Item = (NodeI
 /// Returns the controller id to report to clients: the real controller if clients are given its address, and otherwise
 /// this broker. Naming any broker works, because every broker forwards admin requests to the controller.
 fn controller(listener: &ListenerState) -> i32 {
-    let known = listener.broker.view.leader(GroupId::COORDINATOR).and_then(|group| group.leader);
+    let known = listener
+        .broker
+        .view
+        .leader(GroupId::COORDINATOR)
+        .and_then(|group| group.leader);
     node_id(
         known
             .filter(|node| listener.broker.liveness.snapshot().is_advertised(*node))
@@ -344,7 +430,14 @@ fn controller(listener: &ListenerState) -> i32 {
 }
 
 pub(crate) fn cluster_id(listener: &ListenerState) -> String {
-    listener.broker.view.image().cluster.as_ref().map(|(id, _)| id.to_string()).unwrap_or_default()
+    listener
+        .broker
+        .view
+        .image()
+        .cluster
+        .as_ref()
+        .map(|(id, _)| id.to_string())
+        .unwrap_or_default()
 }
 
 /// Converts a term to a leader epoch. Terms fit in 31 bits in practice: exceeding that would take one election per

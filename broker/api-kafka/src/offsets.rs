@@ -15,7 +15,8 @@ use raftline_kafka::kafka_protocol::messages::offset_for_leader_epoch_response::
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
 use raftline_kafka::kafka_protocol::messages::{
-    ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
+    ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest,
+    OffsetForLeaderEpochResponse,
 };
 use raftline_proto::access::Operation;
 use raftline_proto::ids::{Offset, Term};
@@ -39,7 +40,8 @@ pub(crate) async fn list(
             .map(|()| metadata::topic(listener, &topic.name));
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for wanted in topic.partitions {
-            let answer = ListOffsetsPartitionResponse::default().with_partition_index(wanted.partition_index);
+            let answer = ListOffsetsPartitionResponse::default()
+                .with_partition_index(wanted.partition_index);
             let found = async {
                 list_partition_offset(
                     listener,
@@ -54,14 +56,22 @@ pub(crate) async fn list(
                     .with_error_code(OK)
                     .with_offset(found.offset.map_or(-1, wire))
                     .with_timestamp(found.timestamp.map_or(-1, Timestamp::get))
-                    .with_leader_epoch(if version >= LEADER_EPOCH_FROM { found.epoch } else { -1 }),
+                    .with_leader_epoch(if version >= LEADER_EPOCH_FROM {
+                        found.epoch
+                    } else {
+                        -1
+                    }),
                 Err(error) => answer
                     .with_error_code(error_for_version(version, error).code())
                     .with_offset(-1)
                     .with_timestamp(-1),
             });
         }
-        topics.push(ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(partitions));
+        topics.push(
+            ListOffsetsTopicResponse::default()
+                .with_name(topic.name)
+                .with_partitions(partitions),
+        );
     }
     ListOffsetsResponse::default().with_topics(topics)
 }
@@ -83,13 +93,21 @@ pub(crate) async fn of_leader_epochs(
             let answer = EpochEndOffset::default().with_partition(wanted.partition);
             let found = async { end_of_epoch(listener, image.clone()?.as_deref(), &wanted).await };
             partitions.push(match found.await {
-                Ok(Some((epoch, offset))) => answer.with_leader_epoch(epoch).with_end_offset(wire(offset)),
+                Ok(Some((epoch, offset))) => answer
+                    .with_leader_epoch(epoch)
+                    .with_end_offset(wire(offset)),
                 Ok(None) => answer.with_leader_epoch(-1).with_end_offset(-1),
-                Err(error) => answer.with_error_code(error.code()).with_leader_epoch(-1).with_end_offset(-1),
+                Err(error) => answer
+                    .with_error_code(error.code())
+                    .with_leader_epoch(-1)
+                    .with_end_offset(-1),
             });
         }
-        topics
-            .push(OffsetForLeaderTopicResult::default().with_topic(topic.topic).with_partitions(partitions));
+        topics.push(
+            OffsetForLeaderTopicResult::default()
+                .with_topic(topic.topic)
+                .with_partitions(partitions),
+        );
     }
     OffsetForLeaderEpochResponse::default().with_topics(topics)
 }
@@ -101,8 +119,14 @@ async fn end_of_epoch(
 ) -> Result<Option<(i32, Offset)>, ErrorCode> {
     let record = metadata::hosted_partition(listener, topic, wanted.partition)?;
     metadata::check_epoch(listener, record, Some(wanted.current_leader_epoch))?;
-    let Ok(term) = u64::try_from(wanted.leader_epoch) else { return Ok(None) };
-    let found = listener.broker.partitions.end_of_term(record.group, Term(term)).await;
+    let Ok(term) = u64::try_from(wanted.leader_epoch) else {
+        return Ok(None);
+    };
+    let found = listener
+        .broker
+        .partitions
+        .end_of_term(record.group, Term(term))
+        .await;
     // The leader may have changed while the request waited.
     metadata::check_epoch(listener, record, Some(wanted.current_leader_epoch))?;
     match found.map_err(errors::overloaded)? {
@@ -122,7 +146,9 @@ fn wire(offset: Offset) -> i64 {
 /// Replaces `OFFSET_NOT_AVAILABLE` with another retriable code in request versions that predate it (KIP-207).
 fn error_for_version(version: i16, error: ErrorCode) -> ErrorCode {
     match error {
-        ErrorCode::OffsetNotAvailable if version < NOT_AVAILABLE_FROM => ErrorCode::LeaderNotAvailable,
+        ErrorCode::OffsetNotAvailable if version < NOT_AVAILABLE_FROM => {
+            ErrorCode::LeaderNotAvailable
+        }
         error => error,
     }
 }
@@ -152,17 +178,29 @@ async fn list_partition_offset(
         EARLIEST | EARLIEST_LOCAL => OffsetQuery::Earliest,
         MAX_TIMESTAMP => OffsetQuery::MaxTimestamp,
         // No records are tiered.
-        LATEST_TIERED => return Ok(OffsetFound { offset: None, timestamp: None, epoch: -1 }),
+        LATEST_TIERED => {
+            return Ok(OffsetFound {
+                offset: None,
+                timestamp: None,
+                epoch: -1,
+            });
+        }
         time if time >= 0 => OffsetQuery::AtOrAfter(Timestamp(time)),
         _ => return Err(ErrorCode::UnsupportedVersion),
     };
     let found = listener.broker.partitions.offset(record.group, query).await;
     // The leader may have changed while the request waited.
     metadata::check_epoch(listener, record, Some(wanted.current_leader_epoch))?;
-    let found = found.map_err(errors::overloaded)?.map_err(|found| errors::fetch(&found))?;
+    let found = found
+        .map_err(errors::overloaded)?
+        .map_err(|found| errors::fetch(&found))?;
     let found = match found {
         FoundOffset::Record(offset, _) if reads_committed => {
-            let stable = listener.broker.partitions.peek_offset(record.group, OffsetQuery::LastStable).await;
+            let stable = listener
+                .broker
+                .partitions
+                .peek_offset(record.group, OffsetQuery::LastStable)
+                .await;
             match stable.map_err(|found| errors::fetch(&found))? {
                 FoundOffset::End(next) if next <= offset => FoundOffset::None { next },
                 _ => found,
@@ -172,11 +210,21 @@ async fn list_partition_offset(
     };
     let epoch = metadata::leader(listener, record).epoch;
     Ok(match found {
-        FoundOffset::End(offset) => OffsetFound { offset: Some(offset), timestamp: None, epoch },
-        FoundOffset::Record(offset, timestamp) => {
-            OffsetFound { offset: Some(offset), timestamp: Some(timestamp), epoch }
-        }
-        FoundOffset::None { .. } => OffsetFound { offset: None, timestamp: None, epoch: -1 },
+        FoundOffset::End(offset) => OffsetFound {
+            offset: Some(offset),
+            timestamp: None,
+            epoch,
+        },
+        FoundOffset::Record(offset, timestamp) => OffsetFound {
+            offset: Some(offset),
+            timestamp: Some(timestamp),
+            epoch,
+        },
+        FoundOffset::None { .. } => OffsetFound {
+            offset: None,
+            timestamp: None,
+            epoch: -1,
+        },
     })
 }
 
@@ -209,8 +257,11 @@ mod tests {
     #[test]
     fn offset_not_available_is_replaced_for_old_versions() {
         for version in 1..=10 {
-            let expected =
-                if version < 5 { ErrorCode::LeaderNotAvailable } else { ErrorCode::OffsetNotAvailable };
+            let expected = if version < 5 {
+                ErrorCode::LeaderNotAvailable
+            } else {
+                ErrorCode::OffsetNotAvailable
+            };
             assert_eq!(
                 error_for_version(version, ErrorCode::OffsetNotAvailable),
                 expected,

@@ -26,7 +26,9 @@ pub(crate) fn required_by_request(body: &Body) -> Option<(Operation, Resource<'_
         | Body::ElectLeaders(_)
         | Body::WriteTxnMarkers(_)
         | Body::UnregisterBroker(_) => (Alter, Resource::CLUSTER),
-        Body::DescribeClientQuotas(_) | Body::ListConfigResources(_) => (DescribeConfigs, Resource::CLUSTER),
+        Body::DescribeClientQuotas(_) | Body::ListConfigResources(_) => {
+            (DescribeConfigs, Resource::CLUSTER)
+        }
         Body::AlterClientQuotas(_) => (AlterConfigs, Resource::CLUSTER),
         Body::JoinGroup(request) => (Read, Resource::group(&request.group_id)),
         Body::SyncGroup(request) => (Read, Resource::group(&request.group_id)),
@@ -45,11 +47,16 @@ pub(crate) fn required_by_request(body: &Body) -> Option<(Operation, Resource<'_
         Body::DeleteShareGroupOffsets(request) => (Delete, Resource::group(&request.group_id)),
         Body::EndTxn(request) => (Write, Resource::transactional_id(&request.transactional_id)),
         // The handlers of these three also check the topics or the group.
-        Body::AddPartitionsToTxn(request) => {
-            (Write, Resource::transactional_id(&request.v3_and_below_transactional_id))
+        Body::AddPartitionsToTxn(request) => (
+            Write,
+            Resource::transactional_id(&request.v3_and_below_transactional_id),
+        ),
+        Body::AddOffsetsToTxn(request) => {
+            (Write, Resource::transactional_id(&request.transactional_id))
         }
-        Body::AddOffsetsToTxn(request) => (Write, Resource::transactional_id(&request.transactional_id)),
-        Body::TxnOffsetCommit(request) => (Write, Resource::transactional_id(&request.transactional_id)),
+        Body::TxnOffsetCommit(request) => {
+            (Write, Resource::transactional_id(&request.transactional_id))
+        }
         // These return a result per resource, so their handlers check each resource.
         Body::Produce(_)
         | Body::InitProducerId(_)
@@ -97,7 +104,10 @@ impl ListenerState {
             ResourceType::Cluster => ErrorCode::ClusterAuthorizationFailed,
             ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
         };
-        self.broker.admission.require(&call.context, operation, resource).map_err(|Denial(why)| (code, why))
+        self.broker
+            .admission
+            .require(&call.context, operation, resource)
+            .map_err(|Denial(why)| (code, why))
     }
 
     /// Checks a topic permission and returns only the code, for responses that have no message field.
@@ -107,12 +117,19 @@ impl ListenerState {
         operation: Operation,
         name: &str,
     ) -> Result<(), ErrorCode> {
-        self.require(call, operation, Resource::topic(name)).map_err(|(code, _)| code)
+        self.require(call, operation, Resource::topic(name))
+            .map_err(|(code, _)| code)
     }
 
     /// Checks a permission on a consumer group. A denial is returned as a numeric error code, the form that the group
     /// coordinator's errors have.
-    pub(crate) fn require_group(&self, call: &Call, operation: Operation, name: &str) -> Result<(), i16> {
-        self.require(call, operation, Resource::group(name)).map_err(|(code, _)| code.code())
+    pub(crate) fn require_group(
+        &self,
+        call: &Call,
+        operation: Operation,
+        name: &str,
+    ) -> Result<(), i16> {
+        self.require(call, operation, Resource::group(name))
+            .map_err(|(code, _)| code.code())
     }
 }

@@ -13,8 +13,8 @@ use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::protocol::StrBytes;
 use raftline_kafka::leader::Leader;
 use raftline_kafka::produce::{
-    Acks, ProducePartition, ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopicResponse,
-    RecordError,
+    Acks, ProducePartition, ProducePartitionResponse, ProduceRequest, ProduceResponse,
+    ProduceTopicResponse, RecordError,
 };
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::batch::{BatchError, BatchHeader, is_compressed};
@@ -24,7 +24,9 @@ use raftline_proto::time::Monotonic;
 use raftline_proto::transactions::BatchRole;
 use raftline_services::batches::scan::ScanBudget;
 use raftline_services::batches::{BatchRefusal, OVER_BUDGET, SCHEMAS_UNDECIDED};
-use raftline_services::partitions::{Append, NotHosted, OutReply, Permits, ReplySink, Writable, produced};
+use raftline_services::partitions::{
+    Append, NotHosted, OutReply, Permits, ReplySink, Writable, produced,
+};
 use raftline_services::request::Arrival;
 use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::{TimestampType, durability, timestamp_type};
@@ -44,21 +46,32 @@ pub(crate) async fn submit(
     let (version, correlation_id, acks) = (call.version(), call.correlation_id, request.acks);
     let throttle_ms = call.throttle_ms();
     let millis = u64::try_from(request.timeout_ms).unwrap_or(0);
-    let wait =
-        Duration::from_millis(millis).clamp(limits::KAFKA_PRODUCE_TIMEOUT_MIN, limits::PRODUCE_TIMEOUT_MAX);
+    let wait = Duration::from_millis(millis).clamp(
+        limits::KAFKA_PRODUCE_TIMEOUT_MIN,
+        limits::PRODUCE_TIMEOUT_MAX,
+    );
     let terms = ProduceParams {
         acks,
         transactional: request.transactional_id.is_some(),
         version,
         deadline: listener.broker.clock.after(wait),
         permits: call.permits.clone(),
-        arrival: Arrival { at: call.arrived, trace: call.trace.clone() },
+        arrival: Arrival {
+            at: call.arrived,
+            trace: call.trace.clone(),
+        },
     };
-    let of_transaction = request.transactional_id.as_deref().map(Resource::transactional_id);
+    let of_transaction = request
+        .transactional_id
+        .as_deref()
+        .map(Resource::transactional_id);
     let denied = of_transaction
         .and_then(|id| listener.require(call, Operation::Write, id).err())
         .map(|(code, _)| code);
-    let mut work = RequestWork { budget: ScanBudget::new(&call.context), compressed: BTreeSet::new() };
+    let mut work = RequestWork {
+        budget: ScanBudget::new(&call.context),
+        compressed: BTreeSet::new(),
+    };
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let image = find(listener, version, &topic.name, TopicId(topic.id.as_u128()));
@@ -71,35 +84,60 @@ pub(crate) async fn submit(
         let mut waiting = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {
             waiting.push(match denied {
-                Some(error) => PendingPartition::Decided(Box::new(ProducePartitionResponse::of_error(
-                    partition.index,
-                    error,
-                ))),
+                Some(error) => PendingPartition::Decided(Box::new(
+                    ProducePartitionResponse::of_error(partition.index, error),
+                )),
                 None => begin(listener, &terms, &mut work, image.as_ref(), partition).await,
             });
         }
         // Copy the name: the original would keep the whole request in memory until the client reads the response.
-        topics.push((text(topic.name.to_string()), topic.id, image.map(|image| image.id), waiting));
+        topics.push((
+            text(topic.name.to_string()),
+            topic.id,
+            image.map(|image| image.id),
+            waiting,
+        ));
     }
     if let Some(id) = &request.transactional_id {
-        let waiting = topics.iter_mut().flat_map(|(.., waiting)| waiting).collect();
+        let waiting = topics
+            .iter_mut()
+            .flat_map(|(.., waiting)| waiting)
+            .collect();
         Box::pin(transactional::admit(listener, &terms, id, waiting)).await;
     }
-    let (listener, gaps, context) = (Arc::clone(listener), Arc::clone(&call.gaps), Arc::clone(&call.context));
+    let (listener, gaps, context) = (
+        Arc::clone(listener),
+        Arc::clone(&call.gaps),
+        Arc::clone(&call.context),
+    );
     EncodedResponse(Box::pin(async move {
-        let mut answer = ProduceResponse { throttle_ms, ..ProduceResponse::default() };
+        let mut answer = ProduceResponse {
+            throttle_ms,
+            ..ProduceResponse::default()
+        };
         for (name, id, known, waiting) in topics {
             let mut partitions = Vec::with_capacity(waiting.len());
             for partition in waiting {
                 let mut answer = partition.finish(&listener).await;
                 if let Some(topic) = known {
-                    answer.error = gaps.lock().error_to_report((topic, answer.index), answer.error);
+                    answer.error = gaps
+                        .lock()
+                        .error_to_report((topic, answer.index), answer.error);
                 }
                 partitions.push(answer);
             }
-            answer.topics.push(ProduceTopicResponse { name, id, partitions });
+            answer.topics.push(ProduceTopicResponse {
+                name,
+                id,
+                partitions,
+            });
         }
-        if answer.topics.iter().flat_map(|topic| &topic.partitions).any(|it| it.error != ErrorCode::None) {
+        if answer
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .any(|it| it.error != ErrorCode::None)
+        {
             listener.broker.admission.count_error(&context);
         }
         finish(&listener, acks, version, correlation_id, answer)
@@ -146,7 +184,10 @@ async fn begin(
     let index = partition.index;
     let refused = |error, why| PendingPartition::refused(index, error, why);
     let Some(topic) = topic else {
-        return refused(listener.missing_partition(unknown(terms.version)), String::new());
+        return refused(
+            listener.missing_partition(unknown(terms.version)),
+            String::new(),
+        );
     };
     let writable = match Writable::of(topic) {
         Ok(writable) => writable,
@@ -156,7 +197,10 @@ async fn begin(
         Ok(record) => (record, true),
         Err(NotHosted::Elsewhere(record)) => (record, false),
         Err(NotHosted::Unknown) => {
-            return refused(listener.missing_partition(ErrorCode::UnknownTopicOrPartition), String::new());
+            return refused(
+                listener.missing_partition(ErrorCode::UnknownTopicOrPartition),
+                String::new(),
+            );
         }
     };
     let durability = match requested_durability(terms.acks, &topic.configs) {
@@ -167,7 +211,12 @@ async fn begin(
     if is_compressed(&bytes) && !work.compressed.insert(record.group) {
         return refused(ErrorCode::InvalidRequest, REPEATED_PARTITION.into());
     }
-    let info = match listener.broker.batches.check(writable, &bytes, &mut work.budget).await {
+    let info = match listener
+        .broker
+        .batches
+        .check(writable, &bytes, &mut work.budget)
+        .await
+    {
         Ok(info) => info,
         Err(BatchRefusal::Undecided) => {
             return refused(ErrorCode::LeaderNotAvailable, SCHEMAS_UNDECIDED.into());
@@ -176,8 +225,12 @@ async fn begin(
             return refused(errors::produce(&ProduceError::Busy), OVER_BUDGET.into());
         }
         Err(BatchRefusal::Invalid(found)) => {
-            let culprits =
-                Box::pin(listener.broker.batches.invalid_records(&mut work.budget, &bytes, found)).await;
+            let culprits = Box::pin(listener.broker.batches.invalid_records(
+                &mut work.budget,
+                &bytes,
+                found,
+            ))
+            .await;
             return PendingPartition::Decided(Box::new(ProducePartitionResponse {
                 message: Some(text(found.to_string())),
                 record_errors: record_errors(culprits, &found),
@@ -205,13 +258,29 @@ async fn begin(
     }
     let (group, deadline, arrival) = (record.group, terms.deadline, terms.arrival.clone());
     let (bytes, precondition) = (detached(bytes), Precondition::None);
-    let append = Append { group, bytes, info, precondition, durability, deadline, arrival };
+    let append = Append {
+        group,
+        bytes,
+        info,
+        precondition,
+        durability,
+        deadline,
+        arrival,
+    };
     match (info.role, terms.transactional) {
         (BatchRole::Plain, _) => send(listener, terms, (writable, index, record), append).await,
-        (_, false) => refused(error_code(&BatchError::Transactional), BatchError::Transactional.to_string()),
+        (_, false) => refused(
+            error_code(&BatchError::Transactional),
+            BatchError::Transactional.to_string(),
+        ),
         (_, true) => {
             let (topic, record) = (Arc::clone(topic), record.clone());
-            PendingPartition::Unverified(Box::new(transactional::ValidBatch { topic, index, record, append }))
+            PendingPartition::Unverified(Box::new(transactional::ValidBatch {
+                topic,
+                index,
+                record,
+                append,
+            }))
         }
     }
 }
@@ -231,23 +300,41 @@ async fn send(
     match listener.broker.partitions.append(topic, append, sink).await {
         Ok(()) => {
             let times = timestamp_type(&topic.topic().configs);
-            PendingPartition::Asked { index, record: record.clone(), times, reply }
+            PendingPartition::Asked {
+                index,
+                record: record.clone(),
+                times,
+                reply,
+            }
         }
-        Err(_) => {
-            PendingPartition::refused(index, ErrorCode::NotLeaderOrFollower, "the broker is stopping".into())
-        }
+        Err(_) => PendingPartition::refused(
+            index,
+            ErrorCode::NotLeaderOrFollower,
+            "the broker is stopping".into(),
+        ),
     }
 }
 
 /// Builds the per-record errors that identify the invalid records.
 fn record_errors(culprits: Vec<u32>, found: &BatchError) -> Vec<RecordError> {
-    let BatchError::Record { reason, .. } = found else { return Vec::new() };
+    let BatchError::Record { reason, .. } = found else {
+        return Vec::new();
+    };
     let why = text(reason.to_string());
-    culprits.into_iter().map(|at| RecordError { at: at.cast_signed(), message: Some(why.clone()) }).collect()
+    culprits
+        .into_iter()
+        .map(|at| RecordError {
+            at: at.cast_signed(),
+            message: Some(why.clone()),
+        })
+        .collect()
 }
 
 /// Returns how durable a batch must be before it is acknowledged, given the request's `acks` and the topic's configs.
-fn requested_durability(acks: Acks, configs: &BTreeMap<String, String>) -> Result<Durability, String> {
+fn requested_durability(
+    acks: Acks,
+    configs: &BTreeMap<String, String>,
+) -> Result<Durability, String> {
     match acks {
         Acks::All => Ok(durability(configs)),
         Acks::Leader => Ok(Durability::Leader),
@@ -258,7 +345,11 @@ fn requested_durability(acks: Acks, configs: &BTreeMap<String, String>) -> Resul
 
 /// Copies a small batch out of its request frame, so that the batch does not keep the whole frame in memory.
 fn detached(bytes: Bytes) -> Bytes {
-    if bytes.len() <= limits::KAFKA_COPIED_BATCH_BYTES { Bytes::copy_from_slice(&bytes) } else { bytes }
+    if bytes.len() <= limits::KAFKA_COPIED_BATCH_BYTES {
+        Bytes::copy_from_slice(&bytes)
+    } else {
+        bytes
+    }
 }
 
 impl PendingPartition {
@@ -274,9 +365,19 @@ impl PendingPartition {
         let (index, record, times, reply) = match self {
             Self::Decided(answer) => return *answer,
             Self::Unverified(batch) => {
-                return failed(listener, batch.index, &batch.record, &ProduceError::Unverified);
+                return failed(
+                    listener,
+                    batch.index,
+                    &batch.record,
+                    &ProduceError::Unverified,
+                );
             }
-            Self::Asked { index, record, times, reply } => (index, record, times, reply),
+            Self::Asked {
+                index,
+                record,
+                times,
+                reply,
+            } => (index, record, times, reply),
         };
         // The reply is dropped only when the broker stops, and then another broker will take over.
         match reply.await.map_or(Err(ProduceError::Stopping), produced) {
@@ -298,7 +399,10 @@ fn failed(
         }
         _ => ProducePartitionResponse::of_error(index, errors::produce(found)),
     };
-    ProducePartitionResponse { message: Some(text(error_message(found))), ..answer }
+    ProducePartitionResponse {
+        message: Some(text(error_message(found))),
+        ..answer
+    }
 }
 
 fn appended(index: i32, times: TimestampType, produced: &Produced) -> ProducePartitionResponse {
@@ -313,7 +417,11 @@ fn appended(index: i32, times: TimestampType, produced: &Produced) -> ProducePar
     }
 }
 
-fn not_leader(listener: &ListenerState, index: i32, record: &PartitionRecord) -> ProducePartitionResponse {
+fn not_leader(
+    listener: &ListenerState,
+    index: i32,
+    record: &PartitionRecord,
+) -> ProducePartitionResponse {
     let current_leader = metadata::leader_hint(listener, record);
     ProducePartitionResponse {
         current_leader,
@@ -399,16 +507,25 @@ fn finish(
             None => Ok(Vec::new()),
         };
     }
-    let leaders: Vec<Leader> = partitions().filter_map(|partition| partition.current_leader).collect();
+    let leaders: Vec<Leader> = partitions()
+        .filter_map(|partition| partition.current_leader)
+        .collect();
     if !leaders.is_empty() {
         let named = |id| leaders.iter().any(|leader| leader.id == id);
-        answer.node_endpoints = metadata::endpoints(listener).filter(|endpoint| named(endpoint.id)).collect();
+        answer.node_endpoints = metadata::endpoints(listener)
+            .filter(|endpoint| named(endpoint.id))
+            .collect();
     }
     Ok(vec![answer.encode(version, correlation_id)])
 }
 
 /// Looks up the request's topic, by id if the version has topic ids and otherwise by name.
-fn find(listener: &ListenerState, version: i16, name: &StrBytes, id: TopicId) -> Option<Arc<TopicImage>> {
+fn find(
+    listener: &ListenerState,
+    version: i16,
+    name: &StrBytes,
+    id: TopicId,
+) -> Option<Arc<TopicImage>> {
     if version >= TOPIC_IDS_FROM {
         listener.broker.view.image().topics.get(id).cloned()
     } else {
@@ -417,7 +534,11 @@ fn find(listener: &ListenerState, version: i16, name: &StrBytes, id: TopicId) ->
 }
 
 const fn unknown(version: i16) -> ErrorCode {
-    if version >= TOPIC_IDS_FROM { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition }
+    if version >= TOPIC_IDS_FROM {
+        ErrorCode::UnknownTopicId
+    } else {
+        ErrorCode::UnknownTopicOrPartition
+    }
 }
 
 const TOPIC_IDS_FROM: i16 = 13;
@@ -440,10 +561,21 @@ mod tests {
         ] {
             let configs = BTreeMap::from([("raftline.durability".to_owned(), word.to_owned())]);
             assert_eq!(requested_durability(Acks::All, &configs), Ok(durability));
-            assert_eq!(requested_durability(Acks::Leader, &configs), Ok(Durability::Leader), "{word}");
-            assert_eq!(requested_durability(Acks::None, &configs), Ok(Durability::None), "{word}");
+            assert_eq!(
+                requested_durability(Acks::Leader, &configs),
+                Ok(Durability::Leader),
+                "{word}"
+            );
+            assert_eq!(
+                requested_durability(Acks::None, &configs),
+                Ok(Durability::None),
+                "{word}"
+            );
             assert!(requested_durability(Acks::Invalid(2), &configs).is_err());
         }
-        assert_eq!(requested_durability(Acks::All, &BTreeMap::new()), Ok(Durability::Quorum));
+        assert_eq!(
+            requested_durability(Acks::All, &BTreeMap::new()),
+            Ok(Durability::Quorum)
+        );
     }
 }

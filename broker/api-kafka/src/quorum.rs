@@ -10,7 +10,9 @@ use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };
-use raftline_kafka::kafka_protocol::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumResponse};
+use raftline_kafka::kafka_protocol::messages::{
+    BrokerId, DescribeQuorumRequest, DescribeQuorumResponse,
+};
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::metadata::BrokerRecord;
@@ -42,40 +44,68 @@ pub(crate) async fn describe(
         true => metadata_partition(listener, call.version()).await,
         false => Err((
             ErrorCode::UnknownTopicOrPartition,
-            format!("DescribeQuorum is supported only for the metadata partition, {METADATA_TOPIC}-0"),
+            format!(
+                "DescribeQuorum is supported only for the metadata partition, {METADATA_TOPIC}-0"
+            ),
         )),
     };
     let partition = described.unwrap_or_else(|(error, why)| {
-        PartitionData::default().with_error_code(error.code()).with_error_message(Some(text(why)))
+        PartitionData::default()
+            .with_error_code(error.code())
+            .with_error_message(Some(text(why)))
     });
     let topics = request.topics.into_iter().map(|topic| {
-        let partitions = topic
-            .partitions
-            .iter()
-            .map(|asked| partition.clone().with_partition_index(asked.partition_index));
-        TopicData::default().with_partitions(partitions.collect()).with_topic_name(topic.topic_name)
+        let partitions = topic.partitions.iter().map(|asked| {
+            partition
+                .clone()
+                .with_partition_index(asked.partition_index)
+        });
+        TopicData::default()
+            .with_partitions(partitions.collect())
+            .with_topic_name(topic.topic_name)
     });
     let response = response.with_topics(topics.collect());
     if call.version() < ENDPOINTS_FROM {
         return response;
     }
-    response.with_nodes(listener.broker.view.image().brokers.values().map(node).collect())
+    response.with_nodes(
+        listener
+            .broker
+            .view
+            .image()
+            .brokers
+            .values()
+            .map(node)
+            .collect(),
+    )
 }
 
 /// Describes the metadata quorum. Takes its membership from this broker's replica, and asks every member where its log
 /// ends.
-async fn metadata_partition(listener: &ListenerState, version: i16) -> Result<PartitionData, KafkaError> {
+async fn metadata_partition(
+    listener: &ListenerState,
+    version: i16,
+) -> Result<PartitionData, KafkaError> {
     let broker = &listener.broker;
-    let no_leader =
-        || (ErrorCode::NotLeaderOrFollower, "this broker cannot reach a controller: try again".to_owned());
-    let Some(ReplicaReport::Open(own)) = broker.replicas.reports(&[GroupId::COORDINATOR]).await.pop() else {
+    let no_leader = || {
+        (
+            ErrorCode::NotLeaderOrFollower,
+            "this broker cannot reach a controller: try again".to_owned(),
+        )
+    };
+    let Some(ReplicaReport::Open(own)) =
+        broker.replicas.reports(&[GroupId::COORDINATOR]).await.pop()
+    else {
         return Err(no_leader());
     };
     let leader = own.leader.ok_or_else(no_leader)?;
     let (voters, learners) = (&own.membership.voters, &own.membership.learners);
     let members: Vec<NodeId> = voters.iter().chain(learners.iter()).copied().collect();
     let inquiry = Inquiry::Replicas(vec![GroupId::COORDINATOR.0]);
-    let answers = broker.inspection.inquire_all::<Vec<Option<ReplicaLogState>>>(members, &inquiry).await;
+    let answers = broker
+        .inspection
+        .inquire_all::<Vec<Option<ReplicaLogState>>>(members, &inquiry)
+        .await;
     let logs: BTreeMap<NodeId, (u64, u64)> = answers
         .into_iter()
         .filter_map(|(node, answer)| match answer.ok()?.pop()?? {
@@ -87,14 +117,21 @@ async fn metadata_partition(listener: &ListenerState, version: i16) -> Result<Pa
     let (image, now) = (broker.view.image(), broker.clock.now().wall.get());
     let state = |node: &NodeId| {
         let last = logs.get(node).map(|(last, _)| *last);
-        let disk =
-            image.brokers.get(node).filter(|_| version >= ENDPOINTS_FROM).map(|record| record.incarnation.0);
+        let disk = image
+            .brokers
+            .get(node)
+            .filter(|_| version >= ENDPOINTS_FROM)
+            .map(|record| record.incarnation.0);
         ReplicaState::default()
             .with_replica_id(BrokerId(node_id(*node)))
             .with_replica_directory_id(Uuid::from_u64_pair(0, disk.unwrap_or(0)))
             .with_log_end_offset(last.map_or(UNKNOWN, u64::cast_signed))
             .with_last_fetch_timestamp(last.map_or(UNKNOWN, |_| now))
-            .with_last_caught_up_timestamp(if last >= Some(committed) { now } else { UNKNOWN })
+            .with_last_caught_up_timestamp(if last >= Some(committed) {
+                now
+            } else {
+                UNKNOWN
+            })
     };
     Ok(PartitionData::default()
         .with_error_message(None)
@@ -107,10 +144,18 @@ async fn metadata_partition(listener: &ListenerState, version: i16) -> Result<Pa
 
 /// Describes the address at which other brokers reach a broker for replication.
 fn node(record: &BrokerRecord) -> Node {
-    let endpoint = record.grpc_address.rsplit_once(':').and_then(|(host, port)| {
-        let host = text(host.trim_matches(['[', ']']));
-        Some(Listener::default().with_name(text(GRPC)).with_host(host).with_port(port.parse().ok()?))
-    });
+    let endpoint = record
+        .grpc_address
+        .rsplit_once(':')
+        .and_then(|(host, port)| {
+            let host = text(host.trim_matches(['[', ']']));
+            Some(
+                Listener::default()
+                    .with_name(text(GRPC))
+                    .with_host(host)
+                    .with_port(port.parse().ok()?),
+            )
+        });
     Node::default()
         .with_node_id(BrokerId(node_id(record.node)))
         .with_listeners(endpoint.into_iter().collect())

@@ -24,7 +24,9 @@ pub(crate) async fn describe(
     request: DescribeClientQuotasRequest,
 ) -> DescribeClientQuotasResponse {
     let mut answer = DescribeClientQuotasResponse::default();
-    let found = entries(listener, call, &request).await.map(|entries| answer.entries = Some(entries));
+    let found = entries(listener, call, &request)
+        .await
+        .map(|entries| answer.entries = Some(entries));
     let (error, why) = outcome(found);
     answer.with_error_code(error).with_error_message(why)
 }
@@ -35,40 +37,55 @@ async fn entries(
     request: &DescribeClientQuotasRequest,
 ) -> Result<Vec<EntryData>, KafkaError> {
     let parts = &request.components;
-    if !parts
-        .iter()
-        .all(|part| matches!((part.match_type, &part._match), (EXACT, Some(_)) | (DEFAULT | ANY, _)))
-    {
+    if !parts.iter().all(|part| {
+        matches!(
+            (part.match_type, &part._match),
+            (EXACT, Some(_)) | (DEFAULT | ANY, _)
+        )
+    }) {
         return Err(invalid(
             "the quota filter has an invalid match type, or an exact match without a name. Use match type 0 \
              (exact) with a name, 1 (the default entity) or 2 (any name)",
         ));
     }
-    let named = parts
-        .iter()
-        .map(|part| (&*part.entity_type, part._match.as_deref().filter(|_| part.match_type == EXACT)));
+    let named = parts.iter().map(|part| {
+        (
+            &*part.entity_type,
+            part._match.as_deref().filter(|_| part.match_type == EXACT),
+        )
+    });
     let wanted = QuotaEntity::from_parts(named).map_err(invalid)?;
-    let access =
-        listener.broker.cluster.confirmed_access(&call.context).await.map_err(errors::controller_error)?;
+    let access = listener
+        .broker
+        .cluster
+        .confirmed_access(&call.context)
+        .await
+        .map_err(errors::controller_error)?;
     let mut found: BTreeMap<&QuotaEntity, Vec<ValueData>> = BTreeMap::new();
     for ((entity, kind), rate) in &access.quotas {
         let has = |part: &ComponentData| {
             entity.parts().any(|own| {
-                own.0 == &*part.entity_type && (part.match_type == ANY || wanted.parts().any(|it| it == own))
+                own.0 == &*part.entity_type
+                    && (part.match_type == ANY || wanted.parts().any(|it| it == own))
             })
         };
         if parts.iter().all(has) && (!request.strict || entity.parts().count() == parts.len()) {
-            found
-                .entry(entity)
-                .or_default()
-                .push(ValueData::default().with_key(text(kind.name())).with_value(rate.get()));
+            found.entry(entity).or_default().push(
+                ValueData::default()
+                    .with_key(text(kind.name()))
+                    .with_value(rate.get()),
+            );
         }
     }
     let entries = found.into_iter().map(|(entity, values)| {
         let parts = entity.parts().map(|(of, name)| {
-            EntityData::default().with_entity_type(text(of)).with_entity_name(name.name().map(text))
+            EntityData::default()
+                .with_entity_type(text(of))
+                .with_entity_name(name.name().map(text))
         });
-        EntryData::default().with_entity(parts.collect()).with_values(values)
+        EntryData::default()
+            .with_entity(parts.collect())
+            .with_values(values)
     });
     Ok(entries.collect())
 }
@@ -94,19 +111,28 @@ pub(crate) async fn alter(
                     .map_err(errors::controller_error)
             }
         });
-        results.push(quota_result(entry).with_error_code(error).with_error_message(why));
+        results.push(
+            quota_result(entry)
+                .with_error_code(error)
+                .with_error_message(why),
+        );
     }
     AlterClientQuotasResponse::default().with_entries(results)
 }
 
 fn changes(entry: &alter_client_quotas_request::EntryData) -> Result<Vec<AccessRecord>, String> {
     let entity = QuotaEntity::from_parts(
-        entry.entity.iter().map(|part| (&*part.entity_type, part.entity_name.as_deref())),
+        entry
+            .entity
+            .iter()
+            .map(|part| (&*part.entity_type, part.entity_name.as_deref())),
     )?;
     let mut changes = BTreeMap::new();
     for asked in &entry.ops {
         if &*asked.key == MUTATION_RATE && entity.ip.is_none() {
-            (!asked.remove).then(|| QuotaRate::new(asked.value)).transpose()?;
+            (!asked.remove)
+                .then(|| QuotaRate::new(asked.value))
+                .transpose()?;
             continue;
         }
         let kind = asked
@@ -116,19 +142,31 @@ fn changes(entry: &alter_client_quotas_request::EntryData) -> Result<Vec<AccessR
         let change = AccessRecord::Quota {
             entity: entity.clone(),
             kind,
-            rate: (!asked.remove).then(|| QuotaRate::new(asked.value)).transpose()?,
+            rate: (!asked.remove)
+                .then(|| QuotaRate::new(asked.value))
+                .transpose()?,
         };
         check(&change)?;
         if changes.insert(kind, change).is_some() {
-            return Err(format!("the quota {kind} appears in the request more than once"));
+            return Err(format!(
+                "the quota {kind} appears in the request more than once"
+            ));
         }
     }
     Ok(changes.into_values().collect())
 }
 
 fn warn_of_mutation_rate(listener: &ListenerState, entry: &alter_client_quotas_request::EntryData) {
-    let is_set = entry.ops.iter().any(|op| &*op.key == MUTATION_RATE && !op.remove);
-    if is_set && listener.log_limit.admit(listener.broker.clock.monotonic()).is_some() {
+    let is_set = entry
+        .ops
+        .iter()
+        .any(|op| &*op.key == MUTATION_RATE && !op.remove);
+    if is_set
+        && listener
+            .log_limit
+            .admit(listener.broker.clock.monotonic())
+            .is_some()
+    {
         tracing::warn!(
             "ignored the quota {MUTATION_RATE}: Raftline does not limit the rate of topic changes. Use ACLs to \
              restrict who can change topics"

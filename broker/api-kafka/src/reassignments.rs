@@ -34,14 +34,22 @@ pub(crate) async fn alter(
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {
-            let answer =
-                ReassignablePartitionResponse::default().with_partition_index(partition.partition_index);
-            partitions.push(match reassign(listener, call, &topic.name, partition, may_change_count).await {
-                Ok(()) => answer.with_error_code(OK).with_error_message(None),
-                Err((error, why)) => answer.with_error_code(error.code()).with_error_message(Some(text(why))),
-            });
+            let answer = ReassignablePartitionResponse::default()
+                .with_partition_index(partition.partition_index);
+            partitions.push(
+                match reassign(listener, call, &topic.name, partition, may_change_count).await {
+                    Ok(()) => answer.with_error_code(OK).with_error_message(None),
+                    Err((error, why)) => answer
+                        .with_error_code(error.code())
+                        .with_error_message(Some(text(why))),
+                },
+            );
         }
-        topics.push(ReassignableTopicResponse::default().with_name(topic.name).with_partitions(partitions));
+        topics.push(
+            ReassignableTopicResponse::default()
+                .with_name(topic.name)
+                .with_partitions(partitions),
+        );
     }
     AlterPartitionReassignmentsResponse::default()
         .with_allow_replication_factor_change(may_change_count)
@@ -59,21 +67,28 @@ async fn reassign(
 ) -> Result<(), KafkaError> {
     let wrong = |error, why: &str| Err((error, why.to_owned()));
     let Ok(index) = u32::try_from(partition.partition_index) else {
-        let why =
-            format!("there is no partition {}: partitions are numbered from 0", partition.partition_index);
+        let why = format!(
+            "there is no partition {}: partitions are numbered from 0",
+            partition.partition_index
+        );
         return wrong(ErrorCode::UnknownTopicOrPartition, &why);
     };
     // A null list cancels the reassignment.
     let replicas = match partition.replicas {
         None => Vec::new(),
         Some(brokers) if brokers.is_empty() => {
-            return wrong(ErrorCode::InvalidReplicaAssignment, "a partition needs at least one replica");
+            return wrong(
+                ErrorCode::InvalidReplicaAssignment,
+                "a partition needs at least one replica",
+            );
         }
         Some(brokers) => brokers.iter().map(metadata::node).collect(),
     };
     if !may_change_count && !replicas.is_empty() {
         let image = metadata::topic(listener, topic);
-        let known = image.as_ref().and_then(|image| image.partitions.get(index as usize));
+        let known = image
+            .as_ref()
+            .and_then(|image| image.partitions.get(index as usize));
         let count = known.map_or(replicas.len(), |known| known.wanted().count());
         if count != replicas.len() {
             let why = format!(
@@ -91,8 +106,14 @@ async fn reassign(
         witness: None,
         pinning: Pinning::Pinned,
     };
-    let placed = listener.broker.cluster.execute(command, call.context.deadline).await;
-    placed.map(drop).map_err(|found| errors::placement(found, true))
+    let placed = listener
+        .broker
+        .cluster
+        .execute(command, call.context.deadline)
+        .await;
+    placed
+        .map(drop)
+        .map_err(|found| errors::placement(found, true))
 }
 
 /// Handles ListPartitionReassignments. Partitions that do not exist or are not being reassigned are omitted.
@@ -103,7 +124,11 @@ pub(crate) async fn list(
 ) -> ListPartitionReassignmentsResponse {
     let image = listener.broker.view.image();
     let topics: Vec<OngoingTopicReassignment> = match request.topics {
-        None => image.topics.iter().filter_map(|topic| ongoing_in_topic(topic, |_| true)).collect(),
+        None => image
+            .topics
+            .iter()
+            .filter_map(|topic| ongoing_in_topic(topic, |_| true))
+            .collect(),
         Some(asked) => {
             let found = asked.iter().filter_map(|asked| {
                 let topic = image.topics.named(&asked.name)?;
@@ -120,12 +145,21 @@ pub(crate) async fn list(
 }
 
 /// Returns the ongoing reassignments among a topic's requested partitions.
-fn ongoing_in_topic(topic: &TopicImage, is_asked: impl Fn(i32) -> bool) -> Option<OngoingTopicReassignment> {
+fn ongoing_in_topic(
+    topic: &TopicImage,
+    is_asked: impl Fn(i32) -> bool,
+) -> Option<OngoingTopicReassignment> {
     // Dropping a lost replica from a group does not count as a reassignment.
     let moves = |partition: &PartitionRecord| {
-        partition.reported_adding().chain(partition.reported_removing()).next().is_some()
+        partition
+            .reported_adding()
+            .chain(partition.reported_removing())
+            .next()
+            .is_some()
     };
-    let moving = (0..).zip(&topic.partitions).filter(|(_, partition)| moves(partition));
+    let moving = (0..)
+        .zip(&topic.partitions)
+        .filter(|(_, partition)| moves(partition));
     let partitions: Vec<OngoingPartitionReassignment> = moving
         .filter(|(index, _)| is_asked(*index))
         .map(|(index, partition)| describe_reassignment(index, partition))
@@ -139,7 +173,15 @@ fn describe_reassignment(index: i32, partition: &PartitionRecord) -> OngoingPart
     let broker = |node: NodeId| BrokerId(node_id(node));
     OngoingPartitionReassignment::default()
         .with_partition_index(index)
-        .with_replicas(partition.replicas.iter().copied().chain(partition.awaited()).map(broker).collect())
+        .with_replicas(
+            partition
+                .replicas
+                .iter()
+                .copied()
+                .chain(partition.awaited())
+                .map(broker)
+                .collect(),
+        )
         .with_adding_replicas(partition.reported_adding().map(broker).collect())
         .with_removing_replicas(partition.reported_removing().map(broker).collect())
 }
@@ -158,7 +200,11 @@ mod tests {
     #[test]
     fn only_ongoing_reassignments_are_listed() {
         let nodes = |numbers: &[u32]| numbers.iter().copied().map(NodeId).collect::<Vec<_>>();
-        let there = PartitionRecord { group: GroupId(7), replicas: nodes(&[1, 2]), changes: None };
+        let there = PartitionRecord {
+            group: GroupId(7),
+            replicas: nodes(&[1, 2]),
+            changes: None,
+        };
         let changes = ReplicaChanges {
             first: nodes(&[1, 2]),
             before: nodes(&[1, 2]),
@@ -175,14 +221,23 @@ mod tests {
         let all = ongoing_in_topic(&topic, |_| true).expect("one moves");
         assert_eq!((all.name.as_str(), all.partitions.len()), ("t", 1));
         let told = &all.partitions[0];
-        assert_eq!((told.partition_index, &told.replicas), (1, &brokers(&[3, 2, 1])));
-        assert_eq!((&told.adding_replicas, &told.removing_replicas), (&brokers(&[3]), &brokers(&[1])));
+        assert_eq!(
+            (told.partition_index, &told.replicas),
+            (1, &brokers(&[3, 2, 1]))
+        );
+        assert_eq!(
+            (&told.adding_replicas, &told.removing_replicas),
+            (&brokers(&[3]), &brokers(&[1]))
+        );
         assert_eq!(
             ongoing_in_topic(&topic, |index| index == 0),
             None,
             "the moving partition was not requested"
         );
-        let still = TopicImage { partitions: vec![there], ..topic };
+        let still = TopicImage {
+            partitions: vec![there],
+            ..topic
+        };
         assert_eq!(ongoing_in_topic(&still, |_| true), None);
     }
 }

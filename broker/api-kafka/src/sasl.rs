@@ -52,7 +52,11 @@ pub(crate) type SaslAnswer = (ResponseFrames, Result<(), CloseReason>);
 
 impl SaslSession {
     pub(crate) fn new(broker: Arc<Broker>, visitor: Arc<ClientIdentity>) -> Self {
-        let state = if visitor.policy.sasl { SaslState::Fresh } else { SaslState::Serving };
+        let state = if visitor.policy.sasl {
+            SaslState::Fresh
+        } else {
+            SaslState::Serving
+        };
         Self {
             broker,
             client: visitor.client.clone(),
@@ -65,7 +69,11 @@ impl SaslSession {
 
     /// Returns the size limit for the next frame.
     pub(crate) fn bytes_max(&self) -> u32 {
-        if self.serves() { FRAME_BYTES_MAX } else { LOGIN_MESSAGE_BYTES_MAX }
+        if self.serves() {
+            FRAME_BYTES_MAX
+        } else {
+            LOGIN_MESSAGE_BYTES_MAX
+        }
     }
 
     /// Counts a frame against the limit on requests before login. Returns true if the frame is a bare SASL message
@@ -78,7 +86,10 @@ impl SaslSession {
                      security.protocol and sasl.mechanism",
             ));
         }
-        Ok(matches!(self.state, SaslState::Exchanging { is_bare: true, .. }))
+        Ok(matches!(
+            self.state,
+            SaslState::Exchanging { is_bare: true, .. }
+        ))
     }
 
     /// Returns true if the request must go to [`SaslSession::handle_request`], and false if it may go to its handler.
@@ -102,9 +113,17 @@ impl SaslSession {
         }
     }
 
-    pub(crate) async fn handle_request(&mut self, request: &Request) -> Result<SaslAnswer, CloseReason> {
+    pub(crate) async fn handle_request(
+        &mut self,
+        request: &Request,
+    ) -> Result<SaslAnswer, CloseReason> {
         let (version, correlation_id) = (request.header.version, request.header.correlation_id);
-        self.client.client_id = request.header.client_id.as_deref().unwrap_or_default().into();
+        self.client.client_id = request
+            .header
+            .client_id
+            .as_deref()
+            .unwrap_or_default()
+            .into();
         let (frame, goes_on) = match Body::decode(request).map_err(CloseReason::refused)? {
             Body::SaslHandshake(asked) => {
                 let offered = self
@@ -116,10 +135,17 @@ impl SaslSession {
                     .map(|mechanism| text(mechanism.name()))
                     .collect();
                 let begun = self.begin(&asked.mechanism, version);
-                let code = begun.as_ref().err().map_or(ErrorCode::None, |(code, _)| *code);
-                let answer =
-                    SaslHandshakeResponse::default().with_mechanisms(offered).with_error_code(code.code());
-                (encode(version, correlation_id, &answer), begun.map_err(|(_, why)| self.reject(&why)))
+                let code = begun
+                    .as_ref()
+                    .err()
+                    .map_or(ErrorCode::None, |(code, _)| *code);
+                let answer = SaslHandshakeResponse::default()
+                    .with_mechanisms(offered)
+                    .with_error_code(code.code());
+                (
+                    encode(version, correlation_id, &answer),
+                    begun.map_err(|(_, why)| self.reject(&why)),
+                )
             }
             Body::SaslAuthenticate(asked) => {
                 let (answer, goes_on) = match self.step(&asked.auth_bytes).await {
@@ -146,10 +172,19 @@ impl SaslSession {
         Ok((vec![frame.map_err(CloseReason::refused)?], goes_on))
     }
 
-    pub(crate) async fn handle_bare_frame(&mut self, message: &[u8]) -> Result<ResponseFrames, CloseReason> {
-        let answer = self.step(message).await.or(Err(CloseReason::Unauthenticated))?;
+    pub(crate) async fn handle_bare_frame(
+        &mut self,
+        message: &[u8],
+    ) -> Result<ResponseFrames, CloseReason> {
+        let answer = self
+            .step(message)
+            .await
+            .or(Err(CloseReason::Unauthenticated))?;
         let size = u32::try_from(answer.len()).map_err(CloseReason::refused)?;
-        Ok(vec![Bytes::copy_from_slice(&size.to_be_bytes()), answer.into()])
+        Ok(vec![
+            Bytes::copy_from_slice(&size.to_be_bytes()),
+            answer.into(),
+        ])
     }
 
     fn serves(&self) -> bool {
@@ -175,7 +210,10 @@ impl SaslSession {
             );
             (ErrorCode::UnsupportedSaslMechanism, why)
         })?;
-        if self.logged_in_by.is_some_and(|first| first != mechanism || version == 0) {
+        if self
+            .logged_in_by
+            .is_some_and(|first| first != mechanism || version == 0)
+        {
             let why = if version == 0 {
                 "reauthentication needs SaslHandshake version 1, but the client sent version 0. Upgrade \
                  the client"
@@ -193,13 +231,27 @@ impl SaslSession {
     }
 
     async fn step(&mut self, message: &[u8]) -> Result<String, LoginError> {
-        let SaslState::Exchanging { mechanism, exchange, .. } = &mut self.state else {
+        let SaslState::Exchanging {
+            mechanism,
+            exchange,
+            ..
+        } = &mut self.state
+        else {
             return Err(LoginError::Unavailable);
         };
-        let request = RequestContext { api: "SaslAuthenticate", ..self.client.clone() };
-        let (answer, login) = self.broker.admission.sasl_step(&request, exchange, message).await?;
+        let request = RequestContext {
+            api: "SaslAuthenticate",
+            ..self.client.clone()
+        };
+        let (answer, login) = self
+            .broker
+            .admission
+            .sasl_step(&request, exchange, message)
+            .await?;
         if let Some(login) = login {
-            if self.logged_in_by.replace(*mechanism).is_some() && login.principal != self.client.principal {
+            if self.logged_in_by.replace(*mechanism).is_some()
+                && login.principal != self.client.principal
+            {
                 let why = "reauthentication must use the same user as the connection's first login";
                 self.broker.admission.reject_unauthenticated(&request, why);
                 return Err(LoginError::Refused(why.to_owned()));
@@ -227,7 +279,9 @@ impl SaslSession {
     }
 
     fn reject(&self, why: &str) -> CloseReason {
-        self.broker.admission.reject_unauthenticated(&self.client, why);
+        self.broker
+            .admission
+            .reject_unauthenticated(&self.client, why);
         CloseReason::Unauthenticated
     }
 }
@@ -257,5 +311,7 @@ pub(crate) async fn unexpected_authenticate(
 }
 
 fn refusal(code: ErrorCode, why: &str) -> SaslAuthenticateResponse {
-    SaslAuthenticateResponse::default().with_error_code(code.code()).with_error_message(Some(text(why)))
+    SaslAuthenticateResponse::default()
+        .with_error_code(code.code())
+        .with_error_message(Some(text(why)))
 }

@@ -18,9 +18,15 @@ pub(crate) struct SequenceGaps(HashMap<(TopicId, i32), (ErrorCode, usize)>);
 impl SequenceGaps {
     /// Returns the error code to send for a batch that ended with `error`. An out-of-order error that follows a
     /// transient error is replaced by that transient error. Must be called for every produce result, in order.
-    pub(crate) fn error_to_report(&mut self, partition: (TopicId, i32), error: ErrorCode) -> ErrorCode {
+    pub(crate) fn error_to_report(
+        &mut self,
+        partition: (TopicId, i32),
+        error: ErrorCode,
+    ) -> ErrorCode {
         let (told, behind) = match (error, self.0.remove(&partition)) {
-            (ErrorCode::OutOfOrderSequenceNumber, Some((first, behind @ 1..))) => (first, behind - 1),
+            (ErrorCode::OutOfOrderSequenceNumber, Some((first, behind @ 1..))) => {
+                (first, behind - 1)
+            }
             _ if TRANSIENT_ERRORS.contains(&error) => (error, BATCHES_REMEMBERED),
             _ => return error,
         };
@@ -45,18 +51,33 @@ mod tests {
 
     #[test]
     fn pipelined_batches_share_a_transient_error_and_real_gaps_are_reported() {
-        let (mut gaps, partition, gap) =
-            (SequenceGaps::default(), (TopicId(1), 0), ErrorCode::OutOfOrderSequenceNumber);
+        let (mut gaps, partition, gap) = (
+            SequenceGaps::default(),
+            (TopicId(1), 0),
+            ErrorCode::OutOfOrderSequenceNumber,
+        );
         for refusal in TRANSIENT_ERRORS {
             assert_eq!(gaps.error_to_report(partition, refusal), refusal);
-            assert_eq!(gaps.error_to_report((TopicId(1), 1), gap), gap, "of another partition");
+            assert_eq!(
+                gaps.error_to_report((TopicId(1), 1), gap),
+                gap,
+                "of another partition"
+            );
             for _ in 0..BATCHES_REMEMBERED {
                 assert_eq!(gaps.error_to_report(partition, gap), refusal);
             }
-            assert_eq!(gaps.error_to_report(partition, gap), gap, "no producer pipelines this many batches");
+            assert_eq!(
+                gaps.error_to_report(partition, gap),
+                gap,
+                "no producer pipelines this many batches"
+            );
             gaps.error_to_report(partition, refusal);
             gaps.error_to_report(partition, ErrorCode::None);
-            assert_eq!(gaps.error_to_report(partition, gap), gap, "after the retry succeeded");
+            assert_eq!(
+                gaps.error_to_report(partition, gap),
+                gap,
+                "after the retry succeeded"
+            );
         }
     }
 }

@@ -15,11 +15,17 @@ use raftline_kafka::uuid::Uuid;
 use raftline_proto::access::{Operation, QuotaKind, Resource};
 use raftline_proto::ids::{Offset, TopicId};
 use raftline_proto::shares::{Failure, Partition};
-use raftline_services::shares::{Acknowledgement, AcquireLimits, AcquiredRange, ShareSession, Verdict};
+use raftline_services::shares::{
+    Acknowledgement, AcquireLimits, AcquiredRange, ShareSession, Verdict,
+};
 use std::time::Duration;
 
 /// Handles ShareFetch.
-pub(crate) async fn fetch(listener: &ListenerState, call: &Call, request: ShareRequest) -> EncodedResponse {
+pub(crate) async fn fetch(
+    listener: &ListenerState,
+    call: &Call,
+    request: ShareRequest,
+) -> EncodedResponse {
     respond(listener, call, Api::ShareFetch, &request).await
 }
 
@@ -32,22 +38,41 @@ pub(crate) async fn acknowledge(
     respond(listener, call, Api::ShareAcknowledge, &request).await
 }
 
-async fn respond(listener: &ListenerState, call: &Call, api: Api, request: &ShareRequest) -> EncodedResponse {
-    let mut response = handle(listener, call, api, request).await.unwrap_or_else(ShareResponse::of_error);
+async fn respond(
+    listener: &ListenerState,
+    call: &Call,
+    api: Api,
+    request: &ShareRequest,
+) -> EncodedResponse {
+    let mut response = handle(listener, call, api, request)
+        .await
+        .unwrap_or_else(ShareResponse::of_error);
     add_leader_hints(listener, &mut response);
     let (admission, mut call) = (&listener.broker.admission, call.clone());
-    let partitions = || response.topics.values().flat_map(|partitions| partitions.values());
+    let partitions = || {
+        response
+            .topics
+            .values()
+            .flat_map(|partitions| partitions.values())
+    };
     if response.error.code != 0
         || partitions().any(|it| it.fetch_error.code != 0 || it.acknowledge_error.code != 0)
     {
         admission.count_error(&call.context);
     }
     if api == Api::ShareFetch {
-        let bytes = partitions().flat_map(|partition| &partition.records).map(|batch| batch.len()).sum();
+        let bytes = partitions()
+            .flat_map(|partition| &partition.records)
+            .map(|batch| batch.len())
+            .sum();
         call.throttle(admission.charge(&call.context, QuotaKind::Fetch, bytes));
     }
     response.throttle_ms = call.throttle_ms();
-    EncodedResponse::now(Ok(response.encode(api, call.version(), call.correlation_id)))
+    EncodedResponse::now(Ok(response.encode(
+        api,
+        call.version(),
+        call.correlation_id,
+    )))
 }
 
 async fn handle(
@@ -57,10 +82,20 @@ async fn handle(
     request: &ShareRequest,
 ) -> Result<ShareResponse, ShareError> {
     let shares = &listener.broker.shares;
-    let (session, partitions) = listener.share_sessions.advance(shares, (api, call.connection), request)?;
-    let lock_timeout_ms =
-        shares.group_settings(&request.group_id).lock_duration.as_millis().try_into().unwrap_or(i32::MAX);
-    let mut response = ShareResponse { lock_timeout_ms, ..ShareResponse::default() };
+    let (session, partitions) =
+        listener
+            .share_sessions
+            .advance(shares, (api, call.connection), request)?;
+    let lock_timeout_ms = shares
+        .group_settings(&request.group_id)
+        .lock_duration
+        .as_millis()
+        .try_into()
+        .unwrap_or(i32::MAX);
+    let mut response = ShareResponse {
+        lock_timeout_ms,
+        ..ShareResponse::default()
+    };
 
     let mut pending = Vec::new();
     let may_renew = request.is_renewal && call.version() >= RENEWAL_FROM;
@@ -70,8 +105,10 @@ async fn handle(
             match check_read(listener, call, asked.topic_id)
                 .and_then(|()| verdicts(&asked.acknowledgements, may_renew))
             {
-                Ok(verdicts) => pending
-                    .push((asked, session.acknowledge(partition(asked.topic_id, asked.index), &verdicts))),
+                Ok(verdicts) => pending.push((
+                    asked,
+                    session.acknowledge(partition(asked.topic_id, asked.index), &verdicts),
+                )),
                 Err(error) => result.acknowledge_error = error,
             }
         }
@@ -79,11 +116,20 @@ async fn handle(
     if request.session_epoch == CLOSE {
         session.release_all();
     } else if api == Api::ShareFetch && !request.is_renewal {
-        acquire(listener, call, (&session, &partitions), request, &mut response).await;
+        acquire(
+            listener,
+            call,
+            (&session, &partitions),
+            request,
+            &mut response,
+        )
+        .await;
     }
     for (asked, acknowledgement) in pending {
         if let Err(failure) = acknowledgement.durable().await {
-            response.partition(asked.topic_id, asked.index).acknowledge_error = share_error(failure);
+            response
+                .partition(asked.topic_id, asked.index)
+                .acknowledge_error = share_error(failure);
         }
     }
     Ok(response)
@@ -101,9 +147,9 @@ async fn acquire(
     for topic in partitions.chunk_by(|one, next| one.0 == next.0) {
         match check_read(listener, call, topic[0].0) {
             Ok(()) => readable.extend(topic.iter().map(|(id, index)| partition(*id, *index))),
-            Err(error) => topic
-                .iter()
-                .for_each(|(id, index)| response.partition(*id, *index).fetch_error = error.clone()),
+            Err(error) => topic.iter().for_each(|(id, index)| {
+                response.partition(*id, *index).fetch_error = error.clone()
+            }),
         }
     }
     let number = |number: i32| u64::try_from(number).unwrap_or(0);
@@ -125,8 +171,10 @@ async fn acquire(
         let answer = response.partition(metadata::uuid(fetched.topic()), fetched.index);
         match result {
             Ok(acquisition) => {
-                (answer.records, answer.acquired) =
-                    (acquisition.batches, acquisition.ranges.iter().map(acquired).collect());
+                (answer.records, answer.acquired) = (
+                    acquisition.batches,
+                    acquisition.ranges.iter().map(acquired).collect(),
+                );
             }
             Err(failure) => answer.fetch_error = share_error(failure),
         }
@@ -135,9 +183,16 @@ async fn acquire(
 
 /// Checks the `Read` permission on a topic. The service reports an unknown topic.
 fn check_read(listener: &ListenerState, call: &Call, id: Uuid) -> Result<(), ShareError> {
-    let topic = listener.broker.view.with_image(|image| image.topics.get(TopicId(id.as_u128())).cloned());
-    let unknown =
-        || (listener.missing_partition(ErrorCode::UnknownTopicId), "the topic does not exist".to_owned());
+    let topic = listener
+        .broker
+        .view
+        .with_image(|image| image.topics.get(TopicId(id.as_u128())).cloned());
+    let unknown = || {
+        (
+            listener.missing_partition(ErrorCode::UnknownTopicId),
+            "the topic does not exist".to_owned(),
+        )
+    };
     let allowed = topic
         .ok_or_else(unknown)
         .and_then(|topic| listener.require(call, Operation::Read, Resource::topic(&topic.name)));
@@ -145,14 +200,28 @@ fn check_read(listener: &ListenerState, call: &Call, id: Uuid) -> Result<(), Sha
 }
 
 /// Converts acknowledgement batches to runs of offsets with the same verdict.
-fn verdicts(batches: &[AcknowledgementBatch], may_renew: bool) -> Result<Vec<Acknowledgement>, ShareError> {
+fn verdicts(
+    batches: &[AcknowledgementBatch],
+    may_renew: bool,
+) -> Result<Vec<Acknowledgement>, ShareError> {
     let invalid = |why: &str| ShareError::new(ErrorCode::InvalidRequest, why);
     let mut runs = Vec::new();
-    for AcknowledgementBatch { first_offset, last_offset, types } in batches {
-        let bounds = u64::try_from(*first_offset).ok().zip(u64::try_from(*last_offset).ok());
-        let (mut first, last) = bounds.filter(|(first, last)| first <= last).ok_or_else(|| {
-            invalid("an acknowledgement batch's first offset must be between 0 and its last offset")
-        })?;
+    for AcknowledgementBatch {
+        first_offset,
+        last_offset,
+        types,
+    } in batches
+    {
+        let bounds = u64::try_from(*first_offset)
+            .ok()
+            .zip(u64::try_from(*last_offset).ok());
+        let (mut first, last) = bounds
+            .filter(|(first, last)| first <= last)
+            .ok_or_else(|| {
+                invalid(
+                    "an acknowledgement batch's first offset must be between 0 and its last offset",
+                )
+            })?;
         if types.len() != 1 && types.len() as u64 != last - first + 1 {
             return Err(invalid(
                 "an acknowledgement batch needs either one acknowledgement type, or one type per offset",
@@ -184,8 +253,15 @@ fn verdicts(batches: &[AcknowledgementBatch], may_renew: bool) -> Result<Vec<Ack
                      one partition. Commit acknowledgements more often"
                 )));
             }
-            let through = if types.len() == 1 { last } else { first + run.len() as u64 - 1 };
-            runs.push(Acknowledgement { offsets: first..=through, verdict });
+            let through = if types.len() == 1 {
+                last
+            } else {
+                first + run.len() as u64 - 1
+            };
+            runs.push(Acknowledgement {
+                offsets: first..=through,
+                verdict,
+            });
             first = through + 1;
         }
     }
@@ -194,14 +270,20 @@ fn verdicts(batches: &[AcknowledgementBatch], may_renew: bool) -> Result<Vec<Ack
 
 /// Names the current leader of each partition that this broker does not lead (KIP-951).
 fn add_leader_hints(listener: &ListenerState, response: &mut ShareResponse) {
-    let (own, mut leaders) = (metadata::node_id(listener.broker.identity.node()), Vec::new());
+    let (own, mut leaders) = (
+        metadata::node_id(listener.broker.identity.node()),
+        Vec::new(),
+    );
     for (id, partitions) in &mut response.topics {
         for (index, answer) in partitions {
             if [answer.fetch_error.code, answer.acknowledge_error.code]
                 .contains(&ErrorCode::NotLeaderOrFollower.code())
             {
                 let image = listener.broker.view.image();
-                let record = image.topics.get(TopicId(id.as_u128())).zip(usize::try_from(*index).ok());
+                let record = image
+                    .topics
+                    .get(TopicId(id.as_u128()))
+                    .zip(usize::try_from(*index).ok());
                 let record = record.and_then(|(topic, index)| topic.partitions.get(index));
                 answer.current_leader = record
                     .and_then(|record| metadata::leader_hint(listener, record))
@@ -211,8 +293,9 @@ fn add_leader_hints(listener: &ListenerState, response: &mut ShareResponse) {
         }
     }
     if !leaders.is_empty() {
-        response.node_endpoints =
-            metadata::endpoints(listener).filter(|endpoint| leaders.contains(&endpoint.id)).collect();
+        response.node_endpoints = metadata::endpoints(listener)
+            .filter(|endpoint| leaders.contains(&endpoint.id))
+            .collect();
     }
 }
 
@@ -229,5 +312,8 @@ const fn partition(topic: Uuid, index: i32) -> Partition {
 }
 
 pub(crate) fn share_error(failure: Failure) -> ShareError {
-    ShareError { code: failure.kafka_code(), message: Some(failure.message) }
+    ShareError {
+        code: failure.kafka_code(),
+        message: Some(failure.message),
+    }
 }

@@ -11,8 +11,8 @@ use raftline_coordinators::consumer_groups::types::ListGroups;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
-    DeleteShareGroupOffsetsResponse, GroupId, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
-    ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, TopicName,
+    DeleteShareGroupOffsetsResponse, GroupId, ShareGroupDescribeRequest,
+    ShareGroupDescribeResponse, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, TopicName,
     alter_share_group_offsets_response as altered, delete_share_group_offsets_response as deleted,
     list_groups_response::ListedGroup, share_group_describe_response as described,
     share_group_heartbeat_response as assigned,
@@ -35,32 +35,48 @@ pub(crate) async fn heartbeat(
     call: &Call,
     request: ShareGroupHeartbeatRequest,
 ) -> ShareGroupHeartbeatResponse {
-    let (response, topics) = (ShareGroupHeartbeatResponse::default(), request.subscribed_topic_names);
-    let may_describe = |name: &TopicName| listener.require(call, Operation::Describe, Resource::topic(name));
+    let (response, topics) = (
+        ShareGroupHeartbeatResponse::default(),
+        request.subscribed_topic_names,
+    );
+    let may_describe =
+        |name: &TopicName| listener.require(call, Operation::Describe, Resource::topic(name));
     if let Err((error, why)) = topics.iter().flatten().try_for_each(may_describe) {
-        return response.with_error_code(error.code()).with_error_message(Some(text(why)));
+        return response
+            .with_error_code(error.code())
+            .with_error_message(Some(text(why)));
     }
     let heartbeat = Heartbeat {
         member_id: request.member_id.to_string(),
         member_epoch: request.member_epoch,
-        subscription: topics
-            .map(|names| Subscription { topics: names.iter().map(|name| name.to_string()).collect() }),
+        subscription: topics.map(|names| Subscription {
+            topics: names.iter().map(|name| name.to_string()).collect(),
+        }),
         rack: owned(request.rack_id.as_ref()).filter(|rack| !rack.is_empty()),
         client_id: call.context.client_id.to_string(),
         client_host: call.context.host(),
         session_timeout_ms: 0,
     };
-    let membership = match listener.broker.shares.heartbeat(&request.group_id, heartbeat).await {
+    let membership = match listener
+        .broker
+        .shares
+        .heartbeat(&request.group_id, heartbeat)
+        .await
+    {
         Ok(membership) => membership,
         Err(failure) => {
-            return response.with_error_code(code(&failure)).with_error_message(Some(text(failure.message)));
+            return response
+                .with_error_code(code(&failure))
+                .with_error_message(Some(text(failure.message)));
         }
     };
     let assignment = membership.assignment.map(|assignment| {
-        let topics = assignment
-            .topics
-            .iter()
-            .filter(|topic| listener.broker.admission.may_see_topic(&call.context, &topic.name));
+        let topics = assignment.topics.iter().filter(|topic| {
+            listener
+                .broker
+                .admission
+                .may_see_topic(&call.context, &topic.name)
+        });
         let topics = topics.map(|topic| {
             assigned::TopicPartitions::default()
                 .with_topic_id(metadata::uuid(topic.id()))
@@ -71,7 +87,13 @@ pub(crate) async fn heartbeat(
     response
         .with_member_id(Some(request.member_id))
         .with_member_epoch(membership.member_epoch)
-        .with_heartbeat_interval_ms(membership.heartbeat_interval.as_millis().try_into().unwrap_or(i32::MAX))
+        .with_heartbeat_interval_ms(
+            membership
+                .heartbeat_interval
+                .as_millis()
+                .try_into()
+                .unwrap_or(i32::MAX),
+        )
         .with_assignment(assignment)
 }
 
@@ -89,8 +111,10 @@ pub(crate) async fn describe(
             continue;
         }
         if request.include_authorized_operations {
-            response.authorized_operations =
-                listener.broker.admission.allowed_operations(&call.context, Resource::group(&group));
+            response.authorized_operations = listener
+                .broker
+                .admission
+                .allowed_operations(&call.context, Resource::group(&group));
         }
         groups.push(match listener.broker.shares.describe(&group).await {
             Ok(found) => response
@@ -105,9 +129,9 @@ pub(crate) async fn describe(
                         .map(|it| member(listener, call, it).with_member_epoch(found.epoch))
                         .collect(),
                 ),
-            Err(failure) => {
-                response.with_error_code(code(&failure)).with_error_message(Some(text(failure.message)))
-            }
+            Err(failure) => response
+                .with_error_code(code(&failure))
+                .with_error_message(Some(text(failure.message))),
         });
     }
     ShareGroupDescribeResponse::default().with_groups(groups)
@@ -116,19 +140,29 @@ pub(crate) async fn describe(
 fn member(
     listener: &ListenerState,
     call: &Call,
-    DescribedMember { id, member, assignment }: DescribedMember,
+    DescribedMember {
+        id,
+        member,
+        assignment,
+    }: DescribedMember,
 ) -> described::Member {
     let (member, is_shown) = (member.unwrap_or_default(), |topic: &str| {
-        listener.broker.admission.may_see_topic(&call.context, topic)
+        listener
+            .broker
+            .admission
+            .may_see_topic(&call.context, topic)
     });
-    let topics = assignment.unwrap_or_default().topics.into_iter().filter(|topic| is_shown(&topic.name)).map(
-        |topic| {
+    let topics = assignment
+        .unwrap_or_default()
+        .topics
+        .into_iter()
+        .filter(|topic| is_shown(&topic.name))
+        .map(|topic| {
             described::TopicPartitions::default()
                 .with_topic_id(metadata::uuid(topic.id()))
                 .with_partitions((0..topic.partitions).collect())
                 .with_topic_name(TopicName(text(topic.name)))
-        },
-    );
+        });
     described::Member::default()
         .with_member_id(text(id))
         .with_rack_id(member.rack.map(text))
@@ -157,17 +191,33 @@ pub(crate) async fn list(
     if !is_among(&filter.types, SHARE) {
         return Ok(Vec::new());
     }
-    let found = listener.broker.shares.list_here().await.map_err(|failure| code(&failure))?;
+    let found = listener
+        .broker
+        .shares
+        .list_here()
+        .await
+        .map_err(|failure| code(&failure))?;
     let listed = found.into_iter().filter_map(|listing| {
         let state = state(listing.members as usize);
         (is_among(&filter.states, state)
-            && listener.broker.admission.may_see_group(&call.context, &listing.group))
+            && listener
+                .broker
+                .admission
+                .may_see_group(&call.context, &listing.group))
         .then(|| {
             let listed = ListedGroup::default()
                 .with_group_id(GroupId(text(listing.group)))
                 .with_protocol_type(text(SHARE));
-            let listed = if call.version() >= 4 { listed.with_group_state(text(state)) } else { listed };
-            if call.version() >= 5 { listed.with_group_type(text(SHARE)) } else { listed }
+            let listed = if call.version() >= 4 {
+                listed.with_group_state(text(state))
+            } else {
+                listed
+            };
+            if call.version() >= 5 {
+                listed.with_group_type(text(SHARE))
+            } else {
+                listed
+            }
         })
     });
     Ok(listed.collect())
@@ -181,13 +231,21 @@ pub(crate) async fn describe_offsets(
 ) -> EncodedResponse {
     let mut groups = Vec::with_capacity(request.groups.len());
     for group in request.groups {
-        let answer = GroupOffsets { group_id: group.group_id.clone(), ..GroupOffsets::default() };
+        let answer = GroupOffsets {
+            group_id: group.group_id.clone(),
+            ..GroupOffsets::default()
+        };
         groups.push(match group_offsets(listener, call, group).await {
             Ok(topics) => GroupOffsets { topics, ..answer },
             Err(error) => GroupOffsets { error, ..answer },
         });
     }
-    let partitions = || groups.iter().flat_map(|group| &group.topics).flat_map(|topic| &topic.partitions);
+    let partitions = || {
+        groups
+            .iter()
+            .flat_map(|group| &group.topics)
+            .flat_map(|topic| &topic.partitions)
+    };
     if groups.iter().any(|group| group.error.code != 0)
         || partitions().any(|partition| partition.error.code != 0)
     {
@@ -206,13 +264,22 @@ async fn group_offsets(
     call: &Call,
     group: RequestedGroup,
 ) -> Result<Vec<TopicOffsets>, ShareError> {
-    let (shares, denied) = (&listener.broker.shares, |(code, why): KafkaError| ShareError::new(code, why));
-    listener.require(call, Operation::Describe, Resource::group(&group.group_id)).map_err(denied)?;
+    let (shares, denied) = (&listener.broker.shares, |(code, why): KafkaError| {
+        ShareError::new(code, why)
+    });
+    listener
+        .require(call, Operation::Describe, Resource::group(&group.group_id))
+        .map_err(denied)?;
     let statuses = match shares.describe(&group.group_id).await {
         Ok(description) => shares.statuses(&description).await,
         // As in Kafka, an unknown group has no offsets.
         Err(failure) if failure.code() == Code::GroupIdNotFound => Vec::new(),
-        Err(failure) => return Err(ShareError { code: code(&failure), ..share_error(failure) }),
+        Err(failure) => {
+            return Err(ShareError {
+                code: code(&failure),
+                ..share_error(failure)
+            });
+        }
     };
     let offset = |status: &PartitionStatus| PartitionOffset {
         index: status.partition.index,
@@ -222,8 +289,12 @@ async fn group_offsets(
     };
     let Some(topics) = group.topics else {
         let topics = statuses.chunk_by(|one, next| one.topic == next.topic);
-        let shown =
-            topics.filter(|topic| listener.broker.admission.may_see_topic(&call.context, &topic[0].topic));
+        let shown = topics.filter(|topic| {
+            listener
+                .broker
+                .admission
+                .may_see_topic(&call.context, &topic[0].topic)
+        });
         let topic = |all: &[PartitionStatus]| TopicOffsets {
             name: all[0].topic.clone(),
             id: metadata::uuid(all[0].partition.topic()),
@@ -232,13 +303,17 @@ async fn group_offsets(
         return Ok(shown.map(topic).collect());
     };
     let topics = topics.into_iter().map(|(name, indexes)| {
-        let error = listener.require(call, Operation::Describe, Resource::topic(&name)).err().map(denied);
+        let error = listener
+            .require(call, Operation::Describe, Resource::topic(&name))
+            .err()
+            .map(denied);
         let id = metadata::topic(listener, &name)
             .filter(|_| error.is_none())
             .map(|topic| metadata::uuid(topic.id));
         let partition = |index| {
-            let found = statuses
-                .binary_search_by(|status| (&*status.topic, status.partition.index).cmp(&(&*name, index)));
+            let found = statuses.binary_search_by(|status| {
+                (&*status.topic, status.partition.index).cmp(&(&*name, index))
+            });
             match (&error, found) {
                 (None, Ok(at)) => offset(&statuses[at]),
                 _ => PartitionOffset {
@@ -287,25 +362,31 @@ pub(crate) async fn alter_offsets(
                 .with_error_code(error)
                 .with_error_message(why)
         });
-        let answer =
-            altered::AlterShareGroupOffsetsResponseTopic::default().with_partitions(partitions.collect());
+        let answer = altered::AlterShareGroupOffsetsResponseTopic::default()
+            .with_partitions(partitions.collect());
         responses.push(
-            answer
-                .with_topic_name(asked.topic_name)
-                .with_topic_id(topic.map(|topic| metadata::uuid(topic.id)).unwrap_or_default()),
+            answer.with_topic_name(asked.topic_name).with_topic_id(
+                topic
+                    .map(|topic| metadata::uuid(topic.id))
+                    .unwrap_or_default(),
+            ),
         );
     }
     let response = AlterShareGroupOffsetsResponse::default();
     let done = if starts.is_empty() {
         Ok(())
     } else {
-        listener.broker.shares.reset(&request.group_id, &starts).await
+        listener
+            .broker
+            .shares
+            .reset(&request.group_id, &starts)
+            .await
     };
     match done {
         Ok(()) => response.with_responses(responses),
-        Err(failure) => {
-            response.with_error_code(code(&failure)).with_error_message(Some(text(failure.message)))
-        }
+        Err(failure) => response
+            .with_error_code(code(&failure))
+            .with_error_message(Some(text(failure.message))),
     }
 }
 
@@ -319,7 +400,10 @@ pub(crate) async fn delete_offsets(
     for asked in request.topics {
         let topic = readable(listener, call, &asked.topic_name);
         names.extend(topic.iter().map(|topic| topic.name.clone()));
-        let id = topic.as_ref().map(|topic| metadata::uuid(topic.id)).unwrap_or_default();
+        let id = topic
+            .as_ref()
+            .map(|topic| metadata::uuid(topic.id))
+            .unwrap_or_default();
         let (error, why) = outcome(topic.map(drop));
         let answer = deleted::DeleteShareGroupOffsetsResponseTopic::default()
             .with_topic_name(asked.topic_name)
@@ -330,17 +414,25 @@ pub(crate) async fn delete_offsets(
     let done = if names.is_empty() {
         Ok(())
     } else {
-        listener.broker.shares.delete_offsets(&request.group_id, &names).await
+        listener
+            .broker
+            .shares
+            .delete_offsets(&request.group_id, &names)
+            .await
     };
     match done {
         Ok(()) => response.with_responses(responses),
-        Err(failure) => {
-            response.with_error_code(code(&failure)).with_error_message(Some(text(failure.message)))
-        }
+        Err(failure) => response
+            .with_error_code(code(&failure))
+            .with_error_message(Some(text(failure.message))),
     }
 }
 
-fn readable(listener: &ListenerState, call: &Call, name: &str) -> Result<Arc<TopicImage>, KafkaError> {
+fn readable(
+    listener: &ListenerState,
+    call: &Call,
+    name: &str,
+) -> Result<Arc<TopicImage>, KafkaError> {
     listener.require(call, Operation::Read, Resource::topic(name))?;
     listener.broker.cluster.find(name).map_err(errors::no_topic)
 }
@@ -348,7 +440,11 @@ fn readable(listener: &ListenerState, call: &Call, name: &str) -> Result<Arc<Top
 /// Returns the code for a failure. Any broker can answer, so after a retriable failure the client should not search for
 /// another coordinator.
 pub(crate) fn code(failure: &Failure) -> i16 {
-    if failure.is_retriable() { ErrorCode::CoordinatorLoadInProgress.code() } else { failure.kafka_code() }
+    if failure.is_retriable() {
+        ErrorCode::CoordinatorLoadInProgress.code()
+    } else {
+        failure.kafka_code()
+    }
 }
 
 /// Returns Kafka's name for the state of a group with this many members.

@@ -37,13 +37,19 @@ impl ShareSessions {
         (api, connection): (Api, ConnectionId),
         request: &ShareRequest,
     ) -> Result<(Arc<ShareSession>, Vec<PartitionId>), ShareError> {
-        if [&request.group_id, &request.member_id].iter().any(|id| id.is_empty() || id.len() > NAME_BYTES_MAX)
+        if [&request.group_id, &request.member_id]
+            .iter()
+            .any(|id| id.is_empty() || id.len() > NAME_BYTES_MAX)
         {
-            let why = format!("the group id and the member id must have from 1 to {NAME_BYTES_MAX} bytes");
+            let why = format!(
+                "the group id and the member id must have from 1 to {NAME_BYTES_MAX} bytes"
+            );
             return Err(ShareError::new(ErrorCode::InvalidRequest, why));
         }
-        let (key, mut sessions) =
-            ((request.group_id.to_string(), request.member_id.to_string()), self.0.lock());
+        let (key, mut sessions) = (
+            (request.group_id.to_string(), request.member_id.to_string()),
+            self.0.lock(),
+        );
         if request.session_epoch == OPEN {
             check_opening(api, request)?;
             let before = sessions.remove(&key);
@@ -55,18 +61,31 @@ impl ShareSessions {
                 return Err(ShareError::new(ErrorCode::ShareSessionLimitReached, why));
             }
             // A consumer that has reconnected has given up its locks, even if the old connection seems open.
-            let kept = before.filter(|before| before.connection == connection).map(|before| before.session);
+            let kept = before
+                .filter(|before| before.connection == connection)
+                .map(|before| before.session);
             let session = kept.unwrap_or_else(|| Arc::new(shares.open_session(&key.0)));
             sessions.insert(
                 key.clone(),
-                OpenSession { connection, epoch: OPEN, partitions: BTreeSet::new(), session },
+                OpenSession {
+                    connection,
+                    epoch: OPEN,
+                    partitions: BTreeSet::new(),
+                    session,
+                },
             );
         }
         let not_found = || {
-            ShareError::new(ErrorCode::ShareSessionNotFound, "the share session has ended: open a new one")
+            ShareError::new(
+                ErrorCode::ShareSessionNotFound,
+                "the share session has ended: open a new one",
+            )
         };
         if request.session_epoch == CLOSE {
-            return sessions.remove(&key).map(|closed| (closed.session, Vec::new())).ok_or_else(not_found);
+            return sessions
+                .remove(&key)
+                .map(|closed| (closed.session, Vec::new()))
+                .ok_or_else(not_found);
         }
         let open = sessions.get_mut(&key).ok_or_else(not_found)?;
         if open.epoch != request.session_epoch {
@@ -80,8 +99,12 @@ impl ShareSessions {
         if api == Api::ShareAcknowledge {
             return Ok((Arc::clone(&open.session), Vec::new()));
         }
-        open.partitions
-            .extend(request.partitions.iter().map(|partition| (partition.topic_id, partition.index)));
+        open.partitions.extend(
+            request
+                .partitions
+                .iter()
+                .map(|partition| (partition.topic_id, partition.index)),
+        );
         for partition in &request.forgotten {
             open.partitions.remove(partition);
         }
@@ -94,12 +117,19 @@ impl ShareSessions {
             sessions.remove(&key);
             return Err(ShareError::new(ErrorCode::InvalidRequest, why));
         }
-        Ok((Arc::clone(&open.session), open.partitions.iter().copied().collect()))
+        Ok((
+            Arc::clone(&open.session),
+            open.partitions.iter().copied().collect(),
+        ))
     }
 
     /// Ends the sessions that a connection has opened, which releases their records.
     pub(crate) fn close_all(&self, connection: ConnectionId) {
-        let closed: Vec<_> = self.0.lock().extract_if(|_, open| open.connection == connection).collect();
+        let closed: Vec<_> = self
+            .0
+            .lock()
+            .extract_if(|_, open| open.connection == connection)
+            .collect();
         drop(closed);
     }
 }
@@ -111,7 +141,11 @@ fn check_opening(api: Api, request: &ShareRequest) -> Result<(), ShareError> {
             "nothing was acknowledged, because the client has not opened a share session. It must fetch \
              records (ShareFetch) before it acknowledges any",
         ))
-    } else if request.partitions.iter().any(|partition| !partition.acknowledgements.is_empty()) {
+    } else if request
+        .partitions
+        .iter()
+        .any(|partition| !partition.acknowledgements.is_empty())
+    {
         Err(ShareError::new(
             ErrorCode::InvalidRequest,
             "the request that opens a share session cannot acknowledge records",

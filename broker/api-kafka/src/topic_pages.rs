@@ -26,7 +26,10 @@ pub(crate) async fn describe(
     call: &Call,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
-    let (view, mut answer) = (&listener.broker.view, DescribeTopicPartitionsResponse::default());
+    let (view, mut answer) = (
+        &listener.broker.view,
+        DescribeTopicPartitionsResponse::default(),
+    );
     let image = view.image();
     let names: BTreeSet<&str> = match request.topics.is_empty() {
         true => image
@@ -35,14 +38,24 @@ pub(crate) async fn describe(
             .map(|topic| topic.name.as_str())
             .filter(|name| listener.broker.admission.may_see_topic(&call.context, name))
             .collect(),
-        false => request.topics.iter().map(|topic| topic.name.as_str()).collect(),
+        false => request
+            .topics
+            .iter()
+            .map(|topic| topic.name.as_str())
+            .collect(),
     };
-    let (from, index) =
-        request.cursor.as_ref().map_or(("", 0), |at| (at.topic_name.as_str(), at.partition_index));
+    let (from, index) = request
+        .cursor
+        .as_ref()
+        .map_or(("", 0), |at| (at.topic_name.as_str(), at.partition_index));
     let is_astray = request.cursor.is_some() && !request.topics.is_empty() && !names.contains(from);
     let Some(index) = usize::try_from(index).ok().filter(|_| !is_astray) else {
-        return answer
-            .with_topics(names.iter().map(|name| refused(name, ErrorCode::InvalidRequest)).collect());
+        return answer.with_topics(
+            names
+                .iter()
+                .map(|name| refused(name, ErrorCode::InvalidRequest))
+                .collect(),
+        );
     };
     let mut room = usize::try_from(request.response_partition_limit)
         .unwrap_or(0)
@@ -58,7 +71,10 @@ pub(crate) async fn describe(
         let Some(topic) = image.topics.named(name) else {
             let is_valid = check_topic_name(name).is_ok();
             let error = if is_valid {
-                listener.missing(ErrorCode::UnknownTopicOrPartition, ErrorCode::LeaderNotAvailable)
+                listener.missing(
+                    ErrorCode::UnknownTopicOrPartition,
+                    ErrorCode::LeaderNotAvailable,
+                )
             } else {
                 ErrorCode::InvalidTopicException
             };
@@ -74,23 +90,38 @@ pub(crate) async fn describe(
         room -= end - first;
         if end < count {
             let cursor = Cursor::default().with_topic_name(TopicName(text(name)));
-            answer.next_cursor = Some(cursor.with_partition_index(i32::try_from(end).unwrap_or(i32::MAX)));
+            answer.next_cursor =
+                Some(cursor.with_partition_index(i32::try_from(end).unwrap_or(i32::MAX)));
             break;
         }
     }
-    view.first_leaders(&page.iter().map(|(topic, _)| topic.clone()).collect::<Vec<_>>()).await;
+    view.first_leaders(
+        &page
+            .iter()
+            .map(|(topic, _)| topic.clone())
+            .collect::<Vec<_>>(),
+    )
+    .await;
     let outlook = listener.broker.liveness.snapshot();
     answer.topics.extend(page.into_iter().map(|(topic, range)| {
-        let partitions = (0..).zip(&topic.partitions).skip(range.start).take(range.len());
+        let partitions = (0..)
+            .zip(&topic.partitions)
+            .skip(range.start)
+            .take(range.len());
         Topic::default()
             .with_name(Some(TopicName(text(topic.name.as_str()))))
             .with_topic_id(metadata::uuid(topic.id))
             .with_is_internal(is_internal(&topic.name))
             .with_topic_authorized_operations(
-                listener.broker.admission.allowed_operations(&call.context, Resource::topic(&topic.name)),
+                listener
+                    .broker
+                    .admission
+                    .allowed_operations(&call.context, Resource::topic(&topic.name)),
             )
             .with_partitions(
-                partitions.map(|(index, record)| partition(listener, &outlook, record, index)).collect(),
+                partitions
+                    .map(|(index, record)| partition(listener, &outlook, record, index))
+                    .collect(),
             )
     }));
     answer
@@ -117,5 +148,7 @@ fn partition(
 }
 
 fn refused(name: &str, error: ErrorCode) -> Topic {
-    Topic::default().with_name(Some(TopicName(text(name)))).with_error_code(error.code())
+    Topic::default()
+        .with_name(Some(TopicName(text(name))))
+        .with_error_code(error.code())
 }

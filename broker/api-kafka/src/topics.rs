@@ -13,8 +13,8 @@ use raftline_kafka::kafka_protocol::messages::create_topics_response::{
 use raftline_kafka::kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use raftline_kafka::kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use raftline_kafka::kafka_protocol::messages::{
-    BrokerId, CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
-    DeleteTopicsRequest, DeleteTopicsResponse, TopicName,
+    BrokerId, CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest,
+    CreateTopicsResponse, DeleteTopicsRequest, DeleteTopicsResponse, TopicName,
 };
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{NodeId, TopicId};
@@ -39,11 +39,24 @@ pub(crate) async fn create(
     for topic in request.topics {
         let name = topic.name.clone();
         let created = if named[&name] > 1 {
-            Err(refused(ErrorCode::InvalidRequest, "the topic appears in the request more than once"))
-        } else if let Err(Denial(why)) = listener.broker.admission.require_create(&call.context, &name) {
+            Err(refused(
+                ErrorCode::InvalidRequest,
+                "the topic appears in the request more than once",
+            ))
+        } else if let Err(Denial(why)) = listener
+            .broker
+            .admission
+            .require_create(&call.context, &name)
+        {
             Err(refused(ErrorCode::TopicAuthorizationFailed, why))
         } else {
-            create_one(listener, topic, request.validate_only, call.context.deadline).await
+            create_one(
+                listener,
+                topic,
+                request.validate_only,
+                call.context.deadline,
+            )
+            .await
         };
         let is_told = call.version() < 5
             || listener.broker.admission.may(
@@ -51,7 +64,13 @@ pub(crate) async fn create(
                 Operation::DescribeConfigs,
                 Resource::topic(&name),
             );
-        let created = created.map(|result| if is_told { result } else { without_configs(result) });
+        let created = created.map(|result| {
+            if is_told {
+                result
+            } else {
+                without_configs(result)
+            }
+        });
         let result = created.unwrap_or_else(|(error, why)| {
             CreatableTopicResult::default()
                 .with_error_code(error.code())
@@ -83,12 +102,15 @@ async fn create_one(
 ) -> Result<CreatableTopicResult, KafkaError> {
     let mut assignment = topic.assignments;
     if !assignment.is_empty() && (topic.num_partitions != -1 || topic.replication_factor != -1) {
-        let why =
-            "specify either the partition count and replication factor or a replica assignment, not both";
+        let why = "specify either the partition count and replication factor or a replica assignment, not both";
         return Err(refused(ErrorCode::InvalidRequest, why));
     }
     assignment.sort_by_key(|partition| partition.partition_index);
-    if !assignment.iter().zip(0..).all(|(partition, at)| partition.partition_index == at) {
+    if !assignment
+        .iter()
+        .zip(0..)
+        .all(|(partition, at)| partition.partition_index == at)
+    {
         let why = "the partitions of an assignment must be numbered consecutively from 0, without duplicates";
         return Err(refused(ErrorCode::InvalidReplicaAssignment, why));
     }
@@ -122,8 +144,12 @@ async fn create_one(
     }
     let cluster = &listener.broker.cluster;
     let numbers = (partitions, replication);
-    let creation =
-        cluster.create_topic_command(topic.name.to_string(), numbers, configs.clone(), assignment.clone());
+    let creation = cluster.create_topic_command(
+        topic.name.to_string(),
+        numbers,
+        configs.clone(),
+        assignment.clone(),
+    );
     let refused = |found| errors::placement(found, !assignment.is_empty());
     if validate_only {
         cluster.validate(&creation).map_err(refused)?;
@@ -132,9 +158,22 @@ async fn create_one(
             Some(first) => (count(assignment.len()), count(first.len())),
             None => (partitions, replication),
         };
-        let partitions = if partitions == 0 { cluster.new_topics().partitions } else { partitions };
-        let replication = if replication == 0 { cluster.default_replication() } else { replication };
-        return Ok(described(CreatableTopicResult::default(), partitions, replication, &configs));
+        let partitions = if partitions == 0 {
+            cluster.new_topics().partitions
+        } else {
+            partitions
+        };
+        let replication = if replication == 0 {
+            cluster.default_replication()
+        } else {
+            replication
+        };
+        return Ok(described(
+            CreatableTopicResult::default(),
+            partitions,
+            replication,
+            &configs,
+        ));
     }
     let partitions = match cluster.execute(creation, deadline).await.map_err(refused)? {
         ControllerReply::TopicCreated { partitions, .. } => partitions,
@@ -150,15 +189,26 @@ async fn create_one(
     let empty = BTreeMap::new();
     let configs = image.as_ref().map_or(&empty, |image| &image.configs);
     let id = image.as_ref().map(|image| metadata::uuid(image.id));
-    let replication =
-        image.as_ref().and_then(|image| image.partitions.first()).map_or(0, |p| p.replicas.len());
-    let result = CreatableTopicResult::default().with_error_code(OK).with_topic_id(id.unwrap_or_default());
-    Ok(described(result, partitions, u32::try_from(replication).unwrap_or_default(), configs))
+    let replication = image
+        .as_ref()
+        .and_then(|image| image.partitions.first())
+        .map_or(0, |p| p.replicas.len());
+    let result = CreatableTopicResult::default()
+        .with_error_code(OK)
+        .with_topic_id(id.unwrap_or_default());
+    Ok(described(
+        result,
+        partitions,
+        u32::try_from(replication).unwrap_or_default(),
+        configs,
+    ))
 }
 
 /// Converts the replica assignment of a request.
 fn assigned(partitions: impl Iterator<Item = Vec<BrokerId>>) -> Vec<Vec<NodeId>> {
-    partitions.map(|replicas| replicas.iter().map(metadata::node).collect()).collect()
+    partitions
+        .map(|replicas| replicas.iter().map(metadata::node).collect())
+        .collect()
 }
 
 fn described(
@@ -197,15 +247,31 @@ pub(crate) async fn delete(
     for topic in topics {
         let image = listener.broker.view.image();
         let (found, id, unknown) = match &topic.name {
-            Some(name) => (metadata::topic(listener, name), None, ErrorCode::UnknownTopicOrPartition),
+            Some(name) => (
+                metadata::topic(listener, name),
+                None,
+                ErrorCode::UnknownTopicOrPartition,
+            ),
             None => {
                 let id = TopicId(topic.topic_id.as_u128());
-                (image.topics.get(id).cloned(), Some(id), ErrorCode::UnknownTopicId)
+                (
+                    image.topics.get(id).cloned(),
+                    Some(id),
+                    ErrorCode::UnknownTopicId,
+                )
             }
         };
-        let named =
-            found.as_ref().map(|found| found.name.as_str()).or(topic.name.as_ref().map(|name| name.as_str()));
-        if named.is_some_and(|name| listener.broker.admission.require_delete(&call.context, name).is_err()) {
+        let named = found
+            .as_ref()
+            .map(|found| found.name.as_str())
+            .or(topic.name.as_ref().map(|name| name.as_str()));
+        if named.is_some_and(|name| {
+            listener
+                .broker
+                .admission
+                .require_delete(&call.context, name)
+                .is_err()
+        }) {
             // Echo only the request's fields, so that a denial reveals neither an id's name nor a name's id.
             results.push(
                 DeletableTopicResult::default()
@@ -218,7 +284,11 @@ pub(crate) async fn delete(
         let result = DeletableTopicResult::default()
             .with_name(None)
             .with_error_message(None)
-            .with_topic_id(found.as_ref().map_or(topic.topic_id, |found| metadata::uuid(found.id)));
+            .with_topic_id(
+                found
+                    .as_ref()
+                    .map_or(topic.topic_id, |found| metadata::uuid(found.id)),
+            );
         let name = match (found, topic.name) {
             (Some(found), _) => TopicName(text(found.name.as_str())),
             // This broker's metadata may be behind, so let the controller decide.
@@ -229,8 +299,15 @@ pub(crate) async fn delete(
             }
         };
         // The id prevents deleting a newer topic that has taken the name.
-        let deletion = ControllerCommand::DeleteTopic { name: name.to_string(), id };
-        let deleted = listener.broker.cluster.execute(deletion, call.context.deadline).await;
+        let deletion = ControllerCommand::DeleteTopic {
+            name: name.to_string(),
+            id,
+        };
+        let deleted = listener
+            .broker
+            .cluster
+            .execute(deletion, call.context.deadline)
+            .await;
         let result = result.with_name(Some(name));
         results.push(match deleted {
             Ok(_) => result.with_error_code(OK),
@@ -239,7 +316,9 @@ pub(crate) async fn delete(
                     Reason::UnknownTopic => unknown,
                     reason => errors::controller_code(reason),
                 };
-                result.with_error_code(code.code()).with_error_message(Some(text(refused.text)))
+                result
+                    .with_error_code(code.code())
+                    .with_error_message(Some(text(refused.text)))
             }
         });
     }
@@ -256,10 +335,13 @@ pub(crate) async fn add_partitions(
     for topic in request.topics {
         let there = metadata::topic(listener, &topic.name).map(|image| image.partitions.len());
         let count = u32::try_from(topic.count).unwrap_or(0);
-        let done = if let Err(denied) = listener.require(call, Operation::Alter, Resource::topic(&topic.name))
+        let done = if let Err(denied) =
+            listener.require(call, Operation::Alter, Resource::topic(&topic.name))
         {
             Err(denied)
-        } else if there.is_some_and(|there| usize::try_from(count).is_ok_and(|count| count <= there)) {
+        } else if there
+            .is_some_and(|there| usize::try_from(count).is_ok_and(|count| count <= there))
+        {
             let there = there.unwrap_or_default();
             let why = format!(
                 "the topic has {there} partitions, and the requested count of {} is not higher. \
@@ -268,10 +350,18 @@ pub(crate) async fn add_partitions(
             );
             Err(refused(ErrorCode::InvalidPartitions, why))
         } else {
-            let wanted = topic.assignments.into_iter().flatten().map(|partition| partition.broker_ids);
+            let wanted = topic
+                .assignments
+                .into_iter()
+                .flatten()
+                .map(|partition| partition.broker_ids);
             let (name, assignment) = (topic.name.to_string(), assigned(wanted));
             let wants_places = !assignment.is_empty();
-            let more = ControllerCommand::AddPartitions { name, total: count, assignment };
+            let more = ControllerCommand::AddPartitions {
+                name,
+                total: count,
+                assignment,
+            };
             let cluster = &listener.broker.cluster;
             let done = match request.validate_only {
                 true => cluster.validate(&more),
@@ -282,7 +372,9 @@ pub(crate) async fn add_partitions(
         let result = CreatePartitionsTopicResult::default().with_name(topic.name);
         results.push(match done {
             Ok(()) => result.with_error_code(OK),
-            Err((error, why)) => result.with_error_code(error.code()).with_error_message(Some(text(why))),
+            Err((error, why)) => result
+                .with_error_code(error.code())
+                .with_error_message(Some(text(why))),
         });
     }
     CreatePartitionsResponse::default().with_results(results)

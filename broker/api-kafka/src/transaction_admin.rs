@@ -46,8 +46,11 @@ pub(crate) async fn describe_producers(
                 if !seen.insert(group) {
                     return Err(ErrorCode::InvalidRequest);
                 }
-                let producers =
-                    listener.broker.transactions.describe_replica_producers(&topic.name, group).await;
+                let producers = listener
+                    .broker
+                    .transactions
+                    .describe_replica_producers(&topic.name, group)
+                    .await;
                 producers.map_err(|found| errors::fetch(&found))
             };
             results.push(match describing.await {
@@ -69,7 +72,11 @@ fn producer_state(summary: &ProducerSummary) -> ProducerState {
         .with_last_sequence(summary.last_sequence.map_or(-1, u32::cast_signed))
         .with_last_timestamp(summary.last_timestamp.get())
         .with_coordinator_epoch(summary.coordinator_epoch.map_or(-1, u32::cast_signed))
-        .with_current_txn_start_offset(summary.open.map_or(-1, |(offset, _)| offset.0.cast_signed()))
+        .with_current_txn_start_offset(
+            summary
+                .open
+                .map_or(-1, |(offset, _)| offset.0.cast_signed()),
+        )
 }
 
 /// Handles DescribeTransactions. An id that the request repeats is described once.
@@ -83,7 +90,12 @@ pub(crate) async fn describe(
     ids.retain(|id| seen.insert(id.clone()));
     for id in ids {
         let found = match listener.require(call, Describe, Resource::transactional_id(&id)) {
-            Ok(()) => listener.broker.transactions.describe(&id, Reach::Local).await.map_err(|it| it.code()),
+            Ok(()) => listener
+                .broker
+                .transactions
+                .describe(&id, Reach::Local)
+                .await
+                .map_err(|it| it.code()),
             Err((denied, _)) => Err(denied.code()),
         };
         let state = match found {
@@ -103,7 +115,12 @@ fn description(
     let participants: Vec<&Participant> = transaction.participants.iter().collect();
     let topics = participants.chunk_by(|left, right| left.topic == right.topic);
     let topics = topics
-        .filter(|all| listener.broker.admission.may_see_topic(&call.context, &all[0].topic))
+        .filter(|all| {
+            listener
+                .broker
+                .admission
+                .may_see_topic(&call.context, &all[0].topic)
+        })
         .map(|all| {
             let topic = TopicData::default().with_topic(m::TopicName(text(all[0].topic.clone())));
             topic.with_partitions(all.iter().map(|one| one.partition).collect())
@@ -111,7 +128,9 @@ fn description(
     let (id, epoch) = wire(Some(transaction.producer));
     described::TransactionState::default()
         .with_transaction_state(text(transaction.state.name()))
-        .with_transaction_timeout_ms(i32::try_from(transaction.timeout.as_millis()).unwrap_or(i32::MAX))
+        .with_transaction_timeout_ms(
+            i32::try_from(transaction.timeout.as_millis()).unwrap_or(i32::MAX),
+        )
         .with_transaction_start_time_ms(transaction.started.map_or(-1, Timestamp::get))
         .with_producer_id(id)
         .with_producer_epoch(epoch)
@@ -125,29 +144,55 @@ pub(crate) async fn list(
     request: m::ListTransactionsRequest,
 ) -> m::ListTransactionsResponse {
     let names = &request.state_filters;
-    let is_known = |name: &str| TransactionState::named(name).is_some() || UNUSED_STATES.contains(&name);
-    let unknown = names.iter().filter(|name| !is_known(name)).cloned().collect();
+    let is_known =
+        |name: &str| TransactionState::named(name).is_some() || UNUSED_STATES.contains(&name);
+    let unknown = names
+        .iter()
+        .filter(|name| !is_known(name))
+        .cloned()
+        .collect();
     let answer = m::ListTransactionsResponse::default().with_unknown_state_filters(unknown);
     let is_named = |state: &TransactionState| names.iter().any(|name| &**name == state.name());
     let states: Vec<_> = TransactionState::ALL.into_iter().filter(is_named).collect();
-    let pattern = request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty());
+    let pattern = request
+        .transactional_id_pattern
+        .as_deref()
+        .filter(|pattern| !pattern.is_empty());
     let Ok(pattern) = pattern.map(whole_id_pattern).transpose() else {
         return answer.with_error_code(ErrorCode::InvalidRegularExpression.code());
     };
     if states.is_empty() && !names.is_empty() {
         return answer;
     }
-    let listed = match listener.broker.transactions.list(states, Reach::Local).await {
+    let listed = match listener
+        .broker
+        .transactions
+        .list(states, Reach::Local)
+        .await
+    {
         Ok(listed) => listed,
         Err(error) => return answer.with_error_code(error.code()),
     };
     let producers: BTreeSet<i64> = request.producer_id_filters.iter().map(|id| id.0).collect();
-    let started_before = listener.broker.clock.now().wall.get().saturating_sub(request.duration_filter);
+    let started_before = listener
+        .broker
+        .clock
+        .now()
+        .wall
+        .get()
+        .saturating_sub(request.duration_filter);
     let matches = |it: &TransactionListing| {
         (producers.is_empty() || producers.contains(&it.producer.id.0.cast_signed()))
-            && (request.duration_filter < 0 || it.started.is_some_and(|at| at.get() < started_before))
-            && pattern.as_ref().is_none_or(|pattern| pattern.is_match(&it.id))
-            && listener.broker.admission.may(&call.context, Describe, Resource::transactional_id(&it.id))
+            && (request.duration_filter < 0
+                || it.started.is_some_and(|at| at.get() < started_before))
+            && pattern
+                .as_ref()
+                .is_none_or(|pattern| pattern.is_match(&it.id))
+            && listener.broker.admission.may(
+                &call.context,
+                Describe,
+                Resource::transactional_id(&it.id),
+            )
     };
     let states = listed.into_iter().filter(matches).map(|it| {
         m::list_transactions_response::TransactionState::default()
@@ -160,7 +205,11 @@ pub(crate) async fn list(
 
 /// Compiles a regular expression that must match whole transactional ids.
 fn whole_id_pattern(pattern: &str) -> Result<Regex, regex::Error> {
-    let compile = |pattern: &str| RegexBuilder::new(pattern).size_limit(ID_PATTERN_BYTES_MAX).build();
+    let compile = |pattern: &str| {
+        RegexBuilder::new(pattern)
+            .size_limit(ID_PATTERN_BYTES_MAX)
+            .build()
+    };
     // Compiling the pattern alone rejects one that would close the group around it.
     compile(pattern).and_then(|_| compile(&format!("^(?:{pattern})$")))
 }
@@ -173,21 +222,31 @@ pub(crate) async fn abort(
 ) -> m::WriteTxnMarkersResponse {
     let mut codes = Vec::new();
     for marker in &request.markers {
-        let partitions =
-            marker.topics.iter().flat_map(|it| it.partition_indexes.iter().map(move |at| (it, *at)));
+        let partitions = marker
+            .topics
+            .iter()
+            .flat_map(|it| it.partition_indexes.iter().map(move |at| (it, *at)));
         for (topic, index) in partitions.collect::<Vec<_>>() {
             let aborting = async {
                 let sender = producer(marker.producer_id, marker.producer_epoch).ok();
-                let sender =
-                    sender.filter(|_| !marker.transaction_result).ok_or(ErrorCode::InvalidRequest.code())?;
+                let sender = sender
+                    .filter(|_| !marker.transaction_result)
+                    .ok_or(ErrorCode::InvalidRequest.code())?;
                 let image = metadata::topic(listener, &topic.name);
                 let group = metadata::hosted_partition(listener, image.as_deref(), index)
                     .map_err(ErrorCode::code)?
                     .group;
-                let partition = Participant { topic: topic.name.to_string(), partition: index, group };
+                let partition = Participant {
+                    topic: topic.name.to_string(),
+                    partition: index,
+                    group,
+                };
                 let epoch = u32::try_from(marker.coordinator_epoch).unwrap_or(0);
-                let aborted =
-                    listener.broker.transactions.abort_in_partition(&partition, sender, epoch).await;
+                let aborted = listener
+                    .broker
+                    .transactions
+                    .abort_in_partition(&partition, sender, epoch)
+                    .await;
                 aborted.map_err(|error| match error.is_retriable() {
                     true => ErrorCode::NotLeaderOrFollower.code(),
                     false => code(error, false),

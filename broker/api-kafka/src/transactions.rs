@@ -52,8 +52,15 @@ pub(crate) async fn coordinator(
 /// Logs why a producer cannot start, because the response has no message, or the client shows only its code.
 fn log_rejection(listener: &ListenerState, call: &Call, why: &str) {
     let client = &*call.context.client_id;
-    if listener.transactional.admit(client, listener.broker.clock.monotonic()) {
-        tracing::warn!(peer = call.context.address.map(tracing::field::display), client, "{why}");
+    if listener
+        .transactional
+        .admit(client, listener.broker.clock.monotonic())
+    {
+        tracing::warn!(
+            peer = call.context.address.map(tracing::field::display),
+            client,
+            "{why}"
+        );
     }
 }
 
@@ -63,14 +70,19 @@ async fn find(
     call: &Call,
     id: &str,
 ) -> Result<raftline_proto::metadata::PartitionRecord, KafkaError> {
-    listener.broker.transactions.find(id).await.map_err(|why| match why {
-        NoCoordinator::NotYet(why) => (ErrorCode::CoordinatorNotAvailable, why),
-        NoCoordinator::Unsupported(why) => {
-            log_rejection(listener, call, &why);
-            // This code is fatal for every client, and does not suggest an ACL problem.
-            (ErrorCode::InvalidRequest, why)
-        }
-    })
+    listener
+        .broker
+        .transactions
+        .find(id)
+        .await
+        .map_err(|why| match why {
+            NoCoordinator::NotYet(why) => (ErrorCode::CoordinatorNotAvailable, why),
+            NoCoordinator::Unsupported(why) => {
+                log_rejection(listener, call, &why);
+                // This code is fatal for every client, and does not suggest an ACL problem.
+                (ErrorCode::InvalidRequest, why)
+            }
+        })
 }
 
 /// Handles InitProducerId.
@@ -81,10 +93,14 @@ pub(crate) async fn init_producer(
 ) -> m::InitProducerIdResponse {
     let issued = match &request.transactional_id {
         Some(id) => init_transactional(listener, call, id, &request).await,
-        None => init_idempotent(listener, call).await.map_err(ErrorCode::code),
+        None => init_idempotent(listener, call)
+            .await
+            .map_err(ErrorCode::code),
     };
     let (id, epoch) = wire(issued.ok());
-    let answer = m::InitProducerIdResponse::default().with_producer_id(id).with_producer_epoch(epoch);
+    let answer = m::InitProducerIdResponse::default()
+        .with_producer_id(id)
+        .with_producer_epoch(epoch);
     answer.with_error_code(issued.err().unwrap_or(OK))
 }
 
@@ -94,12 +110,20 @@ async fn init_idempotent(listener: &ListenerState, call: &Call) -> Result<Produc
         .admission
         .require_producer_id(&call.context)
         .or(Err(ErrorCode::ClusterAuthorizationFailed))?;
-    let id = listener.broker.cluster.producer_id().await.map_err(|refused| match refused.reason {
-        // Java producers retry after this code.
-        Reason::NotLeader | Reason::Busy => ErrorCode::CoordinatorNotAvailable,
-        reason => errors::controller_code(reason),
-    })?;
-    Ok(Producer { id: ProducerId(id), epoch: 0 })
+    let id = listener
+        .broker
+        .cluster
+        .producer_id()
+        .await
+        .map_err(|refused| match refused.reason {
+            // Java producers retry after this code.
+            Reason::NotLeader | Reason::Busy => ErrorCode::CoordinatorNotAvailable,
+            reason => errors::controller_code(reason),
+        })?;
+    Ok(Producer {
+        id: ProducerId(id),
+        epoch: 0,
+    })
 }
 
 async fn init_transactional(
@@ -108,17 +132,29 @@ async fn init_transactional(
     id: &str,
     request: &m::InitProducerIdRequest,
 ) -> Result<Producer, i16> {
-    listener.require(call, Write, Resource::transactional_id(id)).map_err(|(code, _)| code.code())?;
+    listener
+        .require(call, Write, Resource::transactional_id(id))
+        .map_err(|(code, _)| code.code())?;
     let resumes = producer(request.producer_id, request.producer_epoch).ok();
     if resumes.is_none() && (request.producer_id.0, request.producer_epoch) != (-1, -1) {
         return Err(ErrorCode::InvalidRequest.code());
     }
-    find(listener, call, id).await.map_err(|(code, _)| code.code())?;
-    let operation = Operation::Init { timeout_ms: request.transaction_timeout_ms, resumes };
-    let owner = listener.broker.transactions.ask_owner(id, operation, Reach::Local).await;
+    find(listener, call, id)
+        .await
+        .map_err(|(code, _)| code.code())?;
+    let operation = Operation::Init {
+        timeout_ms: request.transaction_timeout_ms,
+        resumes,
+    };
+    let owner = listener
+        .broker
+        .transactions
+        .ask_owner(id, operation, Reach::Local)
+        .await;
     if let Err(
-        error
-        @ (TransactionError::InvalidId | TransactionError::InvalidTimeout | TransactionError::OverLimit),
+        error @ (TransactionError::InvalidId
+        | TransactionError::InvalidTimeout
+        | TransactionError::OverLimit),
     ) = owner
     {
         let why = match error {
@@ -128,7 +164,11 @@ async fn init_transactional(
             ),
             _ => error.to_string(),
         };
-        log_rejection(listener, call, &format!("rejected a transactional producer: {why}"));
+        log_rejection(
+            listener,
+            call,
+            &format!("rejected a transactional producer: {why}"),
+        );
     }
     owner.map_err(|error| code(error, call.version() >= INIT_FENCED_FROM))
 }
@@ -144,16 +184,23 @@ pub(crate) async fn add_partitions(
         let unknown = || listener.missing_partition(ErrorCode::UnknownTopicOrPartition);
         let topic = metadata::topic(listener, name).ok_or_else(unknown)?;
         Writable::of(&topic).or(Err(ErrorCode::TopicAuthorizationFailed))?;
-        let record =
-            usize::try_from(index).ok().and_then(|at| topic.partitions.get(at)).ok_or_else(unknown)?;
-        Ok(Participant { topic: topic.name.clone(), partition: index, group: record.group })
+        let record = usize::try_from(index)
+            .ok()
+            .and_then(|at| topic.partitions.get(at))
+            .ok_or_else(unknown)?;
+        Ok(Participant {
+            topic: topic.name.clone(),
+            partition: index,
+            group: record.group,
+        })
     };
     let named = request
         .v3_and_below_topics
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(move |it| (topic, *it)));
-    let resolved: Vec<Result<Participant, ErrorCode>> =
-        named.map(|(topic, index)| resolve(&topic.name, index)).collect();
+    let resolved: Vec<Result<Participant, ErrorCode>> = named
+        .map(|(topic, index)| resolve(&topic.name, index))
+        .collect();
     if resolved.iter().any(Result::is_err) {
         let mut errors = resolved.into_iter().map(|resolved| match resolved {
             // Producers do not expect this code here.
@@ -162,9 +209,18 @@ pub(crate) async fn add_partitions(
         });
         return added_partitions(&request, |_, _| errors.next().map_or(OK, ErrorCode::code));
     }
-    let sender = producer(request.v3_and_below_producer_id, request.v3_and_below_producer_epoch);
+    let sender = producer(
+        request.v3_and_below_producer_id,
+        request.v3_and_below_producer_epoch,
+    );
     let participants = resolved.into_iter().flatten().collect();
-    let code = add(listener, call, (&request.v3_and_below_transactional_id, sender), participants).await;
+    let code = add(
+        listener,
+        call,
+        (&request.v3_and_below_transactional_id, sender),
+        participants,
+    )
+    .await;
     added_partitions(&request, |_, _| code)
 }
 
@@ -181,9 +237,17 @@ pub(crate) async fn add_offsets(
             // A failure is already logged, and leaves the group without a coordinator.
             drop(listener.broker.cluster.create_internal_topic(&GROUPS).await);
         }
-        let partition = transactions.offsets_participant(group).ok_or(TransactionError::Loading.code())?;
+        let partition = transactions
+            .offsets_participant(group)
+            .ok_or(TransactionError::Loading.code())?;
         let sender = producer(request.producer_id, request.producer_epoch);
-        Ok(add(listener, call, (&request.transactional_id, sender), vec![partition]).await)
+        Ok(add(
+            listener,
+            call,
+            (&request.transactional_id, sender),
+            vec![partition],
+        )
+        .await)
     };
     m::AddOffsetsToTxnResponse::default().with_error_code(adding.await.unwrap_or_else(|code| code))
 }
@@ -198,10 +262,19 @@ async fn add(
         listener
             .broker
             .transactions
-            .ask(id, Operation::Add { producer: sender?, participants }, Reach::Local)
+            .ask(
+                id,
+                Operation::Add {
+                    producer: sender?,
+                    participants,
+                },
+                Reach::Local,
+            )
             .await
     };
-    adding.await.map_or_else(|error| code(error, call.version() >= FENCED_FROM), |_| OK)
+    adding
+        .await
+        .map_or_else(|error| code(error, call.version() >= FENCED_FROM), |_| OK)
 }
 
 /// Handles EndTxn. Responds once the decision is committed, which is before the markers are written.
@@ -213,14 +286,30 @@ pub(crate) async fn end(
     let raises_epoch = call.version() >= VERSION_TWO_FROM;
     let ending = async {
         let producer = producer(request.producer_id, request.producer_epoch)?;
-        let outcome = if request.committed { Outcome::Commit } else { Outcome::Abort };
-        let operation = Operation::End { producer, outcome, raises_epoch };
-        listener.broker.transactions.ask_owner(&request.transactional_id, operation, Reach::Local).await
+        let outcome = if request.committed {
+            Outcome::Commit
+        } else {
+            Outcome::Abort
+        };
+        let operation = Operation::End {
+            producer,
+            outcome,
+            raises_epoch,
+        };
+        listener
+            .broker
+            .transactions
+            .ask_owner(&request.transactional_id, operation, Reach::Local)
+            .await
     };
     let ended = ending.await;
     let (id, epoch) = wire(ended.ok().filter(|_| raises_epoch));
-    let answer = m::EndTxnResponse::default().with_producer_id(id).with_producer_epoch(epoch);
-    answer.with_error_code(ended.map_or_else(|error| code(error, call.version() >= FENCED_FROM), |_| OK))
+    let answer = m::EndTxnResponse::default()
+        .with_producer_id(id)
+        .with_producer_epoch(epoch);
+    answer.with_error_code(
+        ended.map_or_else(|error| code(error, call.version() >= FENCED_FROM), |_| OK),
+    )
 }
 
 /// Handles TxnOffsetCommit.
@@ -232,15 +321,30 @@ pub(crate) async fn commit_offsets(
     if let Err(code) = listener.require_group(call, Read, &request.group_id) {
         return offsets_response(&request, |_| code);
     }
-    let denied = committed_offsets::denied(listener, call, request.topics.iter().map(|topic| &topic.name));
-    let offsets = request.topics.iter().filter(|topic| !denied.contains(&topic.name)).flat_map(|topic| {
-        topic.partitions.iter().map(|partition| CommitOffset {
-            topic_partition: committed_offsets::topic_partition(&topic.name, partition.partition_index),
-            offset: partition.committed_offset,
-            leader_epoch: partition.committed_leader_epoch,
-            metadata: partition.committed_metadata.as_deref().unwrap_or_default().into(),
-        })
-    });
+    let denied = committed_offsets::denied(
+        listener,
+        call,
+        request.topics.iter().map(|topic| &topic.name),
+    );
+    let offsets = request
+        .topics
+        .iter()
+        .filter(|topic| !denied.contains(&topic.name))
+        .flat_map(|topic| {
+            topic.partitions.iter().map(|partition| CommitOffset {
+                topic_partition: committed_offsets::topic_partition(
+                    &topic.name,
+                    partition.partition_index,
+                ),
+                offset: partition.committed_offset,
+                leader_epoch: partition.committed_leader_epoch,
+                metadata: partition
+                    .committed_metadata
+                    .as_deref()
+                    .unwrap_or_default()
+                    .into(),
+            })
+        });
     let commit = OffsetCommit {
         group: request.group_id.to_string(),
         member_id: request.member_id.to_string(),
@@ -249,17 +353,36 @@ pub(crate) async fn commit_offsets(
         offsets: offsets.collect(),
     };
     let committing = async {
-        let producer = producer(request.producer_id, request.producer_epoch).map_err(Refusal::Coordinator)?;
+        let producer =
+            producer(request.producer_id, request.producer_epoch).map_err(Refusal::Coordinator)?;
         let is_two = call.version() >= VERSION_TWO_FROM;
-        let version = if is_two { TransactionVersion::Two } else { TransactionVersion::One };
-        let sender = TransactionalSender { id: &request.transactional_id, producer, version };
-        listener.broker.transactions.commit_offsets(sender, commit).await
+        let version = if is_two {
+            TransactionVersion::Two
+        } else {
+            TransactionVersion::One
+        };
+        let sender = TransactionalSender {
+            id: &request.transactional_id,
+            producer,
+            version,
+        };
+        listener
+            .broker
+            .transactions
+            .commit_offsets(sender, commit)
+            .await
     };
     let mut codes = match committing.await {
         Ok(response) => committed_offsets::codes(Ok(response)),
         Err(refusal) => Codes::all(commit_code(refusal, call.version())),
     };
-    offsets_response(&request, |topic| if denied.contains(topic) { DENIED } else { codes.next() })
+    offsets_response(&request, |topic| {
+        if denied.contains(topic) {
+            DENIED
+        } else {
+            codes.next()
+        }
+    })
 }
 
 fn commit_code(refusal: Refusal<GroupError>, version: i16) -> i16 {
@@ -284,14 +407,18 @@ fn commit_code(refusal: Refusal<GroupError>, version: i16) -> i16 {
 pub(crate) fn producer(id: m::ProducerId, epoch: i16) -> Result<Producer, TransactionError> {
     let converted = u64::try_from(id.0).ok().zip(u16::try_from(epoch).ok());
     converted
-        .map(|(id, epoch)| Producer { id: ProducerId(id), epoch })
+        .map(|(id, epoch)| Producer {
+            id: ProducerId(id),
+            epoch,
+        })
         .ok_or(TransactionError::WrongProducerId)
 }
 
 /// Returns a producer's id and epoch for a response, or -1 for both.
 pub(crate) fn wire(producer: Option<Producer>) -> (m::ProducerId, i16) {
-    producer
-        .map_or((m::ProducerId(-1), -1), |it| (m::ProducerId(it.id.0.cast_signed()), it.epoch.cast_signed()))
+    producer.map_or((m::ProducerId(-1), -1), |it| {
+        (m::ProducerId(it.id.0.cast_signed()), it.epoch.cast_signed())
+    })
 }
 
 /// Returns an error's code. Clients that do not know `PRODUCER_FENCED` get `INVALID_PRODUCER_EPOCH`.

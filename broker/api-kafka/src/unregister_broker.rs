@@ -22,7 +22,11 @@ pub(crate) async fn unregister(
         return answer(ErrorCode::BrokerIdNotRegistered.code(), Some(why));
     };
     let (node, incarnation) = (broker.node, broker.incarnation);
-    let command = ControllerCommand::RemoveBroker { node, incarnation, removal: Removal::Drained };
+    let command = ControllerCommand::RemoveBroker {
+        node,
+        incarnation,
+        removal: Removal::Drained,
+    };
     match listener.broker.cluster.execute(command, None).await {
         Ok(_) => answer(OK, None),
         Err(refused) => {
@@ -33,5 +37,7 @@ pub(crate) async fn unregister(
 }
 
 fn answer(error: i16, why: Option<String>) -> UnregisterBrokerResponse {
-    UnregisterBrokerResponse::default().with_error_code(error).with_error_message(why.map(text))
+    UnregisterBrokerResponse::default()
+        .with_error_code(error)
+        .with_error_message(why.map(text))
 }

@@ -10,8 +10,8 @@ use raftline_kafka::kafka_protocol::messages::describe_user_scram_credentials_re
     CredentialInfo, DescribeUserScramCredentialsResult,
 };
 use raftline_kafka::kafka_protocol::messages::{
-    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, DescribeUserScramCredentialsRequest,
-    DescribeUserScramCredentialsResponse,
+    AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
 };
 use raftline_proto::access::{AccessRecord, ScramMechanism};
 use raftline_services::cluster::access::credential;
@@ -25,16 +25,28 @@ pub(crate) async fn describe(
     call: &Call,
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
-    let found =
-        listener.broker.cluster.confirmed_access(&call.context).await.map_err(errors::controller_error);
+    let found = listener
+        .broker
+        .cluster
+        .confirmed_access(&call.context)
+        .await
+        .map_err(errors::controller_error);
     let mut results = Vec::new();
     if let Ok(access) = &found {
         let mut named: BTreeMap<&str, usize> = BTreeMap::new();
-        request.users.iter().flatten().for_each(|user| *named.entry(&user.name).or_default() += 1);
+        request
+            .users
+            .iter()
+            .flatten()
+            .for_each(|user| *named.entry(&user.name).or_default() += 1);
         if named.is_empty() {
             named.extend(access.credentials.keys().map(|(user, _)| (&**user, 1)));
         }
-        results.extend(named.into_iter().map(|(user, times)| described(access, user, times)));
+        results.extend(
+            named
+                .into_iter()
+                .map(|(user, times)| described(access, user, times)),
+        );
     }
     let (error, why) = outcome(found.map(drop));
     DescribeUserScramCredentialsResponse::default()
@@ -43,15 +55,25 @@ pub(crate) async fn describe(
         .with_error_message(why)
 }
 
-fn described(access: &Access, user: &str, times_named: usize) -> DescribeUserScramCredentialsResult {
-    let found = ScramMechanism::ALL.iter().filter(|_| times_named == 1).filter_map(|mechanism| {
-        let iterations = access.credentials.get(&(user.into(), *mechanism))?.iterations;
-        Some(
-            CredentialInfo::default()
-                .with_mechanism(mechanism.code())
-                .with_iterations(iterations.cast_signed()),
-        )
-    });
+fn described(
+    access: &Access,
+    user: &str,
+    times_named: usize,
+) -> DescribeUserScramCredentialsResult {
+    let found = ScramMechanism::ALL
+        .iter()
+        .filter(|_| times_named == 1)
+        .filter_map(|mechanism| {
+            let iterations = access
+                .credentials
+                .get(&(user.into(), *mechanism))?
+                .iterations;
+            Some(
+                CredentialInfo::default()
+                    .with_mechanism(mechanism.code())
+                    .with_iterations(iterations.cast_signed()),
+            )
+        });
     let found: Vec<_> = found.collect();
     let (error, why) = outcome(match times_named {
         2.. => Err(duplicate_credential()),
@@ -75,13 +97,25 @@ pub(crate) async fn alter(
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     let mut asked: BTreeMap<&str, Vec<CredentialChange<'_>>> = BTreeMap::new();
-    request.deletions.iter().for_each(|it| asked.entry(&it.name).or_default().push((it.mechanism, None)));
-    request
-        .upsertions
-        .iter()
-        .for_each(|it| asked.entry(&it.name).or_default().push((it.mechanism, Some(it))));
+    request.deletions.iter().for_each(|it| {
+        asked
+            .entry(&it.name)
+            .or_default()
+            .push((it.mechanism, None))
+    });
+    request.upsertions.iter().for_each(|it| {
+        asked
+            .entry(&it.name)
+            .or_default()
+            .push((it.mechanism, Some(it)))
+    });
     let (access, mut results) = (
-        listener.broker.cluster.confirmed_access(&call.context).await.map_err(errors::controller_error),
+        listener
+            .broker
+            .cluster
+            .confirmed_access(&call.context)
+            .await
+            .map_err(errors::controller_error),
         Vec::new(),
     );
     for (user, asked) in asked {
@@ -131,7 +165,12 @@ fn changes(
             return Err(not_found());
         }
         let made = new.map(|new| {
-            credential(mechanism, &new.salted_password, &new.salt, new.iterations.try_into().unwrap_or(0))
+            credential(
+                mechanism,
+                &new.salted_password,
+                &new.salt,
+                new.iterations.try_into().unwrap_or(0),
+            )
         });
         let change = AccessRecord::Credential {
             user: user.into(),
@@ -144,9 +183,15 @@ fn changes(
 }
 
 fn duplicate_credential() -> KafkaError {
-    (ErrorCode::DuplicateResource, "the credential appears in the request more than once".to_owned())
+    (
+        ErrorCode::DuplicateResource,
+        "the credential appears in the request more than once".to_owned(),
+    )
 }
 
 fn not_found() -> KafkaError {
-    (ErrorCode::ResourceNotFound, "the user has no such credential".to_owned())
+    (
+        ErrorCode::ResourceNotFound,
+        "the user has no such credential".to_owned(),
+    )
 }

@@ -43,18 +43,26 @@ pub(crate) struct Redirects(BTreeMap<PartitionIndex, Option<String>>);
 
 impl Directory {
     pub fn new(broker: &Arc<Broker>) -> Self {
-        Self { broker: Arc::clone(broker), known: watch::Sender::default(), refresh: Arc::default() }
+        Self {
+            broker: Arc::clone(broker),
+            known: watch::Sender::default(),
+            refresh: Arc::default(),
+        }
     }
 
     /// Returns the nodes. Waits for the brokers only if one has started or stopped since they were last asked.
     pub async fn nodes(&self) -> Arc<Nodes> {
-        let known =
-            || Some(Arc::clone(&self.known.borrow())).filter(|nodes| nodes.asked == running(&self.broker));
+        let known = || {
+            Some(Arc::clone(&self.known.borrow()))
+                .filter(|nodes| nodes.asked == running(&self.broker))
+        };
         if let Some(nodes) = known() {
             let is_old = self.broker.clock.monotonic().since(nodes.at) > DIRECTORY_AGE_MAX;
             if is_old && let Ok(alone) = Arc::clone(&self.refresh).try_lock_owned() {
                 let (broker, known) = (Arc::clone(&self.broker), self.known.clone());
-                tokio::spawn(async move { (known.send_replace(ask_brokers(&broker).await), drop(alone)) });
+                tokio::spawn(async move {
+                    (known.send_replace(ask_brokers(&broker).await), drop(alone))
+                });
             }
             return nodes;
         }
@@ -68,7 +76,12 @@ impl Directory {
 
 /// Returns this broker and those that it can reach.
 fn running(broker: &Broker) -> BTreeSet<NodeId> {
-    broker.view.alive().into_iter().chain([broker.identity.node()]).collect()
+    broker
+        .view
+        .alive()
+        .into_iter()
+        .chain([broker.identity.node()])
+        .collect()
 }
 
 async fn ask_brokers(broker: &Broker) -> Arc<Nodes> {
@@ -78,11 +91,20 @@ async fn ask_brokers(broker: &Broker) -> Arc<Nodes> {
         .inquire_all::<Option<(String, String)>>(asked.clone(), &Inquiry::RedisListener)
         .await;
     let addresses = answers.into_iter().filter_map(|(node, answer)| {
-        let (address, _) = answer.ok()?.filter(|(_, table)| *table == broker.tables.options.redis_table)?;
+        let (address, _) = answer
+            .ok()?
+            .filter(|(_, table)| *table == broker.tables.options.redis_table)?;
         let (host, port) = address.rsplit_once(':')?;
-        Some((node, (host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?)))
+        Some((
+            node,
+            (host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?),
+        ))
     });
-    Arc::new(Nodes { addresses: addresses.collect(), asked, at: broker.clock.monotonic() })
+    Arc::new(Nodes {
+        addresses: addresses.collect(),
+        asked,
+        at: broker.clock.monotonic(),
+    })
 }
 
 impl Nodes {
@@ -93,9 +115,14 @@ impl Nodes {
 
     /// Returns the node for a region: its leader, or else another broker, which forwards the commands.
     fn master(&self, broker: &Broker, partition: &PartitionRecord) -> Option<NodeId> {
-        let candidates =
-            broker.tables.leader(partition.group).into_iter().chain(partition.replicas.iter().copied());
-        candidates.chain(self.addresses.keys().copied()).find(|node| self.addresses.contains_key(node))
+        let candidates = broker
+            .tables
+            .leader(partition.group)
+            .into_iter()
+            .chain(partition.replicas.iter().copied());
+        candidates
+            .chain(self.addresses.keys().copied())
+            .find(|node| self.addresses.contains_key(node))
     }
 }
 
@@ -114,15 +141,21 @@ impl Redirects {
             None => {
                 let leader = broker.tables.leader(table.partition(partition).group);
                 let address = match leader.filter(|leader| *leader != broker.identity.node()) {
-                    Some(leader) => {
-                        Box::pin(listener.directory.nodes()).await.addresses.get(&leader).cloned()
-                    }
+                    Some(leader) => Box::pin(listener.directory.nodes())
+                        .await
+                        .addresses
+                        .get(&leader)
+                        .cloned(),
                     None => None,
                 };
-                self.0.entry(partition).or_insert(address.map(|(host, port)| format!("{host}:{port}")))
+                self.0
+                    .entry(partition)
+                    .or_insert(address.map(|(host, port)| format!("{host}:{port}")))
             }
         };
-        address.as_ref().map_or(Ok(()), |address| Err(format!("MOVED {slot} {address}")))
+        address
+            .as_ref()
+            .map_or(Ok(()), |address| Err(format!("MOVED {slot} {address}")))
     }
 }
 
@@ -136,11 +169,18 @@ struct Master<'a> {
 }
 
 /// Answers a `CLUSTER` command.
-pub(crate) async fn answer(session: &Session, args: &[&[u8]], out: &mut ReplyWriter) -> Result<(), Refusal> {
+pub(crate) async fn answer(
+    session: &Session,
+    args: &[&[u8]],
+    out: &mut ReplyWriter,
+) -> Result<(), Refusal> {
     session.require(Operation::Describe)?;
     let table = session.existing_table().filter(|table| table.is_sharded);
     let table = table.ok_or("ERR This instance has cluster support disabled")?;
-    let (broker, nodes) = (&session.listener.broker, session.listener.directory.nodes().await);
+    let (broker, nodes) = (
+        &session.listener.broker,
+        session.listener.directory.nodes().await,
+    );
     let id = |node: NodeId| format!("{:08x}{:032x}", node.0, table.topic.id.0);
     // One pass over the regions, so that a change of leader cannot leave a region with no master or with two.
     let mut slots = BTreeMap::<_, Vec<_>>::new();
@@ -151,9 +191,17 @@ pub(crate) async fn answer(session: &Session, args: &[&[u8]], out: &mut ReplyWri
             .push(region.slots.clone());
     }
     let masters = nodes.addresses.iter().map(|(node, (host, port))| {
-        let (is_own, slots) =
-            (*node == broker.identity.node(), slots.remove(&Some(*node)).unwrap_or_default());
-        Master { id: id(*node), host, port: *port, is_own, slots }
+        let (is_own, slots) = (
+            *node == broker.identity.node(),
+            slots.remove(&Some(*node)).unwrap_or_default(),
+        );
+        Master {
+            id: id(*node),
+            host,
+            port: *port,
+            is_own,
+            slots,
+        }
     });
     let masters: Vec<_> = masters.collect();
     match (&*subcommand(args), &args[2..]) {
@@ -163,7 +211,10 @@ pub(crate) async fn answer(session: &Session, args: &[&[u8]], out: &mut ReplyWri
         ("myid", []) => out.bulk(id(broker.identity.node())),
         ("keyslot", [key]) => out.integer(slot_of(key).into()),
         ("info", []) => {
-            let (known, size) = (masters.len(), masters.iter().filter(|it| !it.slots.is_empty()).count());
+            let (known, size) = (
+                masters.len(),
+                masters.iter().filter(|it| !it.slots.is_empty()).count(),
+            );
             out.verbatim(&format!(
                 "cluster_state:ok\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\ncluster_slots_pfail:0\r\n\
                  cluster_slots_fail:0\r\ncluster_known_nodes:{known}\r\ncluster_size:{size}\r\n"
@@ -175,8 +226,10 @@ pub(crate) async fn answer(session: &Session, args: &[&[u8]], out: &mut ReplyWri
 }
 
 fn write_slots(masters: &[Master<'_>], out: &mut ReplyWriter) {
-    let mut ranges: Vec<_> =
-        masters.iter().flat_map(|it| it.slots.iter().map(move |slots| (slots, it))).collect();
+    let mut ranges: Vec<_> = masters
+        .iter()
+        .flat_map(|it| it.slots.iter().map(move |slots| (slots, it)))
+        .collect();
     ranges.sort_by_key(|(slots, _)| slots.start);
     out.array(ranges.len());
     for (slots, master) in ranges {
@@ -192,7 +245,14 @@ fn write_slots(masters: &[Master<'_>], out: &mut ReplyWriter) {
 
 fn write_shards(masters: &[Master<'_>], out: &mut ReplyWriter) {
     out.array(masters.len());
-    for Master { id, host, port, slots, .. } in masters {
+    for Master {
+        id,
+        host,
+        port,
+        slots,
+        ..
+    } in masters
+    {
         out.map(2);
         out.bulk("slots");
         out.array(slots.len() * 2);
@@ -200,7 +260,9 @@ fn write_shards(masters: &[Master<'_>], out: &mut ReplyWriter) {
         out.bulk("nodes");
         out.array(1);
         out.map(7);
-        let texts = ["id", id, "ip", host, "endpoint", host, "role", "master", "health", "online"];
+        let texts = [
+            "id", id, "ip", host, "endpoint", host, "role", "master", "health", "online",
+        ];
         texts.iter().for_each(|text| out.bulk(text));
         for (name, number) in [("port", *port), ("replication-offset", 0)] {
             out.bulk(name);
@@ -210,10 +272,26 @@ fn write_shards(masters: &[Master<'_>], out: &mut ReplyWriter) {
 }
 
 fn write_bounds(slots: &Range<u16>, out: &mut ReplyWriter) {
-    [slots.start, slots.end - 1].into_iter().for_each(|slot| out.integer(slot.into()));
+    [slots.start, slots.end - 1]
+        .into_iter()
+        .for_each(|slot| out.integer(slot.into()));
 }
 
-fn node_line(Master { id, host, port, is_own, slots }: &Master<'_>) -> String {
-    let ranges: String = slots.iter().map(|slots| format!(" {}-{}", slots.start, slots.end - 1)).collect();
-    format!("{id} {host}:{port}@0 {}master - 0 0 0 connected{ranges}\n", if *is_own { "myself," } else { "" })
+fn node_line(
+    Master {
+        id,
+        host,
+        port,
+        is_own,
+        slots,
+    }: &Master<'_>,
+) -> String {
+    let ranges: String = slots
+        .iter()
+        .map(|slots| format!(" {}-{}", slots.start, slots.end - 1))
+        .collect();
+    format!(
+        "{id} {host}:{port}@0 {}master - 0 0 0 connected{ranges}\n",
+        if *is_own { "myself," } else { "" }
+    )
 }

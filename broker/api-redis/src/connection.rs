@@ -30,14 +30,18 @@ impl From<Closed> for Ending {
 /// Serves a connection until it ends.
 pub(crate) async fn serve(listener: Arc<RedisListener>, socket: Connection, id: u64) {
     let broker = &listener.broker;
-    let Some(socket) = secure(broker, REDIS.into(), listener.policy, socket).await else { return };
+    let Some(socket) = secure(broker, REDIS.into(), listener.policy, socket).await else {
+        return;
+    };
     let identity = Arc::clone(&socket.identity);
     let (mut reader, writer) = tokio::io::split(socket);
     let (output, writing) = output(writer, Arc::clone(&broker.budgets.redis_replies));
     let mut session = Session::new(Arc::clone(&listener), Arc::clone(&identity), output, id);
     let reading = async move {
         let ending = if let Some(why) = identity.refusal {
-            broker.admission.reject_unauthenticated(&identity.client, why);
+            broker
+                .admission
+                .reject_unauthenticated(&identity.client, why);
             session.pipeline.push_error(&format!("ERR {why}"));
             Ending::Closed
         } else {
@@ -48,7 +52,13 @@ pub(crate) async fn serve(listener: Arc<RedisListener>, socket: Connection, id: 
         drop(session.flush().await);
         if ending == Ending::ProtocolError {
             // A client reads the error only after it has sent its whole command, which may be too large.
-            drop(timeout(DRAIN_TIME, tokio::io::copy(&mut reader, &mut tokio::io::sink())).await);
+            drop(
+                timeout(
+                    DRAIN_TIME,
+                    tokio::io::copy(&mut reader, &mut tokio::io::sink()),
+                )
+                .await,
+            );
         }
     };
     let mut writing = std::pin::pin!(writing);
@@ -72,12 +82,20 @@ async fn read_commands(
     loop {
         if memory.is_none() && input.len() + session.transaction.bytes() > UNRESERVED_BYTES_MAX {
             let (budget, principal) = (&broker.budgets.redis_commands, &session.context.principal);
-            memory =
-                Some(Box::pin(broker.admission.reserve_memory(budget, principal, COMMAND_BYTES_MAX)).await);
+            memory = Some(
+                Box::pin(
+                    broker
+                        .admission
+                        .reserve_memory(budget, principal, COMMAND_BYTES_MAX),
+                )
+                .await,
+            );
         }
         input.reserve(READ_BYTES_MIN);
         // A client that holds reserved memory must keep sending.
-        let patience = memory.as_ref().map_or(Duration::MAX, |memory| memory.read_timeout());
+        let patience = memory
+            .as_ref()
+            .map_or(Duration::MAX, |memory| memory.read_timeout());
         let mut limited = (&mut reader).take(READ_BYTES_MAX);
         tokio::select! {
             biased;
@@ -93,7 +111,11 @@ async fn read_commands(
             input.shrink_to(UNRESERVED_BYTES_MAX);
         }
         if was_filled {
-            input.reserve((input.capacity() * 2).min(UNRESERVED_BYTES_MAX).saturating_sub(input.len()));
+            input.reserve(
+                (input.capacity() * 2)
+                    .min(UNRESERVED_BYTES_MAX)
+                    .saturating_sub(input.len()),
+            );
         }
     }
 }
@@ -110,7 +132,9 @@ async fn handle_commands(
             session.pipeline.push_error(&format!("ERR {error}"));
             Ending::ProtocolError
         })?;
-        let Some(frame) = frame else { return Ok(input.len() - rest.len()) };
+        let Some(frame) = frame else {
+            return Ok(input.len() - rest.len());
+        };
         let (encoded, after) = rest.split_at(frame.bytes);
         rest = after;
         if let Some(converted) = &frame.converted {

@@ -17,10 +17,21 @@ use std::sync::atomic::Ordering;
 type CommandEntry = (&'static str, i8, Option<Access>, KeySpec);
 
 pub(crate) fn command(args: &[&[u8]], out: &mut ReplyWriter) -> Result<(), Refusal> {
-    let local_keys = |name| if name == WATCH.name { WATCH.key_spec } else { KeySpec::None };
-    let local = LOCAL_COMMANDS.into_iter().map(|(name, arity)| (name, arity, None, local_keys(name)));
-    let all: Vec<CommandEntry> =
-        COMMANDS.iter().map(|it| (it.name, it.arity, Some(it.access), it.key_spec)).chain(local).collect();
+    let local_keys = |name| {
+        if name == WATCH.name {
+            WATCH.key_spec
+        } else {
+            KeySpec::None
+        }
+    };
+    let local = LOCAL_COMMANDS
+        .into_iter()
+        .map(|(name, arity)| (name, arity, None, local_keys(name)));
+    let all: Vec<CommandEntry> = COMMANDS
+        .iter()
+        .map(|it| (it.name, it.arity, Some(it.access), it.key_spec))
+        .chain(local)
+        .collect();
     match (&*subcommand(args), args.get(2..).unwrap_or_default()) {
         ("" | "info", []) => {
             out.array(all.len());
@@ -29,7 +40,10 @@ pub(crate) fn command(args: &[&[u8]], out: &mut ReplyWriter) -> Result<(), Refus
         ("info", names) if names.len() <= all.len() * 4 => {
             out.array(names.len());
             for name in names {
-                match all.iter().find(|(known, ..)| name.eq_ignore_ascii_case(known.as_bytes())) {
+                match all
+                    .iter()
+                    .find(|(known, ..)| name.eq_ignore_ascii_case(known.as_bytes()))
+                {
                     Some(entry) => write_entry(out, *entry),
                     None => out.null(),
                 }
@@ -43,7 +57,10 @@ pub(crate) fn command(args: &[&[u8]], out: &mut ReplyWriter) -> Result<(), Refus
                 return Err("ERR Invalid number of arguments specified for command".into());
             }
             let keys = Some(command.keys(call).collect::<Vec<_>>()).filter(|keys| !keys.is_empty());
-            out.strings(keys.ok_or("ERR The command has no key arguments")?.into_iter());
+            out.strings(
+                keys.ok_or("ERR The command has no key arguments")?
+                    .into_iter(),
+            );
         }
         _ => return Err(unknown_subcommand(args)),
     }
@@ -61,24 +78,46 @@ fn write_entry(out: &mut ReplyWriter, (name, arity, access, keys): CommandEntry)
         KeySpec::Counted => ([0, 0, 0], true),
         KeySpec::OneAndCounted => ([1, 1, 1], true),
     };
-    let access = access.map(|access| if access == Access::Read { "readonly" } else { "write" });
-    let flags: Vec<_> = access.into_iter().chain(is_movable.then_some("movablekeys")).collect();
+    let access = access.map(|access| {
+        if access == Access::Read {
+            "readonly"
+        } else {
+            "write"
+        }
+    });
+    let flags: Vec<_> = access
+        .into_iter()
+        .chain(is_movable.then_some("movablekeys"))
+        .collect();
     out.array(10);
     out.bulk(name);
     out.integer(arity.into());
     out.set(flags.len());
     flags.iter().for_each(|flag| out.status(flag));
-    positions.into_iter().for_each(|position| out.integer(position));
+    positions
+        .into_iter()
+        .for_each(|position| out.integer(position));
     // The ACL categories, tips, key specifications and subcommands.
     (0..4).for_each(|_| out.array(0));
 }
 
-pub(crate) fn config(session: &Session, args: &[&[u8]], out: &mut ReplyWriter) -> Result<(), Refusal> {
+pub(crate) fn config(
+    session: &Session,
+    args: &[&[u8]],
+    out: &mut ReplyWriter,
+) -> Result<(), Refusal> {
     let string_bytes_max = STRING_BYTES_MAX.to_string();
     let mut settings = vec![
         ("appendonly", "yes"),
         ("appendfsync", "always"),
-        ("cluster-enabled", if session.mode() == "cluster" { "yes" } else { "no" }),
+        (
+            "cluster-enabled",
+            if session.mode() == "cluster" {
+                "yes"
+            } else {
+                "no"
+            },
+        ),
         ("databases", "1"),
         ("maxmemory-policy", "noeviction"),
         ("notify-keyspace-events", ""),
@@ -89,20 +128,35 @@ pub(crate) fn config(session: &Session, args: &[&[u8]], out: &mut ReplyWriter) -
     match (&*subcommand(args), &args[2..]) {
         ("get", patterns @ [_, ..]) => {
             let patterns = || {
-                patterns.iter().filter(|it| it.len() <= PATTERN_BYTES_MAX).map(|it| it.to_ascii_lowercase())
+                patterns
+                    .iter()
+                    .filter(|it| it.len() <= PATTERN_BYTES_MAX)
+                    .map(|it| it.to_ascii_lowercase())
             };
-            settings.retain(|(name, _)| patterns().any(|pattern| matches(&pattern, name.as_bytes())));
+            settings
+                .retain(|(name, _)| patterns().any(|pattern| matches(&pattern, name.as_bytes())));
             out.map(settings.len());
-            settings.iter().flat_map(|(name, value)| [name, value]).for_each(|text| out.bulk(text));
+            settings
+                .iter()
+                .flat_map(|(name, value)| [name, value])
+                .for_each(|text| out.bulk(text));
         }
         ("set", pairs @ [_, _, ..]) if pairs.len().is_multiple_of(2) => {
             // Tables have one encoding for each type, so the thresholds between Redis' encodings are ignored.
-            let encodings = [&b"*-max-*list*-*"[..], b"set-max-intset-entries", b"list-compress-depth"];
+            let encodings = [
+                &b"*-max-*list*-*"[..],
+                b"set-max-intset-entries",
+                b"list-compress-depth",
+            ];
             let is_encoding = |name: &[u8]| encodings.iter().any(|pattern| matches(pattern, name));
             let is_unchanged = |pair: &[&[u8]]| {
-                settings.iter().any(|(name, value)| pair == [name.as_bytes(), value.as_bytes()])
+                settings
+                    .iter()
+                    .any(|(name, value)| pair == [name.as_bytes(), value.as_bytes()])
             };
-            if let Some([name, _]) = pairs.chunks(2).find(|pair| !is_encoding(pair[0]) && !is_unchanged(pair))
+            if let Some([name, _]) = pairs
+                .chunks(2)
+                .find(|pair| !is_encoding(pair[0]) && !is_unchanged(pair))
             {
                 let name = shown(name);
                 return Err(format!(
@@ -121,14 +175,35 @@ pub(crate) fn config(session: &Session, args: &[&[u8]], out: &mut ReplyWriter) -
 /// Builds the text of `INFO`. The sizes are those of this broker's regions, and need permission to describe the table.
 pub(crate) async fn info(session: &Session, wanted: &[&[u8]]) -> String {
     let (listener, mode) = (&session.listener, session.mode());
-    let has = |name: &str| wanted.iter().any(|section| section.eq_ignore_ascii_case(name.as_bytes()));
-    let is_wanted =
-        |name: &str| wanted.is_empty() || [name, "all", "default", "everything"].into_iter().any(has);
-    let usage =
-        if is_wanted("memory") || is_wanted("keyspace") { usage(session).await } else { Usage::default() };
-    let (version, uptime) =
-        (env!("CARGO_PKG_VERSION"), listener.broker.clock.monotonic().since(listener.started).as_secs());
-    let Usage { keys, expiring_keys, bytes, quota_bytes, .. } = usage;
+    let has = |name: &str| {
+        wanted
+            .iter()
+            .any(|section| section.eq_ignore_ascii_case(name.as_bytes()))
+    };
+    let is_wanted = |name: &str| {
+        wanted.is_empty() || [name, "all", "default", "everything"].into_iter().any(has)
+    };
+    let usage = if is_wanted("memory") || is_wanted("keyspace") {
+        usage(session).await
+    } else {
+        Usage::default()
+    };
+    let (version, uptime) = (
+        env!("CARGO_PKG_VERSION"),
+        listener
+            .broker
+            .clock
+            .monotonic()
+            .since(listener.started)
+            .as_secs(),
+    );
+    let Usage {
+        keys,
+        expiring_keys,
+        bytes,
+        quota_bytes,
+        ..
+    } = usage;
     let sections = [
         (
             "Server",
@@ -138,15 +213,24 @@ pub(crate) async fn info(session: &Session, wanted: &[&[u8]]) -> String {
         ),
         (
             "Clients",
-            format!("connected_clients:{} blocked_clients:0", listener.connections.load(Ordering::Relaxed)),
+            format!(
+                "connected_clients:{} blocked_clients:0",
+                listener.connections.load(Ordering::Relaxed)
+            ),
         ),
-        ("Memory", format!("used_memory:{bytes} maxmemory:{quota_bytes} maxmemory_policy:noeviction")),
+        (
+            "Memory",
+            format!("used_memory:{bytes} maxmemory:{quota_bytes} maxmemory_policy:noeviction"),
+        ),
         (
             "Persistence",
             "loading:0 aof_enabled:1 rdb_bgsave_in_progress:0 aof_rewrite_in_progress:0".to_owned(),
         ),
         ("Replication", "role:master connected_slaves:0".to_owned()),
-        ("Cluster", format!("cluster_enabled:{}", u8::from(mode == "cluster"))),
+        (
+            "Cluster",
+            format!("cluster_enabled:{}", u8::from(mode == "cluster")),
+        ),
         (
             "Keyspace",
             if keys == 0 {
@@ -157,27 +241,58 @@ pub(crate) async fn info(session: &Session, wanted: &[&[u8]]) -> String {
         ),
     ];
     let section = |(name, fields): &(&str, String)| {
-        fields.split_whitespace().fold(format!("# {name}\r\n"), |mut text, field| {
-            let _ = write!(text, "{field}\r\n");
-            text
-        })
+        fields
+            .split_whitespace()
+            .fold(format!("# {name}\r\n"), |mut text, field| {
+                let _ = write!(text, "{field}\r\n");
+                text
+            })
     };
-    sections.iter().filter(|(name, _)| is_wanted(name)).map(section).collect::<Vec<_>>().join("\r\n")
+    sections
+        .iter()
+        .filter(|(name, _)| is_wanted(name))
+        .map(section)
+        .collect::<Vec<_>>()
+        .join("\r\n")
 }
 
 async fn usage(session: &Session) -> Usage {
     let (broker, name) = (&session.listener.broker, session.listener.table_name());
-    let may_describe = broker.admission.may(&session.context, Operation::Describe, Resource::topic(name));
-    let Some(table) = session.existing_table().filter(|_| may_describe) else { return Usage::default() };
-    let nodes = if table.is_sharded { Some(session.listener.directory.nodes().await) } else { None };
-    let partitions = table.map.regions().iter().map(|region| table.partition(region.partition));
-    let own =
-        partitions.filter(|partition| nodes.as_ref().is_none_or(|nodes| nodes.is_own(broker, partition)));
-    let asked: Vec<_> =
-        own.map(|partition| broker.tables.region_usage(partition, broker.clock.after(INFO_WAIT))).collect();
+    let may_describe =
+        broker
+            .admission
+            .may(&session.context, Operation::Describe, Resource::topic(name));
+    let Some(table) = session.existing_table().filter(|_| may_describe) else {
+        return Usage::default();
+    };
+    let nodes = if table.is_sharded {
+        Some(session.listener.directory.nodes().await)
+    } else {
+        None
+    };
+    let partitions = table
+        .map
+        .regions()
+        .iter()
+        .map(|region| table.partition(region.partition));
+    let own = partitions.filter(|partition| {
+        nodes
+            .as_ref()
+            .is_none_or(|nodes| nodes.is_own(broker, partition))
+    });
+    let asked: Vec<_> = own
+        .map(|partition| {
+            broker
+                .tables
+                .region_usage(partition, broker.clock.after(INFO_WAIT))
+        })
+        .collect();
     let quota_bytes = quota_bytes(&table.topic.configs).saturating_mul(asked.len() as u64);
     join_all(asked).await.into_iter().flatten().fold(
-        Usage { quota_bytes, ..Usage::default() },
+        Usage {
+            quota_bytes,
+            ..Usage::default()
+        },
         |sum, usage| Usage {
             keys: sum.keys + usage.keys,
             expiring_keys: sum.expiring_keys + usage.expiring_keys,

@@ -38,9 +38,16 @@ struct RedisListener {
 pub async fn serve(mut incoming: Incoming, broker: Arc<Broker>, policy: ListenerSecurity) {
     let (stop, started) = (broker.stop.clone(), broker.clock.monotonic());
     let (directory, connections) = (Directory::new(&broker), AtomicUsize::new(0));
-    let listener = Arc::new(RedisListener { broker, policy, directory, started, connections });
+    let listener = Arc::new(RedisListener {
+        broker,
+        policy,
+        directory,
+        started,
+        connections,
+    });
     // Until the metadata is current, clients wait in the socket's backlog.
-    stop.run_until_cancelled(listener.broker.view.current()).await;
+    stop.run_until_cancelled(listener.broker.view.current())
+        .await;
     let (mut tasks, mut last_id) = (JoinSet::new(), 0);
     loop {
         listener.connections.store(tasks.len(), Ordering::Relaxed);

@@ -42,7 +42,9 @@ pub(crate) const LOCAL_COMMANDS: [LocalCommand; 22] = [
 ];
 
 pub(crate) fn find(name: &[u8]) -> Option<LocalCommand> {
-    LOCAL_COMMANDS.into_iter().find(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()))
+    LOCAL_COMMANDS
+        .into_iter()
+        .find(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()))
 }
 
 impl Session {
@@ -56,9 +58,10 @@ impl Session {
         if !has_arity(arity, args.len()) {
             return Ok(Err(wrong_arity(name)));
         }
-        if let (Err(refusal), false) =
-            (self.check_login(), matches!(name, "auth" | "hello" | "quit" | "reset"))
-        {
+        if let (Err(refusal), false) = (
+            self.check_login(),
+            matches!(name, "auth" | "hello" | "quit" | "reset"),
+        ) {
             return Ok(Err(refusal));
         }
         match name {
@@ -75,7 +78,10 @@ impl Session {
             }
             _ => {
                 // These commands depend on earlier ones, change how those are answered, or have large replies.
-                if matches!(name, "auth" | "hello" | "reset" | "info" | "command" | "cluster") {
+                if matches!(
+                    name,
+                    "auth" | "hello" | "reset" | "info" | "command" | "cluster"
+                ) {
                     self.flush().await?;
                 }
                 let mut out = ReplyWriter::new(self.pipeline.protocol);
@@ -100,7 +106,12 @@ impl Session {
         Ok(())
     }
 
-    async fn answer(&mut self, name: &str, args: &[&[u8]], out: &mut ReplyWriter) -> Result<(), Refusal> {
+    async fn answer(
+        &mut self,
+        name: &str,
+        args: &[&[u8]],
+        out: &mut ReplyWriter,
+    ) -> Result<(), Refusal> {
         match (name, &args[1..]) {
             ("ping", []) => out.status("PONG"),
             ("ping" | "echo", [text]) => out.bulk(text),
@@ -112,7 +123,11 @@ impl Session {
             }
             ("time", _) => {
                 let millis = self.listener.broker.clock.now().wall.get();
-                out.strings([millis / 1000, millis % 1000 * 1000].iter().map(i64::to_string));
+                out.strings(
+                    [millis / 1000, millis % 1000 * 1000]
+                        .iter()
+                        .map(i64::to_string),
+                );
             }
             ("unwatch", _) if !self.transaction.is_open() => {
                 self.transaction = TransactionState::default();
@@ -151,9 +166,15 @@ impl Session {
             ("setname", [name]) => self.set_name(name).map(|()| out.ok())?,
             ("setinfo", [_, _]) | ("no-evict" | "no-touch", [_]) => out.ok(),
             ("info", []) => {
-                let address = self.context.address.map(|address| address.to_string()).unwrap_or_default();
-                let (user, resp) =
-                    (self.context.principal.trim_start_matches("User:"), 2 + u8::from(out.is_resp3()));
+                let address = self
+                    .context
+                    .address
+                    .map(|address| address.to_string())
+                    .unwrap_or_default();
+                let (user, resp) = (
+                    self.context.principal.trim_start_matches("User:"),
+                    2 + u8::from(out.is_resp3()),
+                );
                 let user = user.replace(char::is_whitespace, "_");
                 out.verbatim(&format!(
                     "id={} addr={address} name={name} db=0 user={user} resp={resp}\n",
@@ -168,7 +189,9 @@ impl Session {
 
 /// Returns the first argument in lower case, or an empty string.
 pub(crate) fn subcommand(args: &[&[u8]]) -> String {
-    args.get(1).map(|word| shown(word).to_ascii_lowercase()).unwrap_or_default()
+    args.get(1)
+        .map(|word| shown(word).to_ascii_lowercase())
+        .unwrap_or_default()
 }
 
 pub(crate) fn unknown_subcommand(args: &[&[u8]]) -> Refusal {
@@ -181,7 +204,10 @@ pub(crate) fn unknown_subcommand(args: &[&[u8]]) -> Refusal {
         "FUNCTION" => "FLUSH",
         _ => "none",
     };
-    if supported.split(", ").any(|known| known.eq_ignore_ascii_case(&word)) {
+    if supported
+        .split(", ")
+        .any(|known| known.eq_ignore_ascii_case(&word))
+    {
         return format!("ERR wrong number of arguments for '{command} {word}'");
     }
     format!(

@@ -25,10 +25,23 @@ impl Session {
                  the broker with --redis sasl+tls://HOST:PORT"
                 .into());
         }
-        let [user, password] = [user, password].map(|text| String::from_utf8_lossy(text).into_owned());
-        let evidence = Ok(Evidence::Password { user, password: Secret::new(password) });
-        let request = RequestContext { api: "RedisAuth", ..self.identity.client.clone() };
-        let has_plain = self.listener.broker.security.config.mechanisms.contains(&Mechanism::Plain);
+        let [user, password] =
+            [user, password].map(|text| String::from_utf8_lossy(text).into_owned());
+        let evidence = Ok(Evidence::Password {
+            user,
+            password: Secret::new(password),
+        });
+        let request = RequestContext {
+            api: "RedisAuth",
+            ..self.identity.client.clone()
+        };
+        let has_plain = self
+            .listener
+            .broker
+            .security
+            .config
+            .mechanisms
+            .contains(&Mechanism::Plain);
         let login =
             self.listener.broker.admission.log_in(&request, evidence).await.map_err(|error| match error {
                 // Redis's own text already says this.
@@ -59,7 +72,9 @@ impl Session {
             Some(Some(2)) => Protocol::Resp2,
             Some(Some(3)) => Protocol::Resp3,
             Some(Some(_)) => return Err("NOPROTO unsupported protocol version".into()),
-            Some(None) => return Err("ERR Protocol version is not an integer or out of range".into()),
+            Some(None) => {
+                return Err("ERR Protocol version is not an integer or out of range".into());
+            }
         };
         let (mut options, mut name) = (arguments.get(1..).unwrap_or_default(), None);
         while let [option, rest @ ..] = options {
@@ -72,7 +87,12 @@ impl Session {
                     name = Some(given);
                     rest
                 }
-                _ => return Err(format!("ERR Syntax error in HELLO option '{}'", shown(option))),
+                _ => {
+                    return Err(format!(
+                        "ERR Syntax error in HELLO option '{}'",
+                        shown(option)
+                    ));
+                }
             };
         }
         self.check_login()?;
@@ -80,17 +100,25 @@ impl Session {
         self.pipeline.protocol = protocol;
         let (mut out, mode) = (ReplyWriter::new(protocol), self.mode());
         out.map(7);
-        ["server", "redis", "version", REDIS_VERSION, "proto"].iter().for_each(|text| out.bulk(text));
+        ["server", "redis", "version", REDIS_VERSION, "proto"]
+            .iter()
+            .for_each(|text| out.bulk(text));
         out.integer(2 + i64::from(protocol == Protocol::Resp3));
         out.bulk("id");
         out.integer(self.id.cast_signed());
-        ["mode", mode, "role", "master", "modules"].iter().for_each(|text| out.bulk(text));
+        ["mode", mode, "role", "master", "modules"]
+            .iter()
+            .for_each(|text| out.bulk(text));
         out.array(0);
         Ok(out)
     }
 
     /// Returns the kind of server that the listener appears as.
     pub fn mode(&self) -> &'static str {
-        if self.existing_table().is_some_and(|table| table.is_sharded) { "cluster" } else { "standalone" }
+        if self.existing_table().is_some_and(|table| table.is_sharded) {
+            "cluster"
+        } else {
+            "standalone"
+        }
     }
 }

@@ -34,7 +34,14 @@ pub(crate) fn output(
         }
         timeout(WRITE_TIMEOUT, socket.shutdown()).await?
     };
-    (ReplyQueue { sender, own: Arc::new(Semaphore::new(OWN_REPLY_KIBIBYTES as usize)), shared }, writing)
+    (
+        ReplyQueue {
+            sender,
+            own: Arc::new(Semaphore::new(OWN_REPLY_KIBIBYTES as usize)),
+            shared,
+        },
+        writing,
+    )
 }
 
 impl ReplyQueue {
@@ -46,6 +53,8 @@ impl ReplyQueue {
             memory = Arc::clone(&self.own).acquire_many_owned(kibibytes.min(OWN_REPLY_KIBIBYTES)) => memory,
             memory = Arc::clone(&self.shared).acquire_many_owned(kibibytes) => memory,
         };
-        self.sender.send((replies, memory.or(Err(Closed))?)).or(Err(Closed))
+        self.sender
+            .send((replies, memory.or(Err(Closed))?))
+            .or(Err(Closed))
     }
 }

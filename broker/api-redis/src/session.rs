@@ -76,12 +76,17 @@ impl Session {
 
     /// Adds one command to the pipeline.
     pub async fn handle(&mut self, encoded: &[u8], args: &[&[u8]]) -> Result<(), Closed> {
-        let Some(name) = args.first() else { return Ok(()) };
+        let Some(name) = args.first() else {
+            return Ok(());
+        };
         let handled = if let Some(command) = commands::find(name) {
             self.handle_data(command, encoded, args).await
         } else if let Some(command) = local_commands::find(name) {
             Box::pin(self.handle_local(command, encoded, args)).await?
-        } else if [&b"post"[..], b"host:"].iter().any(|http| name.eq_ignore_ascii_case(http)) {
+        } else if [&b"post"[..], b"host:"]
+            .iter()
+            .any(|http| name.eq_ignore_ascii_case(http))
+        {
             // A web page can make a browser send HTTP to this port, with commands in the body.
             return Err(Closed);
         } else {
@@ -91,7 +96,11 @@ impl Session {
             self.transaction.note_error();
             self.pipeline.push_error(&refusal);
         }
-        if self.pipeline.len() >= PIPELINE_STEPS_MAX { self.flush().await } else { Ok(()) }
+        if self.pipeline.len() >= PIPELINE_STEPS_MAX {
+            self.flush().await
+        } else {
+            Ok(())
+        }
     }
 
     /// Executes the pipeline, and queues its replies.
@@ -125,8 +134,14 @@ impl Session {
             );
         }
         self.batch.concerns_all_keys |= route.concerns_all_keys && table.is_sharded;
-        if let Some(slot) = route.slot.filter(|_| route.needs_leader || !self.reads_anywhere) {
-            self.batch.redirects.check(&self.listener, table, slot).await?;
+        if let Some(slot) = route
+            .slot
+            .filter(|_| route.needs_leader || !self.reads_anywhere)
+        {
+            self.batch
+                .redirects
+                .check(&self.listener, table, slot)
+                .await?;
         }
         Ok(route)
     }
@@ -146,7 +161,8 @@ impl Session {
             let (tables, name) = (&self.listener.broker.tables, self.listener.table_name());
             let mut found = tables.redis_table(name, self.table.as_ref());
             if let Err(OpenError::Topic(_)) = found {
-                let created = Box::pin(tables.create_if_missing(name, TableKind::Redis, None)).await;
+                let created =
+                    Box::pin(tables.create_if_missing(name, TableKind::Redis, None)).await;
                 found = created.and_then(|()| tables.redis_table(name, None));
             }
             (self.table, self.batch.has_table) =
@@ -156,12 +172,24 @@ impl Session {
     }
 
     pub fn require(&self, operation: Operation) -> Result<(), Refusal> {
-        let (api, work) = if operation == Operation::Write { WRITE } else { READ };
+        let (api, work) = if operation == Operation::Write {
+            WRITE
+        } else {
+            READ
+        };
         let (context, table) = (
-            RequestContext { api, work, ..RequestContext::clone(&self.context) },
+            RequestContext {
+                api,
+                work,
+                ..RequestContext::clone(&self.context)
+            },
             self.listener.table_name(),
         );
-        let allowed = self.listener.broker.admission.require(&context, operation, Resource::topic(table));
+        let allowed =
+            self.listener
+                .broker
+                .admission
+                .require(&context, operation, Resource::topic(table));
         allowed.map_err(|Denial(why)| format!("NOPERM {why}"))
     }
 
@@ -172,12 +200,19 @@ impl Session {
                 Some(login) => self.listener.broker.admission.is_login_valid(login),
                 None => !self.identity.needs_login(),
             };
-        self.batch.has_login.then_some(()).ok_or_else(|| "NOAUTH Authentication required.".into())
+        self.batch
+            .has_login
+            .then_some(())
+            .ok_or_else(|| "NOAUTH Authentication required.".into())
     }
 
     /// Returns the table if it exists, without creating it.
     pub fn existing_table(&self) -> Option<Arc<RedisTable>> {
-        self.listener.broker.tables.redis_table(self.listener.table_name(), self.table.as_ref()).ok()
+        self.listener
+            .broker
+            .tables
+            .redis_table(self.listener.table_name(), self.table.as_ref())
+            .ok()
     }
 
     async fn handle_data(
@@ -204,10 +239,18 @@ impl Session {
             if batch.may_write {
                 broker
                     .admission
-                    .throttle(broker.admission.charge(context, QuotaKind::Produce, self.pipeline.bytes()))
+                    .throttle(broker.admission.charge(
+                        context,
+                        QuotaKind::Produce,
+                        self.pipeline.bytes(),
+                    ))
                     .await;
             }
-            admitted = broker.admission.admit_after_throttle(&mut self.context).await.ok();
+            admitted = broker
+                .admission
+                .admit_after_throttle(&mut self.context)
+                .await
+                .ok();
             if admitted.is_none() {
                 self.pipeline.fail(
                     "NOPERM the application that embeds this broker denied the command, so changing ACLs will \
@@ -216,10 +259,16 @@ impl Session {
             }
         }
         // As in Redis Cluster, a command such as `SCAN` covers the slots of the node that receives it.
-        let nodes =
-            if batch.concerns_all_keys { Some(Box::pin(listener.directory.nodes()).await) } else { None };
-        let scope =
-            |partition: &PartitionRecord| nodes.as_ref().is_none_or(|nodes| nodes.is_own(broker, partition));
+        let nodes = if batch.concerns_all_keys {
+            Some(Box::pin(listener.directory.nodes()).await)
+        } else {
+            None
+        };
+        let scope = |partition: &PartitionRecord| {
+            nodes
+                .as_ref()
+                .is_none_or(|nodes| nodes.is_own(broker, partition))
+        };
         let (mut last, mut has_failed) = (None, false);
         loop {
             let mut replies = Vec::new();
@@ -235,15 +284,24 @@ impl Session {
                 let bytes = if admitted.is_some() { replies.len() } else { 0 };
                 broker
                     .admission
-                    .throttle(broker.admission.charge(&self.context, QuotaKind::Fetch, bytes))
+                    .throttle(
+                        broker
+                            .admission
+                            .charge(&self.context, QuotaKind::Fetch, bytes),
+                    )
                     .await;
                 self.output.send(replies).await?;
             }
-            let Some(table) = self.table.as_mut().filter(|_| !self.pipeline.is_empty()) else { break };
-            let advancing = std::pin::pin!(broker.tables.advance(table, &mut self.pipeline, &scope));
+            let Some(table) = self.table.as_mut().filter(|_| !self.pipeline.is_empty()) else {
+                break;
+            };
+            let advancing =
+                std::pin::pin!(broker.tables.advance(table, &mut self.pipeline, &scope));
             broker.admission.metered(&self.context, advancing).await;
         }
-        admitted.filter(|_| has_failed).inspect(|admitted| admitted.count_error());
+        admitted
+            .filter(|_| has_failed)
+            .inspect(|admitted| admitted.count_error());
         Ok(last)
     }
 }
@@ -257,8 +315,15 @@ pub(crate) fn wrong_arity(name: &str) -> Refusal {
 }
 
 fn unknown_command(args: &[&[u8]]) -> Refusal {
-    let first: String = args[1..].iter().take(4).map(|argument| format!("'{}' ", shown(argument))).collect();
-    format!("ERR unknown command '{}', with args beginning with: {first}", shown(args[0]))
+    let first: String = args[1..]
+        .iter()
+        .take(4)
+        .map(|argument| format!("'{}' ", shown(argument)))
+        .collect();
+    format!(
+        "ERR unknown command '{}', with args beginning with: {first}",
+        shown(args[0])
+    )
 }
 
 fn cannot_open(name: &str, error: OpenError) -> Refusal {

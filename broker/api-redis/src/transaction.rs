@@ -34,7 +34,11 @@ impl TransactionState {
     }
 
     pub fn bytes(&self) -> usize {
-        self.watched_bytes + self.queued.as_ref().map_or(0, |queued| queued.encoded.len())
+        self.watched_bytes
+            + self
+                .queued
+                .as_ref()
+                .map_or(0, |queued| queued.encoded.len())
     }
 
     /// Makes the open transaction fail, because one of its commands was rejected.
@@ -48,21 +52,31 @@ impl TransactionState {
 impl Session {
     pub fn begin_transaction(&mut self) {
         if self.transaction.is_open() {
-            return self.pipeline.push_error("ERR MULTI calls can not be nested");
+            return self
+                .pipeline
+                .push_error("ERR MULTI calls can not be nested");
         }
         self.transaction.queued = Some(QueuedCommands::default());
         self.pipeline.push_reply(OK);
     }
 
     pub fn discard_transaction(&mut self) -> Result<(), Refusal> {
-        self.transaction.queued.as_ref().ok_or("ERR DISCARD without MULTI")?;
+        self.transaction
+            .queued
+            .as_ref()
+            .ok_or("ERR DISCARD without MULTI")?;
         self.transaction = TransactionState::default();
         self.pipeline.push_reply(OK);
         Ok(())
     }
 
     /// Adds a command to the open transaction. `access` is `None` if the command touches no data.
-    pub fn queue(&mut self, encoded: &[u8], route: Route, access: Option<Access>) -> Result<(), Refusal> {
+    pub fn queue(
+        &mut self,
+        encoded: &[u8],
+        route: Route,
+        access: Option<Access>,
+    ) -> Result<(), Refusal> {
         self.check_size(encoded.len())?;
         let queued = self.transaction.queued.get_or_insert_default();
         if !queued.has_error {
@@ -82,21 +96,46 @@ impl Session {
     }
 
     pub async fn execute_transaction(&mut self) -> Result<(), Refusal> {
-        let queued = self.transaction.queued.take().ok_or("ERR EXEC without MULTI")?;
-        let TransactionState { watched, watched_route, .. } = std::mem::take(&mut self.transaction);
+        let queued = self
+            .transaction
+            .queued
+            .take()
+            .ok_or("ERR EXEC without MULTI")?;
+        let TransactionState {
+            watched,
+            watched_route,
+            ..
+        } = std::mem::take(&mut self.transaction);
         if queued.has_error {
             return Err("EXECABORT Transaction discarded because of previous errors.".into());
         }
-        let route = queued.route.join(watched_route).filter(|_| !queued.crosses_slots).ok_or(CROSS_SLOT)?;
+        let route = queued
+            .route
+            .join(watched_route)
+            .filter(|_| !queued.crosses_slots)
+            .ok_or(CROSS_SLOT)?;
         // The permissions may have changed since the commands were queued.
-        self.authorize(queued.access.unwrap_or(Access::Read)).await?;
-        self.pipeline.push(route, &[&transaction_start(&watched), &queued.encoded, TRANSACTION_END]);
+        self.authorize(queued.access.unwrap_or(Access::Read))
+            .await?;
+        self.pipeline.push(
+            route,
+            &[
+                &transaction_start(&watched),
+                &queued.encoded,
+                TRANSACTION_END,
+            ],
+        );
         Ok(())
     }
 
-    pub async fn watch(&mut self, encoded: &[u8], args: &[&[u8]]) -> Result<Result<(), Refusal>, Closed> {
+    pub async fn watch(
+        &mut self,
+        encoded: &[u8],
+        args: &[&[u8]],
+    ) -> Result<Result<(), Refusal>, Closed> {
         if self.transaction.is_open() {
-            self.pipeline.push_error("ERR WATCH inside MULTI is not allowed");
+            self.pipeline
+                .push_error("ERR WATCH inside MULTI is not allowed");
             return Ok(Ok(()));
         }
         let bytes = encoded.len() + args.len() * WATCH_OVERHEAD_BYTES;
@@ -106,7 +145,10 @@ impl Session {
             Ok(self
                 .transaction
                 .watched_route
-                .join(Route { needs_leader: true, ..route })
+                .join(Route {
+                    needs_leader: true,
+                    ..route
+                })
                 .ok_or(CROSS_SLOT)?)
         });
         let route = match route {
@@ -118,22 +160,32 @@ impl Session {
             Some(RedisReply::Array(stamps)) => stamps,
             _ => Vec::new(),
         };
-        self.pipeline.push_reply(if stamps.is_empty() { reply } else { OK.into() });
+        self.pipeline
+            .push_reply(if stamps.is_empty() { reply } else { OK.into() });
         // After a failed `WATCH`, the keys get empty stamps, so a client that has pipelined its `EXEC` is still safe.
-        let stamps =
-            stamps.into_iter().map(|it| if let RedisReply::Bytes(stamp) = it { stamp } else { Vec::new() });
+        let stamps = stamps.into_iter().map(|it| {
+            if let RedisReply::Bytes(stamp) = it {
+                stamp
+            } else {
+                Vec::new()
+            }
+        });
         let state = &mut self.transaction;
         state.watched.extend(
-            args[1..].iter().map(|key| key.to_vec()).zip(stamps.chain(std::iter::repeat(Vec::new()))),
+            args[1..]
+                .iter()
+                .map(|key| key.to_vec())
+                .zip(stamps.chain(std::iter::repeat(Vec::new()))),
         );
         (state.watched_bytes, state.watched_route) = (state.watched_bytes + bytes, route);
         Ok(Ok(()))
     }
 
     fn check_size(&self, more: usize) -> Result<(), Refusal> {
-        let error =
-            "ERR a transaction may have at most 8 MiB of commands and watched keys. Use several transactions";
-        (self.transaction.bytes() + more <= COMMAND_BYTES_MAX).then_some(()).ok_or_else(|| error.into())
+        let error = "ERR a transaction may have at most 8 MiB of commands and watched keys. Use several transactions";
+        (self.transaction.bytes() + more <= COMMAND_BYTES_MAX)
+            .then_some(())
+            .ok_or_else(|| error.into())
     }
 }
 

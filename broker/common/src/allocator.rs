@@ -17,12 +17,17 @@ static TRIMS: AtomicU32 = AtomicU32::new(0);
 /// Also turns off glibc's fast bins. Every allocation of 1 KiB or more, such as a batch, would first merge all of them.
 pub fn keep_large_buffers() {
     #[cfg(target_env = "gnu")]
-    for (option, bytes) in
-        [(libc::M_MMAP_THRESHOLD, 4 << 20), (libc::M_TRIM_THRESHOLD, 8 << 20), (libc::M_MXFAST, 0)]
-    {
+    for (option, bytes) in [
+        (libc::M_MMAP_THRESHOLD, 4 << 20),
+        (libc::M_TRIM_THRESHOLD, 8 << 20),
+        (libc::M_MXFAST, 0),
+    ] {
         // SAFETY: `mallopt` stores a number in the allocator's state, which no other thread uses yet: `main` calls this first.
         let stored = unsafe { libc::mallopt(option, bytes) };
-        debug_assert_eq!(stored, 1, "mallopt rejected the value {bytes} for option {option}");
+        debug_assert_eq!(
+            stored, 1,
+            "mallopt rejected the value {bytes} for option {option}"
+        );
     }
 }
 
@@ -46,6 +51,8 @@ pub fn trim_thread_arena() {
     thread_local!(static SEEN: Cell<u32> = const { Cell::new(0) });
     let trims = TRIMS.load(Ordering::Relaxed);
     if SEEN.replace(trims) != trims {
-        drop(std::hint::black_box([(); 6].map(|()| Vec::<u8>::with_capacity(3 << 20))));
+        drop(std::hint::black_box(
+            [(); 6].map(|()| Vec::<u8>::with_capacity(3 << 20)),
+        ));
     }
 }

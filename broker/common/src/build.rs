@@ -25,6 +25,9 @@ impl Build {
     /// Returns the registered build, or else the package version with an unknown commit.
     #[must_use]
     pub fn current() -> Self {
-        REGISTERED.get().copied().unwrap_or(Self { version: env!("CARGO_PKG_VERSION"), commit: "unknown" })
+        REGISTERED.get().copied().unwrap_or(Self {
+            version: env!("CARGO_PKG_VERSION"),
+            commit: "unknown",
+        })
     }
 }

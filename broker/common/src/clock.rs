@@ -26,7 +26,10 @@ impl Clock {
     #[must_use]
     pub fn start() -> Self {
         // The leak happens once per process.
-        let clock = Self { started: micros_since_boot(), ahead: Box::leak(Box::default()) };
+        let clock = Self {
+            started: micros_since_boot(),
+            ahead: Box::leak(Box::default()),
+        };
         clock.sync_to_system(0);
         clock
     }
@@ -36,20 +39,29 @@ impl Clock {
     pub fn now(&self) -> Now {
         let monotonic = self.monotonic();
         let ahead = self.ahead.load(Ordering::Relaxed);
-        Now { monotonic, wall: Timestamp(micros(monotonic).saturating_add(ahead).max(0) / 1000) }
+        Now {
+            monotonic,
+            wall: Timestamp(micros(monotonic).saturating_add(ahead).max(0) / 1000),
+        }
     }
 
     /// Returns the monotonic time and the system's uncorrected wall time, for the clock skew check.
     #[must_use]
     pub fn system_now(&self) -> Now {
-        Now { monotonic: self.monotonic(), wall: Self::wall() }
+        Now {
+            monotonic: self.monotonic(),
+            wall: Self::wall(),
+        }
     }
 
     /// Makes the wall time that this clock returns match the system clock again. If the system clock is known to be
     /// `ahead_of_right` milliseconds fast, that error is subtracted.
     pub fn sync_to_system(&self, ahead_of_right: i64) {
         let ahead = Self::wall_micros().saturating_sub(micros(self.monotonic()));
-        self.ahead.store(ahead.saturating_sub(ahead_of_right.saturating_mul(1000)), Ordering::Relaxed);
+        self.ahead.store(
+            ahead.saturating_sub(ahead_of_right.saturating_mul(1000)),
+            Ordering::Relaxed,
+        );
     }
 
     /// Reads the monotonic clock.
@@ -83,10 +95,15 @@ impl Clock {
         Timestamp(Self::wall_micros() / 1000)
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is the place that reads the clock")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "this is the place that reads the clock"
+    )]
     fn wall_micros() -> i64 {
         // A time before 1970 means that the clock was never set. Records are then dated 1970, and nothing breaks.
-        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
+        let since_epoch = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or(Duration::ZERO);
         i64::try_from(since_epoch.as_micros()).unwrap_or(i64::MAX)
     }
 }
@@ -99,9 +116,13 @@ fn micros(time: Monotonic) -> i64 {
 /// several times.
 fn micros_since_boot() -> u64 {
     let time = clock_gettime(ClockId::Boottime);
-    let (seconds, nanos) =
-        (u64::try_from(time.tv_sec).unwrap_or(0), u32::try_from(time.tv_nsec).unwrap_or(0));
-    seconds.saturating_mul(1_000_000).saturating_add(u64::from(nanos / 1000))
+    let (seconds, nanos) = (
+        u64::try_from(time.tv_sec).unwrap_or(0),
+        u32::try_from(time.tv_nsec).unwrap_or(0),
+    );
+    seconds
+        .saturating_mul(1_000_000)
+        .saturating_add(u64::from(nanos / 1000))
 }
 
 #[cfg(test)]

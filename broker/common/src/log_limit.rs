@@ -25,12 +25,20 @@ struct Recent {
 
 impl LogLimit {
     pub fn new(per_second: u32) -> Self {
-        Self { lines: per_second, period: Duration::from_secs(1), state: Mutex::default() }
+        Self {
+            lines: per_second,
+            period: Duration::from_secs(1),
+            state: Mutex::default(),
+        }
     }
 
     /// Creates a limit of one line per `period`.
     pub fn once_in(period: Duration) -> Self {
-        Self { lines: 1, period, state: Mutex::default() }
+        Self {
+            lines: 1,
+            period,
+            state: Mutex::default(),
+        }
     }
 
     /// Returns `None` if the log line must be suppressed. Otherwise returns how many lines were suppressed since the
@@ -60,12 +68,18 @@ pub struct KeyedLogLimit {
 
 impl KeyedLogLimit {
     pub const fn new(period: Duration) -> Self {
-        Self { period, last_logged: Mutex::new(BTreeMap::new()) }
+        Self {
+            period,
+            last_logged: Mutex::new(BTreeMap::new()),
+        }
     }
 
     /// Returns whether a line about `name` may be logged now.
     pub fn admit(&self, name: &str, now: Monotonic) -> bool {
-        let mut told = self.last_logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = self
+            .last_logged
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         told.retain(|_, since| now < *since + self.period);
         if told.contains_key(name) || told.len() == NAMES_MAX {
             return false;
@@ -102,7 +116,11 @@ mod tests {
         assert_eq!(limit.admit(at(5)), Some(0));
         assert_eq!(limit.admit(at(900)), None);
         assert_eq!(limit.admit(at(1004)), None);
-        assert_eq!(limit.admit(at(1005)), Some(2), "the next period reports both");
+        assert_eq!(
+            limit.admit(at(1005)),
+            Some(2),
+            "the next period reports both"
+        );
         assert_eq!(limit.admit(at(1005)), Some(0));
         assert_eq!(limit.admit(at(1900)), None);
         assert_eq!(limit.admit(at(9000)), Some(1));

@@ -28,20 +28,30 @@ impl TopicConfigDefaults {
             ("retention.bytes", self.retention_bytes),
             ("max.message.bytes", self.message_bytes_max),
         ];
-        all.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.to_string())))
+        all.into_iter()
+            .filter_map(|(name, value)| Some((name.to_owned(), value?.to_string())))
     }
 }
 
 impl Reader<'_> {
     pub(crate) fn topic_config_defaults(&self) -> Result<TopicConfigDefaults, ConfigError> {
-        let bytes = |text: &str| if text == "-1" { Some(-1) } else { i64::try_from(super::size(text)?).ok() };
+        let bytes = |text: &str| {
+            if text == "-1" {
+                Some(-1)
+            } else {
+                i64::try_from(super::size(text)?).ok()
+            }
+        };
         Ok(TopicConfigDefaults {
             retention_ms: self.optional(
                 "default-retention-ms",
                 "milliseconds, a duration such as 7d, or -1 for no limit",
                 |text| {
                     let with_unit = || super::units::millis(text)?.try_into().ok();
-                    text.parse().ok().or_else(with_unit).filter(|ms: &i64| *ms >= -1)
+                    text.parse()
+                        .ok()
+                        .or_else(with_unit)
+                        .filter(|ms: &i64| *ms >= -1)
                 },
             )?,
             retention_bytes: self.optional(
@@ -66,21 +76,38 @@ impl Reader<'_> {
         let retention_minutes: u64 = self.number("offsets-retention-minutes", 1, INT_MAX)?;
         let groups = GroupsConfig {
             members_max: self.number("group-max-size", 1, MEMBERS_MAX as u64)?,
-            initial_rebalance_delay: self.duration("group-initial-rebalance-delay-ms", 0, 300_000)?,
+            initial_rebalance_delay: self.duration(
+                "group-initial-rebalance-delay-ms",
+                0,
+                300_000,
+            )?,
             session_timeout_min: self.duration("group-min-session-timeout-ms", 1, 1_800_000)?,
             session_timeout_max: self.duration("group-max-session-timeout-ms", 1, INT_MAX)?,
-            consumer_session_timeout: self.duration("group-consumer-session-timeout-ms", 100, 600_000)?,
-            consumer_heartbeat_interval: self.duration("group-consumer-heartbeat-interval-ms", 10, 60_000)?,
+            consumer_session_timeout: self.duration(
+                "group-consumer-session-timeout-ms",
+                100,
+                600_000,
+            )?,
+            consumer_heartbeat_interval: self.duration(
+                "group-consumer-heartbeat-interval-ms",
+                10,
+                60_000,
+            )?,
             migration: self.required(
                 "group-consumer-migration-policy",
                 "bidirectional, upgrade, downgrade or disabled",
                 |text| {
                     let mut all = MigrationPolicy::ALL.into_iter();
-                    all.find(|(name, _)| text.eq_ignore_ascii_case(name)).map(|(_, policy)| policy)
+                    all.find(|(name, _)| text.eq_ignore_ascii_case(name))
+                        .map(|(_, policy)| policy)
                 },
             )?,
             offsets_retention: Duration::from_secs(retention_minutes * 60),
-            offsets_check_interval: self.duration("offsets-retention-check-interval-ms", 100, INT_MAX)?,
+            offsets_check_interval: self.duration(
+                "offsets-retention-check-interval-ms",
+                100,
+                INT_MAX,
+            )?,
             offset_metadata_bytes_max: self.number(
                 "offset-metadata-max-bytes",
                 0,
@@ -91,7 +118,8 @@ impl Reader<'_> {
         };
         if groups.consumer_session_timeout < groups.consumer_heartbeat_interval * 2 {
             let least = groups.consumer_heartbeat_interval.as_millis() * 2;
-            let expected = format!("at least {least}, which is twice --group-consumer-heartbeat-interval-ms");
+            let expected =
+                format!("at least {least}, which is twice --group-consumer-heartbeat-interval-ms");
             return Err(self.invalid("group-consumer-session-timeout-ms", &expected));
         }
         if groups.session_timeout_max < groups.session_timeout_min {

@@ -40,7 +40,10 @@ impl Key {
 
     /// Returns the key whose name is most similar to `name`, for error messages.
     pub fn nearest(name: &str) -> Option<&'static str> {
-        nearest(&name.replace('_', "-").to_lowercase(), KEYS.iter().map(|key| key.name))
+        nearest(
+            &name.replace('_', "-").to_lowercase(),
+            KEYS.iter().map(|key| key.name),
+        )
     }
 }
 
@@ -64,15 +67,25 @@ const OTHER_VARIABLES: [&str; 14] = [
 
 /// Returns the unknown `RAFTLINE_*` variables among `names`, each with the most similar known variable.
 pub fn unknown_variables(names: impl IntoIterator<Item = String>) -> Vec<(String, Option<String>)> {
-    let known: Vec<String> =
-        KEYS.iter().map(Key::variable).chain(OTHER_VARIABLES.map(str::to_owned)).collect();
+    let known: Vec<String> = KEYS
+        .iter()
+        .map(Key::variable)
+        .chain(OTHER_VARIABLES.map(str::to_owned))
+        .collect();
     let unknown = |name: &String| name.starts_with(PREFIX) && !known.contains(name);
     let with_nearest = |name: String| {
         let own_part = |name: &str| name.trim_start_matches(PREFIX).to_owned();
-        let best = nearest(&own_part(&name.to_uppercase()), known.iter().map(|known| &known[PREFIX.len()..]));
+        let best = nearest(
+            &own_part(&name.to_uppercase()),
+            known.iter().map(|known| &known[PREFIX.len()..]),
+        );
         (name, best.map(|best| format!("{PREFIX}{best}")))
     };
-    names.into_iter().filter(unknown).map(with_nearest).collect()
+    names
+        .into_iter()
+        .filter(unknown)
+        .map(with_nearest)
+        .collect()
 }
 
 /// The prefix of all of Raftline's environment variables.
@@ -80,16 +93,37 @@ const PREFIX: &str = "RAFTLINE_";
 
 /// Returns the name with the smallest edit distance to `spelled`, if at most a third of the letters differ.
 fn nearest<'a>(spelled: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let (changes, best) = names.map(|name| (strsim::levenshtein(name, spelled), name)).min()?;
+    let (changes, best) = names
+        .map(|name| (strsim::levenshtein(name, spelled), name))
+        .min()?;
     (changes <= (spelled.chars().count() / 3).max(1)).then_some(best)
 }
 
-const fn one(name: &'static str, value: &'static str, default: &'static str, help: &'static str) -> Key {
-    Key { name, value, default: Some(default), dev_default: None, arity: Arity::One, help }
+const fn one(
+    name: &'static str,
+    value: &'static str,
+    default: &'static str,
+    help: &'static str,
+) -> Key {
+    Key {
+        name,
+        value,
+        default: Some(default),
+        dev_default: None,
+        arity: Arity::One,
+        help,
+    }
 }
 
 const fn unset(name: &'static str, value: &'static str, help: &'static str) -> Key {
-    Key { name, value, default: None, dev_default: None, arity: Arity::One, help }
+    Key {
+        name,
+        value,
+        default: None,
+        dev_default: None,
+        arity: Arity::One,
+        help,
+    }
 }
 
 /// Every key, in the order of the help.
@@ -102,8 +136,19 @@ pub const KEYS: &[Key] = &[
         arity: Arity::Switch,
         help: "Run a single development broker: broker 1 of cluster \"dev\", with topics created on first use",
     },
-    Key { dev_default: Some("1"), ..unset("node-id", "ID", "Permanent id of this broker, starting at 1") },
-    unset("node-id-file", "FILE", "Read the node id from this file, unless --node-id is set"),
+    Key {
+        dev_default: Some("1"),
+        ..unset(
+            "node-id",
+            "ID",
+            "Permanent id of this broker, starting at 1",
+        )
+    },
+    unset(
+        "node-id-file",
+        "FILE",
+        "Read the node id from this file, unless --node-id is set",
+    ),
     unset(
         "hostname-pattern",
         "PATTERN",
@@ -119,11 +164,19 @@ pub const KEYS: &[Key] = &[
     ),
     Key {
         dev_default: Some("dev"),
-        ..unset("cluster", "NAME", "Cluster name; must be the same on all brokers")
+        ..unset(
+            "cluster",
+            "NAME",
+            "Cluster name; must be the same on all brokers",
+        )
     },
     Key {
         dev_default: Some("raftline-dev"),
-        ..unset("data-dir", "DIR", "Data directory; initialized on first use")
+        ..unset(
+            "data-dir",
+            "DIR",
+            "Data directory; initialized on first use",
+        )
     },
     Key {
         name: "adopt-copy",
@@ -239,7 +292,11 @@ pub const KEYS: &[Key] = &[
         "Rack or zone of this broker. Replicas are spread across racks, and consumers can fetch from their \
          own rack",
     ),
-    unset("rack-file", "FILE", "Read the rack from this file, unless --rack is set"),
+    unset(
+        "rack-file",
+        "FILE",
+        "Read the rack from this file, unless --rack is set",
+    ),
     Key {
         name: "peer",
         value: "ID=HOST:PORT",
@@ -285,20 +342,37 @@ pub const KEYS: &[Key] = &[
             "Create a topic automatically when a client first uses it",
         )
     },
-    one("default-partitions", "N", "3", "Default number of partitions for new topics"),
+    one(
+        "default-partitions",
+        "N",
+        "3",
+        "Default number of partitions for new topics",
+    ),
     unset(
         "default-replication",
         "N",
         "Default replication factor for new topics [default: 3, or all brokers if fewer]",
     ),
-    unset("default-segment-bytes", "SIZE", "Default segment size for new topics [default: 64MiB]"),
+    unset(
+        "default-segment-bytes",
+        "SIZE",
+        "Default segment size for new topics [default: 64MiB]",
+    ),
     unset(
         "default-retention-ms",
         "MS",
         "Default retention.ms for new topics; -1 means no limit [default: 7 days]",
     ),
-    unset("default-retention-bytes", "SIZE", "Default retention.bytes for new topics [default: no limit]"),
-    unset("default-max-message-bytes", "SIZE", "Default max.message.bytes for new topics [default: 1048588]"),
+    unset(
+        "default-retention-bytes",
+        "SIZE",
+        "Default retention.bytes for new topics [default: no limit]",
+    ),
+    unset(
+        "default-max-message-bytes",
+        "SIZE",
+        "Default max.message.bytes for new topics [default: 1048588]",
+    ),
     one(
         "metrics-series-max",
         "N",
@@ -306,7 +380,12 @@ pub const KEYS: &[Key] = &[
         "At most N topics and N consumer groups get their own metric series; the rest are summed in one series \
          labelled `(others)`",
     ),
-    one("trace-every", "N", "0", "Trace one in every N requests, up to 100 per second; 0 disables tracing"),
+    one(
+        "trace-every",
+        "N",
+        "0",
+        "Trace one in every N requests, up to 100 per second; 0 disables tracing",
+    ),
     unset(
         "otlp-endpoint",
         "URL",
@@ -341,7 +420,12 @@ pub const KEYS: &[Key] = &[
         "1800000",
         "Longest session timeout that a group member may request",
     ),
-    one("group-max-size", "N", "1000", "Maximum number of members in a consumer group"),
+    one(
+        "group-max-size",
+        "N",
+        "1000",
+        "Maximum number of members in a consumer group",
+    ),
     one(
         "group-consumer-session-timeout-ms",
         "MS",
@@ -367,7 +451,12 @@ pub const KEYS: &[Key] = &[
         "10080",
         "How long the committed offsets of an empty consumer group are kept",
     ),
-    one("offsets-retention-check-interval-ms", "MS", "600000", "How often expired offsets are deleted"),
+    one(
+        "offsets-retention-check-interval-ms",
+        "MS",
+        "600000",
+        "How often expired offsets are deleted",
+    ),
     one(
         "offset-metadata-max-bytes",
         "N",
@@ -380,9 +469,24 @@ pub const KEYS: &[Key] = &[
         "900000",
         "Longest transaction timeout that a producer may request",
     ),
-    one("transactional-id-expiration-ms", "MS", "604800000", "How long an unused transactional id is kept"),
-    one("alive-interval-ms", "MS", "100", "Interval between broker heartbeats"),
-    one("alive-lapse-ms", "MS", "1000", "Time without a heartbeat after which a broker is considered down"),
+    one(
+        "transactional-id-expiration-ms",
+        "MS",
+        "604800000",
+        "How long an unused transactional id is kept",
+    ),
+    one(
+        "alive-interval-ms",
+        "MS",
+        "100",
+        "Interval between broker heartbeats",
+    ),
+    one(
+        "alive-lapse-ms",
+        "MS",
+        "1000",
+        "Time without a heartbeat after which a broker is considered down",
+    ),
     one(
         "broker-session-timeout-ms",
         "MS",
@@ -407,7 +511,12 @@ pub const KEYS: &[Key] = &[
         "200",
         "How long a leader waits for a follower's response before it resends entries",
     ),
-    one("cleanup-interval-ms", "MS", "30000", "How often partitions look for records to delete or compact"),
+    one(
+        "cleanup-interval-ms",
+        "MS",
+        "30000",
+        "How often partitions look for records to delete or compact",
+    ),
     one(
         "preferred-leader-after-ms",
         "MS",
@@ -451,9 +560,21 @@ pub const KEYS: &[Key] = &[
         "FILE",
         "This broker's certificate chain in PEM format; reloaded when the file changes and on SIGHUP",
     ),
-    unset("tls-key", "FILE", "Private key for --tls-cert; must not be readable by other users"),
-    unset("tls-ca", "FILE", "CA certificates used to verify this cluster's brokers"),
-    unset("tls-client-ca", "FILE", "CA certificates used to verify clients [default: --tls-ca]"),
+    unset(
+        "tls-key",
+        "FILE",
+        "Private key for --tls-cert; must not be readable by other users",
+    ),
+    unset(
+        "tls-ca",
+        "FILE",
+        "CA certificates used to verify this cluster's brokers",
+    ),
+    unset(
+        "tls-client-ca",
+        "FILE",
+        "CA certificates used to verify clients [default: --tls-ca]",
+    ),
     unset(
         "tls-principal-rules",
         "RULES",
@@ -466,7 +587,11 @@ pub const KEYS: &[Key] = &[
         "Whether connections between brokers use mutual TLS [default: required if the --grpc listener \
          requires TLS and --tls-ca is set; otherwise plaintext]",
     ),
-    unset("peer-tls-cert", "FILE", "Certificate presented to other brokers [default: --tls-cert]"),
+    unset(
+        "peer-tls-cert",
+        "FILE",
+        "Certificate presented to other brokers [default: --tls-cert]",
+    ),
     unset(
         "peer-tls-key",
         "FILE",
@@ -501,9 +626,21 @@ pub const KEYS: &[Key] = &[
         "10000",
         "Time limit for a new connection's TLS handshake and authentication",
     ),
-    unset("oauth-jwks", "FILE|URL", "Public keys (JWKS) that are used to verify OAuth bearer tokens"),
-    unset("oauth-jwks-ca", "FILE", "CA certificates used to verify the JWKS URL [default: the system's CAs]"),
-    unset("oauth-issuer", "ISSUER", "Required value of the iss claim in OAuth tokens"),
+    unset(
+        "oauth-jwks",
+        "FILE|URL",
+        "Public keys (JWKS) that are used to verify OAuth bearer tokens",
+    ),
+    unset(
+        "oauth-jwks-ca",
+        "FILE",
+        "CA certificates used to verify the JWKS URL [default: the system's CAs]",
+    ),
+    unset(
+        "oauth-issuer",
+        "ISSUER",
+        "Required value of the iss claim in OAuth tokens",
+    ),
     Key {
         arity: Arity::Many,
         ..unset(
@@ -519,8 +656,18 @@ pub const KEYS: &[Key] = &[
         "aud",
         "OAuth token claim that holds the audience; use client_id for Amazon Cognito",
     ),
-    one("oauth-user-claim", "CLAIM", "sub", "OAuth token claim that holds the user name"),
-    one("oauth-clock-skew-ms", "MS", "30000", "Allowed clock skew between the token issuer and this broker"),
+    one(
+        "oauth-user-claim",
+        "CLAIM",
+        "sub",
+        "OAuth token claim that holds the user name",
+    ),
+    one(
+        "oauth-clock-skew-ms",
+        "MS",
+        "30000",
+        "Allowed clock skew between the token issuer and this broker",
+    ),
     one(
         "acls",
         "off|log|enforce",
@@ -528,7 +675,11 @@ pub const KEYS: &[Key] = &[
         "How to handle a request that no ACL allows: serve it (off), serve and log it (log), or deny it \
          (enforce)",
     ),
-    unset("super-users", "User:NAME;…", "Principals that have all permissions, regardless of ACLs"),
+    unset(
+        "super-users",
+        "User:NAME;…",
+        "Principals that have all permissions, regardless of ACLs",
+    ),
     Key {
         arity: Arity::Switch,
         ..one(

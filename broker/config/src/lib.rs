@@ -189,7 +189,12 @@ pub enum ConfigError {
     },
     /// A well-formed value conflicts with another setting, or with this build.
     #[error("`{key}` = `{value}` (from {origin}) cannot be used: {why}")]
-    Unusable { key: &'static str, value: String, origin: Origin, why: String },
+    Unusable {
+        key: &'static str,
+        value: String,
+        origin: Origin,
+        why: String,
+    },
     /// A required key is not set.
     #[error(
         "`{key}` is not set: give --{key}, set {variable} in the environment, or set `{key}` in the \
@@ -220,11 +225,22 @@ fn parse_with(
     let matches = command("raftlined").try_get_matches_from(args)?;
     let values = sources::gather(&matches, environment)?;
     if let Some(format) = matches.get_one::<String>("print-config") {
-        let listing = if format == "json" { values.document() } else { values.listing() };
-        return Ok(Invocation::Print { listing, refused: resolve(&values, cores).err() });
+        let listing = if format == "json" {
+            values.document()
+        } else {
+            values.listing()
+        };
+        return Ok(Invocation::Print {
+            listing,
+            refused: resolve(&values, cores).err(),
+        });
     }
     let config = Box::new(resolve(&values, cores)?);
-    Ok(if matches.get_flag("check") { Invocation::Check(config) } else { Invocation::Run(config) })
+    Ok(if matches.get_flag("check") {
+        Invocation::Check(config)
+    } else {
+        Invocation::Run(config)
+    })
 }
 
 /// Returns a warning for each `RAFTLINE_*` environment variable that is not a known setting. Without the warning, a
@@ -238,9 +254,14 @@ pub fn unknown_variable_warnings() -> Vec<String> {
                 "the environment sets {name}, which is not a known setting and is ignored: did you mean {nearest}?"
             )
         }
-        None => format!("the environment sets {name}, which is not a known setting and is ignored: unset it"),
+        None => format!(
+            "the environment sets {name}, which is not a known setting and is ignored: unset it"
+        ),
     };
-    keys::unknown_variables(names).into_iter().map(line).collect()
+    keys::unknown_variables(names)
+        .into_iter()
+        .map(line)
+        .collect()
 }
 
 const NO_OTLP: &str = "this raftlined was built without trace export. Remove the option, or rebuild \
@@ -253,16 +274,22 @@ fn cores() -> usize {
 fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
     let reader = Reader { values };
     let dev: bool = reader.required("dev", "true or false", |text| text.parse().ok())?;
-    let adopts_copy: bool = reader.required("adopt-copy", "true or false", |text| text.parse().ok())?;
-    let copies = if adopts_copy { CopyPolicy::Adopted } else { CopyPolicy::Refused };
+    let adopts_copy: bool =
+        reader.required("adopt-copy", "true or false", |text| text.parse().ok())?;
+    let copies = if adopts_copy {
+        CopyPolicy::Adopted
+    } else {
+        CopyPolicy::Refused
+    };
     let node = NodeId(reader.number("node-id", 1, u64::from(u32::MAX))?);
     let name_rule = "1 to 255 letters, digits, dots, underscores or dashes";
     let cluster_name = reader.required("cluster", name_rule, |text| {
         let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
         ((1..=255).contains(&text.len()) && text.chars().all(legal)).then(|| text.to_owned())
     })?;
-    let data_dir =
-        reader.required("data-dir", "a path", |text| (!text.is_empty()).then(|| PathBuf::from(text)))?;
+    let data_dir = reader.required("data-dir", "a path", |text| {
+        (!text.is_empty()).then(|| PathBuf::from(text))
+    })?;
     let (peers, join) = match (reader.peers()?, reader.join()?) {
         (Some(peers), _) if !peers.contains_key(&node) => (None, peers.into_values().collect()),
         configured => configured,
@@ -300,7 +327,8 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
         })?,
         shards: reader.number_or("shards", 1, 256, default_shards)?,
         workers: reader.number("workers", 1, 256)?,
-        auto_create_topics: reader.required("auto-create-topics", "true or false", |t| t.parse().ok())?,
+        auto_create_topics: reader
+            .required("auto-create-topics", "true or false", |t| t.parse().ok())?,
         default_partitions: reader.number("default-partitions", 1, u64::from(PARTITIONS_MAX))?,
         default_replication: reader.optional(
             "default-replication",
@@ -322,7 +350,11 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
                     .map(|_| text.to_owned())
             })
             .map_err(|error| {
-                if cfg!(feature = "otlp") { error } else { reader.unusable("otlp-endpoint", NO_OTLP) }
+                if cfg!(feature = "otlp") {
+                    error
+                } else {
+                    reader.unusable("otlp-endpoint", NO_OTLP)
+                }
             })?,
         values: values.clone(),
         timings: reader.timings()?,
@@ -360,7 +392,9 @@ impl Reader<'_> {
         expected: &str,
         parse: impl Fn(&str) -> Option<T>,
     ) -> Result<Option<T>, ConfigError> {
-        let Some(value) = self.values.get(key) else { return Ok(None) };
+        let Some(value) = self.values.get(key) else {
+            return Ok(None);
+        };
         let text = value.texts.join(",");
         match parse(text.trim()) {
             Some(parsed) => Ok(Some(parsed)),
@@ -374,11 +408,24 @@ impl Reader<'_> {
         expected: &str,
         parse: impl Fn(&str) -> Option<T>,
     ) -> Result<T, ConfigError> {
-        let variable = || keys::Key::find(key).map(keys::Key::variable).unwrap_or_default();
-        self.optional(key, expected, parse)?.ok_or_else(|| ConfigError::Missing { key, variable: variable() })
+        let variable = || {
+            keys::Key::find(key)
+                .map(keys::Key::variable)
+                .unwrap_or_default()
+        };
+        self.optional(key, expected, parse)?
+            .ok_or_else(|| ConfigError::Missing {
+                key,
+                variable: variable(),
+            })
     }
 
-    fn number<T: TryFrom<u64>>(&self, key: &'static str, min: u64, max: u64) -> Result<T, ConfigError> {
+    fn number<T: TryFrom<u64>>(
+        &self,
+        key: &'static str,
+        min: u64,
+        max: u64,
+    ) -> Result<T, ConfigError> {
         let expected = format!("a whole number from {min} to {max}");
         self.required(key, &expected, |text| option_number(key, text, min, max))
     }
@@ -399,8 +446,11 @@ impl Reader<'_> {
     }
 
     fn size(&self, key: &'static str, min: u64, max: u64) -> Result<Option<u64>, ConfigError> {
-        let expected = format!("a size from {min} to {max} bytes, such as 65536, 64KiB, 64MiB or 1GiB");
-        self.optional(key, &expected, |text| size(text).filter(|bytes| (min..=max).contains(bytes)))
+        let expected =
+            format!("a size from {min} to {max} bytes, such as 65536, 64KiB, 64MiB or 1GiB");
+        self.optional(key, &expected, |text| {
+            size(text).filter(|bytes| (min..=max).contains(bytes))
+        })
     }
 
     fn duration(&self, key: &'static str, min: u64, max: u64) -> Result<Duration, ConfigError> {
@@ -433,7 +483,8 @@ impl Reader<'_> {
         }
         if timings.election_timeout_max < timings.election_timeout_min * 3 / 2 {
             let least = timings.election_timeout_min.as_millis() * 3 / 2;
-            let expected = format!("at least {least}, which is 1.5 times --election-timeout-min-ms");
+            let expected =
+                format!("at least {least}, which is 1.5 times --election-timeout-min-ms");
             return Err(self.invalid("election-timeout-max-ms", &expected));
         }
         Ok(timings)
@@ -441,19 +492,27 @@ impl Reader<'_> {
 
     /// Returns the cluster's initial brokers, or `None` if `--peer` is not set.
     fn peers(&self) -> Result<Option<BTreeMap<NodeId, String>>, ConfigError> {
-        let Some(value) = self.values.get("peer") else { return Ok(None) };
+        let Some(value) = self.values.get("peer") else {
+            return Ok(None);
+        };
         let mut peers = BTreeMap::new();
         for text in &value.texts {
-            let (id, address) =
-                peer(text).ok_or_else(|| self.invalid("peer", "ID=HOST:PORT, such as 2=10.0.0.2:9192"))?;
-            if peers.values().any(|other| *other == address) || peers.insert(id, address).is_some() {
-                return Err(self.invalid("peer", "a different id and a different address for each broker"));
+            let (id, address) = peer(text)
+                .ok_or_else(|| self.invalid("peer", "ID=HOST:PORT, such as 2=10.0.0.2:9192"))?;
+            if peers.values().any(|other| *other == address) || peers.insert(id, address).is_some()
+            {
+                return Err(self.invalid(
+                    "peer",
+                    "a different id and a different address for each broker",
+                ));
             }
         }
         if peers.len() > VOTERS_MAX {
             return Err(self.invalid(
                 "peer",
-                &format!("at most {VOTERS_MAX} initial brokers. Add more brokers afterwards with --join"),
+                &format!(
+                    "at most {VOTERS_MAX} initial brokers. Add more brokers afterwards with --join"
+                ),
             ));
         }
         Ok(Some(peers))
@@ -461,7 +520,9 @@ impl Reader<'_> {
 
     /// Returns the addresses given with `--join`.
     fn join(&self) -> Result<Vec<String>, ConfigError> {
-        let Some(value) = self.values.get("join") else { return Ok(Vec::new()) };
+        let Some(value) = self.values.get("join") else {
+            return Ok(Vec::new());
+        };
         if self.values.get("peer").is_some() {
             return Err(self.invalid(
                 "join",
@@ -472,16 +533,25 @@ impl Reader<'_> {
         let address = |text: &String| host_port(text).filter(|address| !address.ends_with(":0"));
         let addresses: Option<Vec<String>> = value.texts.iter().map(address).collect();
         addresses.ok_or_else(|| {
-            self.invalid("join", "HOST:PORT of a broker's gRPC listener, such as 10.0.0.1:9192")
+            self.invalid(
+                "join",
+                "HOST:PORT of a broker's gRPC listener, such as 10.0.0.1:9192",
+            )
         })
     }
 
     /// Returns the gRPC bind address: the explicit setting, else this broker's `--peer` entry, else the default.
-    fn grpc(&self, node: NodeId, peers: &Option<BTreeMap<NodeId, String>>) -> Result<String, ConfigError> {
+    fn grpc(
+        &self,
+        node: NodeId,
+        peers: &Option<BTreeMap<NodeId, String>>,
+    ) -> Result<String, ConfigError> {
         let (_, said) = self.listener("grpc")?.expect("it has a default");
         let own = peers.as_ref().and_then(|peers| peers.get(&node));
-        let by_default =
-            self.values.get("grpc").is_some_and(|v| matches!(v.origin, Origin::Default | Origin::Dev));
+        let by_default = self
+            .values
+            .get("grpc")
+            .is_some_and(|v| matches!(v.origin, Origin::Default | Origin::Dev));
         match own {
             Some(own) if by_default => Ok(own.clone()),
             _ => Ok(said),
@@ -496,7 +566,9 @@ impl Reader<'_> {
         peers: Option<&BTreeMap<NodeId, String>>,
         grpc: &str,
     ) -> Result<(), ConfigError> {
-        let Some(own) = peers.and_then(|peers| peers.get(&node)) else { return Ok(()) };
+        let Some(own) = peers.and_then(|peers| peers.get(&node)) else {
+            return Ok(());
+        };
         match (own.rsplit_once(':'), grpc.rsplit_once(':')) {
             (Some((host, port)), Some((bound, listening)))
                 if host == bound && port != listening && listening != "0" =>
@@ -551,7 +623,9 @@ impl Reader<'_> {
         let value = self.values.get(key);
         ConfigError::Invalid {
             key,
-            value: value.map(|value| security_options::redacted(&value.texts)).unwrap_or_default(),
+            value: value
+                .map(|value| security_options::redacted(&value.texts))
+                .unwrap_or_default(),
             origin: value.map_or(Origin::Default, |value| value.origin.clone()),
             expected: expected.to_owned(),
         }
@@ -571,8 +645,10 @@ fn host_port(text: &str) -> Option<String> {
     let (host, port) = text.rsplit_once(':')?;
     port.parse::<u16>().ok()?;
     let bracketed = host.starts_with('[') && host.ends_with(']') && host.len() > 2;
-    let plain =
-        !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'));
+    let plain = !host.is_empty()
+        && host
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'));
     (bracketed || plain).then(|| text.to_owned())
 }
 

@@ -28,7 +28,12 @@ impl Reader<'_> {
     /// Returns the Kafka listeners in the configured order.
     pub(crate) fn kafka(&self) -> Result<Vec<KafkaListener>, ConfigError> {
         let mut listeners: Vec<KafkaListener> = Vec::new();
-        for ListenerAddress { name, security, address: bind } in self.named("kafka")? {
+        for ListenerAddress {
+            name,
+            security,
+            address: bind,
+        } in self.named("kafka")?
+        {
             let name = name.unwrap_or_else(|| PLAINTEXT.to_owned());
             if listeners.iter().any(|other| other.name == name) {
                 let why = format!(
@@ -37,17 +42,29 @@ impl Reader<'_> {
                 );
                 return Err(self.unusable("kafka", &why));
             }
-            if listeners.iter().any(|other| other.bind == bind && !is_any_port(&bind)) {
-                let why = format!("two listeners have the address {bind}. Give each a different address");
+            if listeners
+                .iter()
+                .any(|other| other.bind == bind && !is_any_port(&bind))
+            {
+                let why =
+                    format!("two listeners have the address {bind}. Give each a different address");
                 return Err(self.unusable("kafka", &why));
             }
-            listeners.push(KafkaListener { name, bind, advertise: None, security });
+            listeners.push(KafkaListener {
+                name,
+                bind,
+                advertise: None,
+                security,
+            });
         }
         if listeners.len() > KAFKA_LISTENERS_MAX {
             return Err(self.invalid("kafka", &format!("at most {KAFKA_LISTENERS_MAX} listeners")));
         }
         self.advertise_kafka(&mut listeners)?;
-        if let Some(wild) = listeners.iter().find(|one| one.advertise.is_none() && is_wildcard(&one.bind)) {
+        if let Some(wild) = listeners
+            .iter()
+            .find(|one| one.advertise.is_none() && is_wildcard(&one.bind))
+        {
             let expected = format!(
                 "a specific address, because clients cannot connect to a wildcard address. To listen on all \
                  interfaces, also set --advertise-kafka {}=HOST:PORT",
@@ -68,14 +85,20 @@ impl Reader<'_> {
         tables: &TablesConfig,
     ) -> Result<(), ConfigError> {
         let mut taken = vec![("grpc", grpc)];
-        let tables = tables.listeners().filter(|(_, it)| !it.is_implied).map(|(key, it)| (key, &*it.bind));
+        let tables = tables
+            .listeners()
+            .filter(|(_, it)| !it.is_implied)
+            .map(|(key, it)| (key, &*it.bind));
         let kafka = kafka.iter().map(|it| ("kafka", &*it.bind));
         for (key, address) in kafka.chain(http.map(|it| ("http", it))).chain(tables) {
-            if let Some((other, at)) = taken.iter().find(|(_, at)| covers(at, address) || covers(address, at))
+            if let Some((other, at)) = taken
+                .iter()
+                .find(|(_, at)| covers(at, address) || covers(address, at))
             {
-                return Err(
-                    self.invalid(key, &format!("an unused port, but the {other} listener already uses {at}"))
-                );
+                return Err(self.invalid(
+                    key,
+                    &format!("an unused port, but the {other} listener already uses {at}"),
+                ));
             }
             taken.push((key, address));
         }
@@ -110,8 +133,10 @@ impl Reader<'_> {
                 }
             };
             if told.insert(name.clone(), address).is_some() {
-                return Err(self
-                    .invalid(KEY, &format!("one advertised address for each listener, but {name} has two")));
+                return Err(self.invalid(
+                    KEY,
+                    &format!("one advertised address for each listener, but {name} has two"),
+                ));
             }
         }
         for listener in &mut *listeners {
@@ -120,7 +145,10 @@ impl Reader<'_> {
         match told.into_keys().next() {
             None => Ok(()),
             Some(unknown) => {
-                let names: Vec<&str> = listeners.iter().map(|listener| listener.name.as_str()).collect();
+                let names: Vec<&str> = listeners
+                    .iter()
+                    .map(|listener| listener.name.as_str())
+                    .collect();
                 let expected = match names.as_slice() {
                     [] => "--kafka to be set too, because without it there is no Kafka listener to advertise"
                         .to_owned(),
@@ -138,7 +166,9 @@ impl Reader<'_> {
 
     /// Parses a key's `[NAME=][SCHEME://]HOST:PORT` values, converting names to upper case.
     fn named(&self, key: &'static str) -> Result<Vec<ListenerAddress>, ConfigError> {
-        self.texts(key).map(|text| named(text).map_err(|expected| self.invalid(key, &expected))).collect()
+        self.texts(key)
+            .map(|text| named(text).map_err(|expected| self.invalid(key, &expected)))
+            .collect()
     }
 }
 
@@ -159,10 +189,13 @@ fn named(text: &str) -> Result<ListenerAddress, String> {
         (1..=64).contains(&name.len()) && name.chars().all(legal)
     };
     if name.is_some_and(|name| !is_legal(name)) {
-        return Err("a listener's name of 1 to 64 letters, digits, dots, underscores or dashes".to_owned());
+        return Err(
+            "a listener's name of 1 to 64 letters, digits, dots, underscores or dashes".to_owned(),
+        );
     }
     let name = name.map(str::to_ascii_uppercase);
-    if let Some(taken @ ("GRPC" | "HTTP" | "BROKERS" | "ETCD-V3" | "REDIS-RESP")) = name.as_deref() {
+    if let Some(taken @ ("GRPC" | "HTTP" | "BROKERS" | "ETCD-V3" | "REDIS-RESP")) = name.as_deref()
+    {
         return Err(format!(
             "a different listener name, because {taken} is reserved for a listener that does not use the Kafka \
              protocol"
@@ -170,7 +203,12 @@ fn named(text: &str) -> Result<ListenerAddress, String> {
     }
     let (security, address) = match rest.split_once("://") {
         // As in Kafka, a name such as SASL_SSL selects the protocol. The operator relies on that protection.
-        None => (name.as_deref().and_then(ListenerSecurity::of_scheme).unwrap_or_default(), rest),
+        None => (
+            name.as_deref()
+                .and_then(ListenerSecurity::of_scheme)
+                .unwrap_or_default(),
+            rest,
+        ),
         Some((scheme, address)) => {
             let expected = || {
                 format!(
@@ -178,12 +216,20 @@ fn named(text: &str) -> Result<ListenerAddress, String> {
                      {scheme}={address}"
                 )
             };
-            (ListenerSecurity::of_scheme(scheme).ok_or_else(expected)?, address)
+            (
+                ListenerSecurity::of_scheme(scheme).ok_or_else(expected)?,
+                address,
+            )
         }
     };
-    let address = host_port(address)
-        .ok_or("[NAME=][SCHEME://]HOST:PORT, such as 127.0.0.1:9092 or OUTSIDE=sasl+tls://10.0.0.1:9093")?;
-    Ok(ListenerAddress { name, security, address })
+    let address = host_port(address).ok_or(
+        "[NAME=][SCHEME://]HOST:PORT, such as 127.0.0.1:9092 or OUTSIDE=sasl+tls://10.0.0.1:9093",
+    )?;
+    Ok(ListenerAddress {
+        name,
+        security,
+        address,
+    })
 }
 
 /// Returns whether a listener bound to `address` prevents another listener from binding `other` on every operating
@@ -191,7 +237,9 @@ fn named(text: &str) -> Result<ListenerAddress, String> {
 fn covers(address: &str, other: &str) -> bool {
     let as_wildcard = match (address.parse::<SocketAddr>(), other.parse::<SocketAddr>()) {
         (Ok(own), Ok(other)) => {
-            own.ip().is_unspecified() && own.is_ipv4() == other.is_ipv4() && own.port() == other.port()
+            own.ip().is_unspecified()
+                && own.is_ipv4() == other.is_ipv4()
+                && own.port() == other.port()
         }
         _ => false,
     };

@@ -25,9 +25,17 @@ use tracing_subscriber::{Layer, Registry, reload};
 pub fn filter(text: &str) -> Option<Targets> {
     let is_level = |part: &str| part.parse::<LevelFilter>().is_ok();
     let parts: Vec<&str> = text.split(',').map(str::trim).collect();
-    let clear = parts.iter().all(|part| is_level(part) || part.contains(['=', ':', '_']));
+    let clear = parts
+        .iter()
+        .all(|part| is_level(part) || part.contains(['=', ':', '_']));
     // Rejoin the trimmed parts, because the library treats a space as part of a module name.
-    parts.join(",").parse().ok().filter(|_| clear).as_ref().map(targets::with_moved_modules)
+    parts
+        .join(",")
+        .parse()
+        .ok()
+        .filter(|_| clear)
+        .as_ref()
+        .map(targets::with_moved_modules)
 }
 
 /// Returns the most verbose level that the filter enables for any module.
@@ -52,7 +60,8 @@ pub fn start(config: &Config) {
         true => filter.with_target(SPAN_TARGET, LevelFilter::INFO),
         false => filter,
     };
-    let filter = filter(&config.log_level).unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO));
+    let filter =
+        filter(&config.log_level).unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO));
     let (filter, handle) = reload::Layer::new(with_spans(filter));
     let lines = tracing_subscriber::fmt::layer()
         .with_timer(SystemTime)
@@ -61,7 +70,9 @@ pub fn start(config: &Config) {
         .log_internal_errors(false)
         .with_target(false);
     let lines = match config.log_format {
-        LogFormat::Text => lines.with_ansi(io::IsTerminal::is_terminal(&io::stderr())).boxed(),
+        LogFormat::Text => lines
+            .with_ansi(io::IsTerminal::is_terminal(&io::stderr()))
+            .boxed(),
         LogFormat::Json => lines.json().flatten_event(true).boxed(),
     };
     let subscriber = Registry::default().with(lines);
@@ -69,7 +80,9 @@ pub fn start(config: &Config) {
     let subscriber = subscriber.with(otlp::layer(config));
     if subscriber.with(filter).try_init().is_ok() {
         // A reload fails only after the subscriber is dropped, and the global one never is.
-        level::install(&config.log_level, move |filter| drop(handle.reload(with_spans(filter))));
+        level::install(&config.log_level, move |filter| {
+            drop(handle.reload(with_spans(filter)))
+        });
     }
 }
 
@@ -116,7 +129,10 @@ mod tests {
         assert!(info_and_more.would_enable("raftline_broker::peer", &tracing::Level::DEBUG));
         assert!(!info_and_more.would_enable("h2", &tracing::Level::DEBUG));
         assert_eq!(max_level(&info_and_more), LevelFilter::DEBUG);
-        assert_eq!(max_level(&filter("warn").expect("a level")), LevelFilter::WARN);
+        assert_eq!(
+            max_level(&filter("warn").expect("a level")),
+            LevelFilter::WARN
+        );
         assert!(filter("inof").is_none());
     }
 }

@@ -16,7 +16,8 @@ pub use jwks_client::is_loopback;
 pub use peer_names::{CertifiedPeer, PeerName};
 pub use peer_tls::{PeerConnector, PeerProtocol};
 pub use policy::{
-    AclMode, ConnectionLimits, ListenerSecurity, OAuthConfig, PeerTls, SecurityConfig, TlsFiles, TlsMode,
+    AclMode, ConnectionLimits, ListenerSecurity, OAuthConfig, PeerTls, SecurityConfig, TlsFiles,
+    TlsMode,
 };
 pub use token_keys::TokenKeys;
 
@@ -39,9 +40,21 @@ impl Security {
     /// Loads the configured certificate and key files. Token keys at a URL are fetched later, so that a broker can
     /// start while the token issuer is down.
     pub fn load(config: SecurityConfig, cluster: &str, node: NodeId) -> Result<Self, FileError> {
-        let certificates = config.tls.clone().map(|files| Certificates::load(files, &config, cluster, node));
-        let token_keys = config.oauth.clone().map(TokenKeys::load).transpose()?.map(Arc::new);
-        Ok(Self { certificates: certificates.transpose()?.map(Arc::new), token_keys, config })
+        let certificates = config
+            .tls
+            .clone()
+            .map(|files| Certificates::load(files, &config, cluster, node));
+        let token_keys = config
+            .oauth
+            .clone()
+            .map(TokenKeys::load)
+            .transpose()?
+            .map(Arc::new);
+        Ok(Self {
+            certificates: certificates.transpose()?.map(Arc::new),
+            token_keys,
+            config,
+        })
     }
 
     /// Spawns tasks that reload the certificates and keys periodically and on SIGHUP. Dropping the result stops them.
@@ -57,13 +70,26 @@ impl Security {
     }
 
     pub fn peer_connector(&self) -> PeerConnector {
-        PeerConnector(self.certificates.clone().filter(|_| self.config.peers != PeerTls::Plaintext))
+        PeerConnector(
+            self.certificates
+                .clone()
+                .filter(|_| self.config.peers != PeerTls::Plaintext),
+        )
     }
 
     /// Returns the problems that will lock out clients or brokers unless an operator fixes them.
     pub fn warnings(&self, now: Timestamp) -> Vec<String> {
-        let certificates = self.certificates.iter().flat_map(|certificates| certificates.warnings(now));
-        certificates.chain(self.token_keys.as_ref().and_then(|keys| keys.reload_error.get())).collect()
+        let certificates = self
+            .certificates
+            .iter()
+            .flat_map(|certificates| certificates.warnings(now));
+        certificates
+            .chain(
+                self.token_keys
+                    .as_ref()
+                    .and_then(|keys| keys.reload_error.get()),
+            )
+            .collect()
     }
 }
 

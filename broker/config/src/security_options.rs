@@ -3,8 +3,8 @@
 
 use super::{ConfigError, KafkaListener, Reader, TablesConfig, host_port, ranged};
 use crate::security::{
-    AclMode, ConnectionLimits, ListenerSecurity, OAuthConfig, PeerName, PeerTls, SecurityConfig, TlsFiles,
-    TlsMode, is_loopback,
+    AclMode, ConnectionLimits, ListenerSecurity, OAuthConfig, PeerName, PeerTls, SecurityConfig,
+    TlsFiles, TlsMode, is_loopback,
 };
 use raftline_security::sasl::Mechanism;
 use raftline_security::tokens::TokenRules;
@@ -19,7 +19,9 @@ impl Reader<'_> {
         let value = self.values.get(key);
         ConfigError::Unusable {
             key,
-            value: value.map(|value| redacted(&value.texts)).unwrap_or_default(),
+            value: value
+                .map(|value| redacted(&value.texts))
+                .unwrap_or_default(),
             origin: value.map_or(crate::Origin::Default, |value| value.origin.clone()),
             why: why.to_owned(),
         }
@@ -52,8 +54,10 @@ impl Reader<'_> {
         tables: &TablesConfig,
         has_peers: bool,
     ) -> Result<SecurityConfig, ConfigError> {
-        let (grpc, http) =
-            (self.listener("grpc")?.unwrap_or_default().0, self.listener("http")?.unwrap_or_default().0);
+        let (grpc, http) = (
+            self.listener("grpc")?.unwrap_or_default().0,
+            self.listener("http")?.unwrap_or_default().0,
+        );
         let listeners: Vec<_> = kafka
             .iter()
             .map(|listener| listener.security)
@@ -69,14 +73,27 @@ impl Reader<'_> {
             ],
         )?;
         let peers = peers
-            .or((grpc.needs_tls() && self.values.get("tls-ca").is_some()).then_some(PeerTls::Required))
+            .or((grpc.needs_tls() && self.values.get("tls-ca").is_some())
+                .then_some(PeerTls::Required))
             .unwrap_or_default();
         let acls = self
-            .choice("acls", [("off", AclMode::Off), ("log", AclMode::Log), ("enforce", AclMode::Enforce)])?
+            .choice(
+                "acls",
+                [
+                    ("off", AclMode::Off),
+                    ("log", AclMode::Log),
+                    ("enforce", AclMode::Enforce),
+                ],
+            )?
             .unwrap_or_default();
         let tells_users_apart = acls != AclMode::Off
-            || listeners.iter().any(|listener| listener.sasl || listener.tls == TlsMode::Mutual);
-        let rules = self.text("tls-principal-rules")?.map(|rules| rules.parse()).transpose();
+            || listeners
+                .iter()
+                .any(|listener| listener.sasl || listener.tls == TlsMode::Mutual);
+        let rules = self
+            .text("tls-principal-rules")?
+            .map(|rules| rules.parse())
+            .transpose();
         let config = SecurityConfig {
             grpc,
             http,
@@ -96,7 +113,9 @@ impl Reader<'_> {
             login_timeout: self.duration("login-timeout-ms", 100, 600_000)?,
             acls,
             super_users: self.super_users()?,
-            allows_without_acl: self.switch("allow-everyone-if-no-acl-found")?.unwrap_or_default(),
+            allows_without_acl: self
+                .switch("allow-everyone-if-no-acl-found")?
+                .unwrap_or_default(),
             identifies_users: tells_users_apart,
             audits: self.switch("audit")?.unwrap_or(tells_users_apart),
             connections: ConnectionLimits {
@@ -107,7 +126,11 @@ impl Reader<'_> {
             insecure_listen: self.switch("insecure-listen")?.unwrap_or_default(),
         };
         if has_peers && peers != PeerTls::Required && !config.accepts_uncertified_peers() {
-            let key = if acls == AclMode::Enforce { "acls" } else { "grpc" };
+            let key = if acls == AclMode::Enforce {
+                "acls"
+            } else {
+                "grpc"
+            };
             return Err(self.unusable(
                 key,
                 "it also needs `--peer-tls required`. Otherwise anyone could bypass authentication by \
@@ -123,7 +146,11 @@ impl Reader<'_> {
         peers: PeerTls,
     ) -> Result<Option<TlsFiles>, ConfigError> {
         let server = self.key_pair("tls-cert", "tls-key")?;
-        if peers == PeerTls::Plaintext && listeners.iter().all(|listener| listener.tls == TlsMode::Off) {
+        if peers == PeerTls::Plaintext
+            && listeners
+                .iter()
+                .all(|listener| listener.tls == TlsMode::Off)
+        {
             let unused = |_| {
                 Err(self.unusable(
                     "tls-cert",
@@ -140,16 +167,30 @@ impl Reader<'_> {
         let authorities = self.path("tls-ca")?;
         let client_authorities = self.path("tls-client-ca")?.or_else(|| authorities.clone());
         if peers != PeerTls::Plaintext && authorities.is_none() {
-            return Err(ConfigError::Needed { key: "tls-ca", by: "peer-tls" });
+            return Err(ConfigError::Needed {
+                key: "tls-ca",
+                by: "peer-tls",
+            });
         }
-        if client_authorities.is_none() && listeners.iter().any(|listener| listener.tls == TlsMode::Mutual) {
+        if client_authorities.is_none()
+            && listeners
+                .iter()
+                .any(|listener| listener.tls == TlsMode::Mutual)
+        {
             return Err(ConfigError::Needed {
                 key: "tls-client-ca",
                 by: "a listener that uses mutual TLS (mtls)",
             });
         }
-        let peer = self.key_pair("peer-tls-cert", "peer-tls-key")?.unwrap_or_else(|| server.clone());
-        Ok(Some(TlsFiles { server, peer, authorities, client_authorities }))
+        let peer = self
+            .key_pair("peer-tls-cert", "peer-tls-key")?
+            .unwrap_or_else(|| server.clone());
+        Ok(Some(TlsFiles {
+            server,
+            peer,
+            authorities,
+            client_authorities,
+        }))
     }
 
     fn key_pair(
@@ -158,8 +199,14 @@ impl Reader<'_> {
         key: &'static str,
     ) -> Result<Option<(PathBuf, PathBuf)>, ConfigError> {
         match (self.path(certificate)?, self.path(key)?) {
-            (Some(_), None) => Err(ConfigError::Needed { key, by: certificate }),
-            (None, Some(_)) => Err(ConfigError::Needed { key: certificate, by: key }),
+            (Some(_), None) => Err(ConfigError::Needed {
+                key,
+                by: certificate,
+            }),
+            (None, Some(_)) => Err(ConfigError::Needed {
+                key: certificate,
+                by: key,
+            }),
             (certificate, key) => Ok(certificate.zip(key)),
         }
     }
@@ -171,7 +218,9 @@ impl Reader<'_> {
         let expected = "a comma-separated list of SCRAM-SHA-512, SCRAM-SHA-256, PLAIN or OAUTHBEARER; \
              OAUTHBEARER requires --oauth-jwks";
         let named = self.optional("sasl-mechanisms", expected, |text| {
-            text.split(',').map(|name| Mechanism::named(name.trim()).filter(is_possible)).collect()
+            text.split(',')
+                .map(|name| Mechanism::named(name.trim()).filter(is_possible))
+                .collect()
         })?;
         Ok(named.unwrap_or_else(|| Mechanism::ALL.into_iter().filter(is_possible).collect()))
     }
@@ -179,9 +228,16 @@ impl Reader<'_> {
     fn oauth(&self) -> Result<Option<OAuthConfig>, ConfigError> {
         let expected = "a file path, or an https:// URL that contains no password \
              (http:// is allowed only for loopback addresses)";
-        let Some(jwks) = self.optional("oauth-jwks", expected, jwks_source)? else { return Ok(None) };
+        let Some(jwks) = self.optional("oauth-jwks", expected, jwks_source)? else {
+            return Ok(None);
+        };
         // Without both the issuer and the audience, a token for another service would be accepted.
-        let needed = |key| self.text(key)?.ok_or(ConfigError::Needed { key, by: "oauth-jwks" });
+        let needed = |key| {
+            self.text(key)?.ok_or(ConfigError::Needed {
+                key,
+                by: "oauth-jwks",
+            })
+        };
         let rules = TokenRules {
             issuer: needed("oauth-issuer")?,
             audiences: needed("oauth-audience")?
@@ -192,7 +248,11 @@ impl Reader<'_> {
             clock_skew: self.duration("oauth-clock-skew-ms", 0, 3_600_000)?,
             user_claim: needed("oauth-user-claim")?,
         };
-        Ok(Some(OAuthConfig { jwks, jwks_authorities: self.path("oauth-jwks-ca")?, rules }))
+        Ok(Some(OAuthConfig {
+            jwks,
+            jwks_authorities: self.path("oauth-jwks-ca")?,
+            rules,
+        }))
     }
 
     /// Reads `--super-users`. The separator is a semicolon, because certificate subjects contain commas.
@@ -205,7 +265,9 @@ impl Reader<'_> {
             "super-users",
             "principals separated by semicolons, such as User:admin;User:CN=ops",
             |text| {
-                text.split(';').map(|one| Some(one.trim()).filter(is_principal).map(str::to_owned)).collect()
+                text.split(';')
+                    .map(|one| Some(one.trim()).filter(is_principal).map(str::to_owned))
+                    .collect()
             },
         );
         Ok(named?.unwrap_or_default())
@@ -221,11 +283,16 @@ impl Reader<'_> {
             let name = name.to_ascii_uppercase();
             let is_known = ["", "GRPC", "HTTP", "ETCD-V3", "REDIS-RESP"].contains(&&*name)
                 || kafka.iter().any(|listener| listener.name == name);
-            is_known.then_some(name).zip(ranged(number, 1, u32::MAX.into()))
+            is_known
+                .then_some(name)
+                .zip(ranged(number, 1, u32::MAX.into()))
         };
         let expected = "a positive number, or LISTENER=NUMBER where LISTENER is GRPC, HTTP, ETCD-V3, REDIS-RESP or \
              the name of a --kafka listener";
-        self.texts(key).map(one).collect::<Option<_>>().ok_or_else(|| self.invalid(key, expected))
+        self.texts(key)
+            .map(one)
+            .collect::<Option<_>>()
+            .ok_or_else(|| self.invalid(key, expected))
     }
 
     /// Returns a key's values, whether they were given separately or joined with commas.
@@ -238,10 +305,17 @@ impl Reader<'_> {
             .map(str::trim)
     }
 
-    fn choice<T: Copy>(&self, key: &'static str, choices: [(&str, T); 3]) -> Result<Option<T>, ConfigError> {
+    fn choice<T: Copy>(
+        &self,
+        key: &'static str,
+        choices: [(&str, T); 3],
+    ) -> Result<Option<T>, ConfigError> {
         let expected = format!("{}, {} or {}", choices[0].0, choices[1].0, choices[2].0);
         self.optional(key, &expected, |text| {
-            choices.iter().find(|(name, _)| *name == text).map(|(_, choice)| *choice)
+            choices
+                .iter()
+                .find(|(name, _)| *name == text)
+                .map(|(_, choice)| *choice)
         })
     }
 
@@ -250,7 +324,9 @@ impl Reader<'_> {
     }
 
     fn text(&self, key: &'static str) -> Result<Option<String>, ConfigError> {
-        self.optional(key, "a non-empty string", |text| (!text.is_empty()).then(|| text.to_owned()))
+        self.optional(key, "a non-empty string", |text| {
+            (!text.is_empty()).then(|| text.to_owned())
+        })
     }
 
     fn path(&self, key: &'static str) -> Result<Option<PathBuf>, ConfigError> {
@@ -268,8 +344,13 @@ fn jwks_source(text: &str) -> Option<String> {
         return Some(text.to_owned());
     }
     let url: hyper::Uri = text.parse().ok()?;
-    url.authority().filter(|server| !server.as_str().contains('@'))?;
-    matches!((url.scheme_str()?, is_loopback(&url)), ("https", _) | ("http", true)).then(|| text.to_owned())
+    url.authority()
+        .filter(|server| !server.as_str().contains('@'))?;
+    matches!(
+        (url.scheme_str()?, is_loopback(&url)),
+        ("https", _) | ("http", true)
+    )
+    .then(|| text.to_owned())
 }
 
 /// Returns a value for display. Hides PEM data given in place of a path, and URLs that may contain secrets.

@@ -64,7 +64,10 @@ impl Values {
     pub fn document(&self) -> String {
         let entries = KEYS.iter().map(|key| {
             let (value, origin) = self.redacted(key).unzip();
-            (key.name, serde_json::json!({ "value": value, "origin": origin }))
+            (
+                key.name,
+                serde_json::json!({ "value": value, "origin": origin }),
+            )
         });
         format!("{}\n", entries.collect::<serde_json::Value>())
     }
@@ -79,7 +82,12 @@ impl Values {
 
     /// Returns a key's value, with secrets hidden, and its origin.
     fn redacted(&self, key: &Key) -> Option<(String, String)> {
-        self.get(key.name).map(|it| (crate::security_options::redacted(&it.texts), it.origin.to_string()))
+        self.get(key.name).map(|it| {
+            (
+                crate::security_options::redacted(&it.texts),
+                it.origin.to_string(),
+            )
+        })
     }
 
     /// Returns one line per key, with its name, value and origin.
@@ -88,7 +96,10 @@ impl Values {
         let width = KEYS.iter().map(|key| key.name.len()).max().unwrap_or(0);
         for key in KEYS {
             let (value, origin) = match self.0.get(key.name) {
-                Some(value) => (crate::security_options::redacted(&value.texts), value.origin.to_string()),
+                Some(value) => (
+                    crate::security_options::redacted(&value.texts),
+                    value.origin.to_string(),
+                ),
                 None => ("-".to_owned(), "not set".to_owned()),
             };
             text.push_str(&format!("{:<width$} {value:<40} {origin}\n", key.name));
@@ -149,8 +160,10 @@ pub fn gather(
     let file = matches.get_one::<String>("config").map(PathBuf::from);
     let file = file.or_else(|| environment("RAFTLINE_CONFIG").map(PathBuf::from));
     if let Some(file) = file {
-        let file =
-            file.to_str().and_then(|file| files::expand_home(file, home.as_deref()).ok()).unwrap_or(file);
+        let file = file
+            .to_str()
+            .and_then(|file| files::expand_home(file, home.as_deref()).ok())
+            .unwrap_or(file);
         read_file(&file, &mut values)?;
     }
     for key in KEYS {
@@ -164,14 +177,19 @@ pub fn gather(
             expand_paths(key, value, home.as_deref())?;
         }
     }
-    let dev = values.get("dev").is_some_and(|value| value.texts == ["true"]);
+    let dev = values
+        .get("dev")
+        .is_some_and(|value| value.texts == ["true"]);
     for key in KEYS {
         let (default, origin) = match key.dev_default {
             Some(default) if dev => (Some(default), Origin::Dev),
             _ => (key.default, Origin::Default),
         };
         if let Some(default) = default {
-            let value = || Value { texts: vec![default.to_owned()], origin };
+            let value = || Value {
+                texts: vec![default.to_owned()],
+                origin,
+            };
             values.0.entry(key.name).or_insert_with(value);
         }
     }
@@ -186,12 +204,13 @@ fn expand_paths(key: &Key, value: &mut Value, home: Option<&Path>) -> Result<(),
         return Ok(());
     }
     for text in &mut value.texts {
-        let expanded = files::expand_home(text.trim(), home).map_err(|expected| ConfigError::Invalid {
-            key: key.name,
-            value: text.clone(),
-            origin: value.origin.clone(),
-            expected: expected.to_owned(),
-        })?;
+        let expanded =
+            files::expand_home(text.trim(), home).map_err(|expected| ConfigError::Invalid {
+                key: key.name,
+                value: text.clone(),
+                origin: value.origin.clone(),
+                expected: expected.to_owned(),
+            })?;
         *text = expanded.display().to_string();
     }
     Ok(())
@@ -205,7 +224,10 @@ fn from_flags(key: &Key, matches: &ArgMatches) -> Option<Value> {
         Arity::Switch => vec![matches.get_flag(key.name).to_string()],
         Arity::One | Arity::Many => matches.get_many::<String>(key.name)?.cloned().collect(),
     };
-    Some(Value { texts, origin: Origin::Flag })
+    Some(Value {
+        texts,
+        origin: Origin::Flag,
+    })
 }
 
 fn from_environment(
@@ -213,7 +235,9 @@ fn from_environment(
     environment: &dyn Fn(&str) -> Option<OsString>,
 ) -> Result<Option<Value>, ConfigError> {
     let variable = key.variable();
-    let Some(text) = environment(&variable) else { return Ok(None) };
+    let Some(text) = environment(&variable) else {
+        return Ok(None);
+    };
     let origin = Origin::Environment(variable);
     let Ok(text) = text.into_string() else {
         return Err(ConfigError::Invalid {
@@ -231,15 +255,25 @@ fn from_environment(
 }
 
 fn read_file(path: &Path, values: &mut Values) -> Result<(), ConfigError> {
-    let unreadable = |reason: String| ConfigError::Unreadable { path: path.to_owned(), reason };
+    let unreadable = |reason: String| ConfigError::Unreadable {
+        path: path.to_owned(),
+        reason,
+    };
     let text = files::read_text(path).map_err(|error| unreadable(error.reason))?;
     // No TOML document starts with a brace.
-    let is_json = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json"))
+    let is_json = path
+        .extension()
+        .is_some_and(|extension| extension.eq_ignore_ascii_case("json"))
         || text.trim_start().starts_with('{');
     let table: Result<toml::Table, String> = match is_json {
         true => serde_json::from_str(&text).map_err(|error| describe_json_error(&text, &error)),
-        false => toml::from_str(&text)
-            .map_err(|error| format!("{}{}", error.to_string().trim_end(), pasted_character_hint(&text))),
+        false => toml::from_str(&text).map_err(|error| {
+            format!(
+                "{}{}",
+                error.to_string().trim_end(),
+                pasted_character_hint(&text)
+            )
+        }),
     };
     let has_unknown_key = |table: &toml::Table| table.keys().any(|name| Key::find(name).is_none());
     if table.as_ref().map_or(true, has_unknown_key)
@@ -276,9 +310,10 @@ fn file_texts(key: &Key, value: &toml::Value) -> Option<Vec<String>> {
         toml::Value::String(text) => Some(text.clone()),
         toml::Value::Integer(number) => Some(number.to_string()),
         toml::Value::Boolean(flag) => Some(flag.to_string()),
-        toml::Value::Float(_) | toml::Value::Datetime(_) | toml::Value::Array(_) | toml::Value::Table(_) => {
-            None
-        }
+        toml::Value::Float(_)
+        | toml::Value::Datetime(_)
+        | toml::Value::Array(_)
+        | toml::Value::Table(_) => None,
     };
     match (key.arity, value) {
         (Arity::Many, toml::Value::Array(items)) => items.iter().map(scalar).collect(),
@@ -294,54 +329,103 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join(name);
         std::fs::write(&path, bytes).unwrap();
-        let matches =
-            command("raftlined").get_matches_from(["raftlined", "--config", path.to_str().unwrap()]);
-        gather(&matches, &|name| (name == "HOME").then(|| "/home/ann".into()))
-            .map_err(|error| error.to_string())
+        let matches = command("raftlined").get_matches_from([
+            "raftlined",
+            "--config",
+            path.to_str().unwrap(),
+        ]);
+        gather(&matches, &|name| {
+            (name == "HOME").then(|| "/home/ann".into())
+        })
+        .map_err(|error| error.to_string())
     }
 
     #[test]
     fn files_may_have_a_bom_utf16_or_any_extension() {
-        let utf16: Vec<u8> = "\u{feff}rack = 'Köln'\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let utf16: Vec<u8> = "\u{feff}rack = 'Köln'\r\n"
+            .encode_utf16()
+            .flat_map(u16::to_le_bytes)
+            .collect();
         for (name, bytes) in [
-            ("raftline.json", "\u{feff}{\"rack\": \"Köln\"}\r\n".as_bytes()),
+            (
+                "raftline.json",
+                "\u{feff}{\"rack\": \"Köln\"}\r\n".as_bytes(),
+            ),
             ("RAFTLINE.JSON", "{\"rack\": \"Köln\"}".as_bytes()),
             ("raftline.conf", "{\"rack\": \"Köln\"}".as_bytes()),
             ("raftline.toml", "\u{feff}rack = 'Köln'\r\n".as_bytes()),
             ("raftline.toml", &utf16),
         ] {
-            assert_eq!(read(name, bytes).unwrap().get("rack").unwrap().texts, ["Köln"], "{name}");
+            assert_eq!(
+                read(name, bytes).unwrap().get("rack").unwrap().texts,
+                ["Köln"],
+                "{name}"
+            );
         }
     }
 
     #[test]
     fn a_tilde_in_a_path_is_the_home_directory() {
-        let values = read("a.toml", b"data-dir = '~/raftline'\ntls-ca = '~/ca.pem'\nrack = '~'").unwrap();
-        for (key, expected) in
-            [("data-dir", "/home/ann/raftline"), ("tls-ca", "/home/ann/ca.pem"), ("rack", "~")]
-        {
+        let values = read(
+            "a.toml",
+            b"data-dir = '~/raftline'\ntls-ca = '~/ca.pem'\nrack = '~'",
+        )
+        .unwrap();
+        for (key, expected) in [
+            ("data-dir", "/home/ann/raftline"),
+            ("tls-ca", "/home/ann/ca.pem"),
+            ("rack", "~"),
+        ] {
             assert_eq!(values.get(key).unwrap().texts, [expected]);
         }
     }
 
     #[test]
     fn an_unusable_file_is_reported_with_its_cause() {
-        let properties = b"node.id=1\nlog.dirs=/var/lib/kafka\nlisteners=PLAINTEXT://localhost:9092\n";
+        let properties =
+            b"node.id=1\nlog.dirs=/var/lib/kafka\nlisteners=PLAINTEXT://localhost:9092\n";
         for (name, bytes, expected) in [
-            ("latin1.toml", &b"node-id=1\n# K\xf6ln\n"[..], "line 2 is not valid UTF-8: save it as UTF-8"),
-            ("server.properties", properties, "the file looks like Kafka's server.properties"),
+            (
+                "latin1.toml",
+                &b"node-id=1\n# K\xf6ln\n"[..],
+                "line 2 is not valid UTF-8: save it as UTF-8",
+            ),
+            (
+                "server.properties",
+                properties,
+                "the file looks like Kafka's server.properties",
+            ),
             (
                 "server.properties",
                 properties,
                 "line 2: log.dirs becomes data-dir\n  line 3: listeners becomes kafka",
             ),
-            ("valid-toml.properties", b"node.id=1\n", "node.id becomes node-id"),
-            ("comma.json", b"{\"rack\": \"a\",\n}", "invalid JSON: trailing comma at line 1"),
-            ("pasted.toml", "\nrack =\u{a0}'a'".as_bytes(), "line 2 contains a no-break space"),
-            ("variable.toml", b"data-dir = '$HOME/data'", "only a leading ~/ is expanded"),
+            (
+                "valid-toml.properties",
+                b"node.id=1\n",
+                "node.id becomes node-id",
+            ),
+            (
+                "comma.json",
+                b"{\"rack\": \"a\",\n}",
+                "invalid JSON: trailing comma at line 1",
+            ),
+            (
+                "pasted.toml",
+                "\nrack =\u{a0}'a'".as_bytes(),
+                "line 2 contains a no-break space",
+            ),
+            (
+                "variable.toml",
+                b"data-dir = '$HOME/data'",
+                "only a leading ~/ is expanded",
+            ),
         ] {
             let message = read(name, bytes).unwrap_err();
-            assert!(message.contains(name) && message.contains(expected), "{message}");
+            assert!(
+                message.contains(name) && message.contains(expected),
+                "{message}"
+            );
         }
     }
 }

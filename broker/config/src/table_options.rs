@@ -44,10 +44,13 @@ impl Reader<'_> {
     pub(crate) fn tables(&self) -> Result<TablesConfig, ConfigError> {
         let table = |key| {
             let expected = "a name of 1 to 249 letters, digits, dots, underscores or dashes";
-            let name =
-                self.required(key, expected, |name| check_topic_name(name).is_ok().then(|| name.to_owned()))?;
+            let name = self.required(key, expected, |name| {
+                check_topic_name(name).is_ok().then(|| name.to_owned())
+            })?;
             if is_internal(&name) {
-                return Err(self.unusable(key, "an internal topic has that name. Choose another name"));
+                return Err(
+                    self.unusable(key, "an internal topic has that name. Choose another name")
+                );
             }
             Ok(name)
         };
@@ -58,7 +61,10 @@ impl Reader<'_> {
             redis: self.table_listener("redis", "advertise-redis", "broker1.example:6379")?,
             memory_bytes: self.size("table-memory", 1 << 20, 1 << 50)?,
         };
-        if config.etcd.is_some() && config.redis.is_some() && config.etcd_table == config.redis_table {
+        if config.etcd.is_some()
+            && config.redis.is_some()
+            && config.etcd_table == config.redis_table
+        {
             return Err(self.invalid(
                 "redis-table",
                 "a name that differs from --etcd-table (default `etcd`), because etcd and Redis keys must be \
@@ -76,23 +82,41 @@ impl Reader<'_> {
     ) -> Result<Option<TableListener>, ConfigError> {
         let advertise = self.advertised(advertise_key, example)?;
         let Some((security, bind)) = self.listener(key)? else {
-            let expected =
-                format!("--{key} to be set too, because without it there is no {key} listener to advertise");
+            let expected = format!(
+                "--{key} to be set too, because without it there is no {key} listener to advertise"
+            );
             return advertise.map_or(Ok(None), |_| Err(self.invalid(advertise_key, &expected)));
         };
         if key == "redis" && advertise.is_none() && is_wildcard(&bind) {
             let expected = "--advertise-redis HOST:PORT as well, because clients cannot be redirected to a wildcard address";
             return Err(self.invalid(key, expected));
         }
-        let is_default =
-            |key| self.values.get(key).is_some_and(|it| matches!(it.origin, Origin::Default | Origin::Dev));
+        let is_default = |key| {
+            self.values
+                .get(key)
+                .is_some_and(|it| matches!(it.origin, Origin::Default | Origin::Dev))
+        };
         if !is_default(key) {
-            return Ok(Some(TableListener { bind, advertise, security, is_implied: false }));
+            return Ok(Some(TableListener {
+                bind,
+                advertise,
+                security,
+                is_implied: false,
+            }));
         }
         // A listener that --dev adds must not bypass the gRPC listener's TLS and logins, so it inherits them. It takes
         // its default port only if the gRPC listener uses its default port too.
         let (security, _) = self.listener("grpc")?.unwrap_or_default();
-        let bind = if is_default("grpc") { bind } else { "127.0.0.1:0".to_owned() };
-        Ok(Some(TableListener { bind, advertise, security, is_implied: true }))
+        let bind = if is_default("grpc") {
+            bind
+        } else {
+            "127.0.0.1:0".to_owned()
+        };
+        Ok(Some(TableListener {
+            bind,
+            advertise,
+            security,
+            is_implied: true,
+        }))
     }
 }

@@ -28,7 +28,8 @@ impl Template {
     pub(crate) fn parse(mut text: &str) -> Self {
         let mut parts = Vec::new();
         while let Some(first) = text.chars().next() {
-            let (part, rest) = placeholder(text).unwrap_or((Part::Literal(first), &text[first.len_utf8()..]));
+            let (part, rest) =
+                placeholder(text).unwrap_or((Part::Literal(first), &text[first.len_utf8()..]));
             parts.push(part);
             text = rest;
         }
@@ -44,9 +45,16 @@ impl Template {
             Part::Id(_) | Part::Rack => true,
             Part::Hostname => false,
         };
-        let ids = pattern.0.iter().filter(|part| matches!(part, Part::Id(_))).count();
+        let ids = pattern
+            .0
+            .iter()
+            .filter(|part| matches!(part, Part::Id(_)))
+            .count();
         let racks = pattern.0.iter().filter(|part| **part == Part::Rack).count();
-        ((1..=255).contains(&text.len()) && pattern.0.iter().all(is_legal) && ids <= 1 && racks <= 1)
+        ((1..=255).contains(&text.len())
+            && pattern.0.iter().all(is_legal)
+            && ids <= 1
+            && racks <= 1)
             .then_some(pattern)
     }
 
@@ -62,7 +70,10 @@ impl Template {
     pub(crate) fn fill(&self, values: &Placeholders) -> Result<String, &'static str> {
         let text = |part: &Part| match part {
             Part::Literal(letter) => Ok(letter.to_string()),
-            Part::Id(offset) => values.id.map(|id| (i64::from(id.0) + offset).to_string()).ok_or("node-id"),
+            Part::Id(offset) => values
+                .id
+                .map(|id| (i64::from(id.0) + offset).to_string())
+                .ok_or("node-id"),
             Part::Rack => values.rack.clone().ok_or("rack"),
             Part::Hostname => values.hostname.clone().ok_or("hostname"),
         };
@@ -84,7 +95,9 @@ fn placeholder(text: &str) -> Option<(Part, &str)> {
         "rack" => Part::Rack,
         "hostname" => Part::Hostname,
         _ => {
-            let offset = name.strip_prefix("id").filter(|offset| offset.starts_with(['+', '-']))?;
+            let offset = name
+                .strip_prefix("id")
+                .filter(|offset| offset.starts_with(['+', '-']))?;
             Part::Id(offset.parse::<i32>().ok()?.into())
         }
     };
@@ -92,20 +105,33 @@ fn placeholder(text: &str) -> Option<(Part, &str)> {
 }
 
 fn capture(parts: &[Part], name: &str) -> Option<Placeholders> {
-    let Some((part, later)) = parts.split_first() else { return name.is_empty().then(Placeholders::default) };
+    let Some((part, later)) = parts.split_first() else {
+        return name.is_empty().then(Placeholders::default);
+    };
     let mut splits = (1..=name.len()).filter_map(|length| name.split_at_checked(length));
     match part {
-        Part::Literal(letter) => {
-            capture(later, name.strip_prefix(|found: char| found.eq_ignore_ascii_case(letter))?)
-        }
+        Part::Literal(letter) => capture(
+            later,
+            name.strip_prefix(|found: char| found.eq_ignore_ascii_case(letter))?,
+        ),
         Part::Id(offset) => splits.find_map(|(digits, rest)| {
             let number: u32 = digits.parse().ok().filter(|_| !digits.starts_with('+'))?;
-            let id = u32::try_from(i64::from(number) - offset).ok().filter(|id| *id >= 1)?;
-            Some(Placeholders { id: Some(NodeId(id)), ..capture(later, rest)? })
+            let id = u32::try_from(i64::from(number) - offset)
+                .ok()
+                .filter(|id| *id >= 1)?;
+            Some(Placeholders {
+                id: Some(NodeId(id)),
+                ..capture(later, rest)?
+            })
         }),
-        Part::Rack => splits.take_while(|(rack, _)| !rack.ends_with('.')).find_map(|(rack, rest)| {
-            Some(Placeholders { rack: Some(rack.to_owned()), ..capture(later, rest)? })
-        }),
+        Part::Rack => splits
+            .take_while(|(rack, _)| !rack.ends_with('.'))
+            .find_map(|(rack, rest)| {
+                Some(Placeholders {
+                    rack: Some(rack.to_owned()),
+                    ..capture(later, rest)?
+                })
+            }),
         Part::Hostname => None,
     }
 }
@@ -116,9 +142,16 @@ mod tests {
 
     #[test]
     fn placeholders_are_filled_and_other_braces_stay() {
-        let values = Placeholders { id: Some(NodeId(3)), rack: None, hostname: Some("h".to_owned()) };
+        let values = Placeholders {
+            id: Some(NodeId(3)),
+            rack: None,
+            hostname: Some("h".to_owned()),
+        };
         let fill = |text| Template::parse(text).fill(&values);
-        assert_eq!(fill("{hostname}-{id-1}:{id+9091}/{id}").unwrap(), "h-2:9094/3");
+        assert_eq!(
+            fill("{hostname}-{id-1}:{id+9091}/{id}").unwrap(),
+            "h-2:9094/3"
+        );
         assert_eq!(fill("{ä}{id5}{{id}}{id+}{").unwrap(), "{ä}{id5}{3}{id+}{");
         assert_eq!(fill("{rack}"), Err("rack"));
     }
@@ -128,7 +161,11 @@ mod tests {
         for (pattern, name, expected) in [
             ("kafka-{id}", "KAFKA-012", Some((12, None))),
             ("kafka-{id-1}", "kafka-0", Some((1, None))),
-            ("{rack}-{id}.lan", "eu-west-1a-7.lan", Some((7, Some("eu-west-1a")))),
+            (
+                "{rack}-{id}.lan",
+                "eu-west-1a-7.lan",
+                Some((7, Some("eu-west-1a"))),
+            ),
             ("kafka-{id}", "kafka-0", None),
             ("kafka-{id}", "kafka-+1", None),
             ("kafka-{id}", "kafka-1x", None),
@@ -137,7 +174,9 @@ mod tests {
             ("{id}.{rack}", "1.a.b", None),
         ] {
             let found = Template::parse_host_pattern(pattern).unwrap().capture(name);
-            let found = found.as_ref().map(|found| (found.id.unwrap().0, found.rack.as_deref()));
+            let found = found
+                .as_ref()
+                .map(|found| (found.id.unwrap().0, found.rack.as_deref()));
             assert_eq!(found, expected, "{pattern} on {name}");
         }
         for pattern in ["", "{id}{id}", "{hostname}", "a-{ID}", "a b"] {

@@ -4,7 +4,9 @@ use super::*;
 use std::io::Write;
 
 fn parse(args: &[&str], environment: &[(&str, &str)]) -> Result<Invocation, ConfigError> {
-    let args = std::iter::once("raftlined").chain(args.iter().copied()).map(OsString::from);
+    let args = std::iter::once("raftlined")
+        .chain(args.iter().copied())
+        .map(OsString::from);
     let lookup = |wanted: &str| {
         let found = environment.iter().find(|(variable, _)| *variable == wanted);
         found.map(|(_, value)| OsString::from(*value))
@@ -37,23 +39,41 @@ fn dev_mode_needs_no_other_setting() {
     assert_eq!(config.node, NodeId(1));
     assert_eq!(config.grpc, "127.0.0.1:9192");
     assert!(config.auto_create_topics);
-    assert!(config.dev && config.log_level == "warn" && config.groups.initial_rebalance_delay.is_zero());
+    assert!(
+        config.dev && config.log_level == "warn" && config.groups.initial_rebalance_delay.is_zero()
+    );
     assert_eq!(config.default_replication, None);
-    assert_eq!(config.peers, BTreeMap::from([(NodeId(1), "127.0.0.1:9192".to_owned())]));
+    assert_eq!(
+        config.peers,
+        BTreeMap::from([(NodeId(1), "127.0.0.1:9192".to_owned())])
+    );
 }
 
 #[test]
 fn two_listeners_cannot_have_one_port() {
     let check = |flag| parse(&["--dev", "--check", "--insecure-listen", flag], &[]).map(drop);
     for (flag, told) in [
-        ("--kafka=127.0.0.1:9192", "the grpc listener already uses 127.0.0.1:9192"),
-        ("--http=127.0.0.1:9092", "the kafka listener already uses 127.0.0.1:9092"),
-        ("--http=0.0.0.0:9192", "the grpc listener already uses 127.0.0.1:9192"),
+        (
+            "--kafka=127.0.0.1:9192",
+            "the grpc listener already uses 127.0.0.1:9192",
+        ),
+        (
+            "--http=127.0.0.1:9092",
+            "the kafka listener already uses 127.0.0.1:9092",
+        ),
+        (
+            "--http=0.0.0.0:9192",
+            "the grpc listener already uses 127.0.0.1:9192",
+        ),
     ] {
         let error = check(flag).unwrap_err().to_string();
         assert!(error.contains(told), "{flag}: {error}");
     }
-    for flag in ["--http=127.0.0.2:9192", "--http=[::1]:9192", "--http=0.0.0.0:9193"] {
+    for flag in [
+        "--http=127.0.0.2:9192",
+        "--http=[::1]:9192",
+        "--http=0.0.0.0:9193",
+    ] {
         check(flag).unwrap();
     }
 }
@@ -62,13 +82,20 @@ fn two_listeners_cannot_have_one_port() {
 fn a_flag_wins_over_environment_over_file_over_default() {
     let file = file("workers = 5\nresend-ms = 300\nalive-interval-ms = 50\n");
     let path = file.path().to_str().unwrap();
-    let environment = [("RAFTLINE_WORKERS", "6"), ("RAFTLINE_RESEND_MS", "400"), ("RAFTLINE_CONFIG", path)];
+    let environment = [
+        ("RAFTLINE_WORKERS", "6"),
+        ("RAFTLINE_RESEND_MS", "400"),
+        ("RAFTLINE_CONFIG", path),
+    ];
     let args = [BASE, &["--workers", "7"]].concat();
     let config = config(&args, &environment);
     assert_eq!(config.workers, 7);
     assert_eq!(config.timings.resend, Duration::from_millis(400));
     assert_eq!(config.timings.heartbeat_interval, Duration::from_millis(50));
-    assert_eq!(config.timings.heartbeat_timeout, Duration::from_millis(1000));
+    assert_eq!(
+        config.timings.heartbeat_timeout,
+        Duration::from_millis(1000)
+    );
 }
 
 fn listing(args: &[&str], environment: &[(&str, &str)]) -> (String, Option<String>) {
@@ -90,12 +117,25 @@ fn print_config_reports_an_invalid_value() {
 fn print_config_shows_every_origin() {
     let file = file("workers = 5\n");
     let path = file.path().to_str().unwrap();
-    let args = ["--dev", "--node-id", "3", "--config", path, "--print-config"];
+    let args = [
+        "--dev",
+        "--node-id",
+        "3",
+        "--config",
+        path,
+        "--print-config",
+    ];
     let (text, refused) = listing(&args, &[("RAFTLINE_RESEND_MS", "400")]);
     assert_eq!(refused, None);
     let origin = |key: &str| {
-        let line = text.lines().find(|line| line.split_whitespace().next() == Some(key)).unwrap();
-        line.split_whitespace().skip(1).collect::<Vec<_>>().join(" ")
+        let line = text
+            .lines()
+            .find(|line| line.split_whitespace().next() == Some(key))
+            .unwrap();
+        line.split_whitespace()
+            .skip(1)
+            .collect::<Vec<_>>()
+            .join(" ")
     };
     assert_eq!(origin("node-id"), "3 command line");
     assert_eq!(origin("resend-ms"), "400 environment RAFTLINE_RESEND_MS");
@@ -109,13 +149,26 @@ fn print_config_shows_every_origin() {
 #[test]
 fn peers_come_from_flags_environment_and_lists() {
     let wanted = BTreeMap::from([(NodeId(1), "a:1".to_owned()), (NodeId(2), "b:2".to_owned())]);
-    assert_eq!(config(&[BASE, &["--peer", "1=a:1", "--peer", "2=b:2"]].concat(), &[]).peers, wanted);
-    assert_eq!(config(BASE, &[("RAFTLINE_PEER", "1=a:1, 2=b:2")]).peers, wanted);
+    assert_eq!(
+        config(
+            &[BASE, &["--peer", "1=a:1", "--peer", "2=b:2"]].concat(),
+            &[]
+        )
+        .peers,
+        wanted
+    );
+    assert_eq!(
+        config(BASE, &[("RAFTLINE_PEER", "1=a:1, 2=b:2")]).peers,
+        wanted
+    );
     let file = file("peer = [\"1=a:1\", \"2=b:2\"]\n");
     let args = [BASE, &["--config", file.path().to_str().unwrap()]].concat();
     let config = config(&args, &[]);
     assert_eq!(config.peers, wanted);
-    assert_eq!(config.grpc, "a:1", "the listener is where the peers look for it");
+    assert_eq!(
+        config.grpc, "a:1",
+        "the listener is where the peers look for it"
+    );
 }
 
 #[test]
@@ -124,13 +177,27 @@ fn one_file_configures_initial_and_later_brokers() {
         "cluster = 'c'\ndata-dir = '/data/{id}'\npeer = ['1=k-0:1', '2=k-1:1']\nhostname-pattern = 'k-{id-1}.{rack}'\n\
          grpc = '0.0.0.0:1'\nadvertise-grpc = 'k-{id-1}:1'\nkafka = ['{hostname}:{id+9091}']\n",
     );
-    let on = |host| config(&["--config", file.path().to_str().unwrap()], &[("RAFTLINE_HOSTNAME", host)]);
+    let on = |host| {
+        config(
+            &["--config", file.path().to_str().unwrap()],
+            &[("RAFTLINE_HOSTNAME", host)],
+        )
+    };
     let (initial, later) = (on("k-1.east"), on("k-3.west.example.com"));
-    assert_eq!((initial.node, initial.rack.as_deref()), (NodeId(2), Some("east")));
+    assert_eq!(
+        (initial.node, initial.rack.as_deref()),
+        (NodeId(2), Some("east"))
+    );
     assert!(initial.peers.len() == 2 && initial.join.is_empty());
-    assert_eq!((later.node, later.rack.as_deref()), (NodeId(4), Some("west")));
+    assert_eq!(
+        (later.node, later.rack.as_deref()),
+        (NodeId(4), Some("west"))
+    );
     assert!(later.peers.is_empty() && later.join == ["k-0:1", "k-1:1"]);
-    assert_eq!((later.data_dir.to_str(), later.advertise_grpc.as_deref()), (Some("/data/4"), Some("k-3:1")));
+    assert_eq!(
+        (later.data_dir.to_str(), later.advertise_grpc.as_deref()),
+        (Some("/data/4"), Some("k-3:1"))
+    );
     assert_eq!(later.kafka[0].bind, "k-3.west.example.com:9095");
 }
 
@@ -138,19 +205,34 @@ fn one_file_configures_initial_and_later_brokers() {
 fn an_explicit_id_wins_over_a_file_over_the_host_name() {
     let (id, rack) = (file("7\n"), file(" zone a\r\n"));
     let by_name = ["--dev", "--hostname-pattern={rack}-{id}", "--hostname=r-5"];
-    let files = ["--node-id-file", id.path().to_str().unwrap(), "--rack-file", rack.path().to_str().unwrap()];
+    let files = [
+        "--node-id-file",
+        id.path().to_str().unwrap(),
+        "--rack-file",
+        rack.path().to_str().unwrap(),
+    ];
     for (args, node, rack) in [
         (by_name.to_vec(), 5, "r"),
         ([&by_name[..], &files].concat(), 7, "zone a"),
-        ([&by_name[..], &files, &["--node-id=9", "--rack=x"]].concat(), 9, "x"),
+        (
+            [&by_name[..], &files, &["--node-id=9", "--rack=x"]].concat(),
+            9,
+            "x",
+        ),
     ] {
         let config = config(&args, &[]);
-        assert_eq!((config.node, config.rack.as_deref()), (NodeId(node), Some(rack)));
+        assert_eq!(
+            (config.node, config.rack.as_deref()),
+            (NodeId(node), Some(rack))
+        );
     }
     let wrong = file("seven");
     let path = wrong.path().to_str().unwrap();
     let message = error(&["--dev", "--node-id-file", path], &[]);
-    assert!(message.contains(&format!("`node-id` = `seven` (from file {path})")), "{message}");
+    assert!(
+        message.contains(&format!("`node-id` = `seven` (from file {path})")),
+        "{message}"
+    );
 }
 
 #[test]
@@ -160,7 +242,10 @@ fn errors_name_key_value_origin_and_expected_values() {
             &["--workers", "0"],
             "`workers` = `0` (from command line) is not valid: expected a whole number from 1",
         ),
-        (&["--grpc", "nonsense"], "`grpc` = `nonsense` (from command line)"),
+        (
+            &["--grpc", "nonsense"],
+            "`grpc` = `nonsense` (from command line)",
+        ),
         (&["--grpc", "0.0.0.0:9192"], "also set --advertise-grpc"),
         (
             &["--grpc", "127.0.0.1:9", "--peer", "1=127.0.0.1:8"],
@@ -169,34 +254,61 @@ fn errors_name_key_value_origin_and_expected_values() {
         (&["--disk-reserve", "5 elephants"], "64MiB"),
         (&["--default-segment-bytes", "1"], "from 4096 to"),
         (&["--log-format", "xml"], "text or json"),
-        (&["--peer", "2=b:2", "--join", "b:2"], "either --join or --peer"),
-        (&["--peer", "2=b:2", "--acls", "enforce"], "also needs `--peer-tls required`"),
-        (&["--hostname-pattern", "kafka"], "a host name with {id}, {rack} or both"),
+        (
+            &["--peer", "2=b:2", "--join", "b:2"],
+            "either --join or --peer",
+        ),
+        (
+            &["--peer", "2=b:2", "--acls", "enforce"],
+            "also needs `--peer-tls required`",
+        ),
+        (
+            &["--hostname-pattern", "kafka"],
+            "a host name with {id}, {rack} or both",
+        ),
         (
             &["--hostname-pattern", "k-{id}", "--hostname", "k-0"],
             "host name, `k-0`. Note that {id} does not match 0",
         ),
-        (&["--rack-file", "/dev/null"], "`rack-file` = `/dev/null` (from command line)"),
+        (
+            &["--rack-file", "/dev/null"],
+            "`rack-file` = `/dev/null` (from command line)",
+        ),
         (&["--rack-file", "/dev/null"], "but it is empty"),
         (&["--rack-file", "/no/such/file"], "but it cannot be read"),
-        (&["--advertise-grpc", "{rack}:1"], "give --rack, which is needed for --advertise-grpc"),
+        (
+            &["--advertise-grpc", "{rack}:1"],
+            "give --rack, which is needed for --advertise-grpc",
+        ),
         (&["--peer-tls-name", "{id}.{id}"], "at most one {id}"),
-        (&["--peer", "1=a:1", "--peer", "1=b:2"], "a different id and a different address for each broker"),
+        (
+            &["--peer", "1=a:1", "--peer", "1=b:2"],
+            "a different id and a different address for each broker",
+        ),
         (&["--peer", "1:a:1"], "ID=HOST:PORT"),
         (&["--peer", "1=a:0"], "ID=HOST:PORT"),
-        (&["--alive-lapse-ms", "150"], "at least 300, which is three times --alive-interval-ms"),
+        (
+            &["--alive-lapse-ms", "150"],
+            "at least 300, which is three times --alive-interval-ms",
+        ),
         (
             &["--group-consumer-session-timeout-ms", "9000"],
             "at least 10000, which is twice --group-consumer-heartbeat-interval-ms",
         ),
-        (&["--election-timeout-max-ms", "400"], "at least 450, which is 1.5 times --election-timeout-min-ms"),
+        (
+            &["--election-timeout-max-ms", "400"],
+            "at least 450, which is 1.5 times --election-timeout-min-ms",
+        ),
     ];
     for (args, expected) in cases {
         let found = error(&[BASE, args].concat(), &[]);
         assert!(found.contains(expected), "{args:?}: {found}");
     }
     let found = error(BASE, &[("RAFTLINE_WORKERS", "many")]);
-    assert!(found.contains("(from environment RAFTLINE_WORKERS)"), "{found}");
+    assert!(
+        found.contains("(from environment RAFTLINE_WORKERS)"),
+        "{found}"
+    );
 }
 
 #[test]
@@ -211,7 +323,10 @@ fn unknown_variables_are_reported_with_a_suggestion() {
         "RAFTLINE_",
     ];
     let unknown = keys::unknown_variables(names.map(str::to_owned));
-    let unknown: Vec<_> = unknown.iter().map(|(name, nearest)| (name.as_str(), nearest.as_deref())).collect();
+    let unknown: Vec<_> = unknown
+        .iter()
+        .map(|(name, nearest)| (name.as_str(), nearest.as_deref()))
+        .collect();
     assert_eq!(
         unknown,
         [
@@ -227,10 +342,23 @@ fn unknown_variables_are_reported_with_a_suggestion() {
 fn an_invalid_log_level_is_rejected() {
     for text in ["inof", "info,raftlined", "verbose"] {
         let found = error(&[BASE, &["--log-level", text]].concat(), &[]);
-        assert!(found.contains("`log-level`") && found.contains("info,raftline_peer=debug"), "{found}");
+        assert!(
+            found.contains("`log-level`") && found.contains("info,raftline_peer=debug"),
+            "{found}"
+        );
     }
-    for text in ["warn", "raftline_broker=debug,info", "off", "DEBUG", "h2=info", "raftline_broker"] {
-        assert_eq!(config(&[BASE, &["--log-level", text]].concat(), &[]).log_level, text);
+    for text in [
+        "warn",
+        "raftline_broker=debug,info",
+        "off",
+        "DEBUG",
+        "h2=info",
+        "raftline_broker",
+    ] {
+        assert_eq!(
+            config(&[BASE, &["--log-level", text]].concat(), &[]).log_level,
+            text
+        );
     }
 }
 
@@ -244,16 +372,39 @@ fn kafka_listeners_have_names_and_addresses() {
     };
     let kafka = |args: &[&str]| config(&[BASE, args].concat(), &[]).kafka;
     assert_eq!(kafka(&[]), []);
-    assert_eq!(kafka(&["--kafka", "127.0.0.1:9092"]), [listener("PLAINTEXT", "127.0.0.1:9092", None)]);
     assert_eq!(
-        kafka(&["--kafka", "PLAINTEXT://0.0.0.0:9092", "--advertise-kafka", "a.example:9092"]),
-        [listener("PLAINTEXT", "0.0.0.0:9092", Some("a.example:9092"))]
+        kafka(&["--kafka", "127.0.0.1:9092"]),
+        [listener("PLAINTEXT", "127.0.0.1:9092", None)]
     );
-    let both = [listener("INSIDE", "10.0.0.1:9092", None), listener("OUTSIDE", "0.0.0.0:19092", Some("a:1"))];
-    let args = ["--kafka", "INSIDE=10.0.0.1:9092,outside=0.0.0.0:19092", "--advertise-kafka", "Outside=a:1"];
+    assert_eq!(
+        kafka(&[
+            "--kafka",
+            "PLAINTEXT://0.0.0.0:9092",
+            "--advertise-kafka",
+            "a.example:9092"
+        ]),
+        [listener(
+            "PLAINTEXT",
+            "0.0.0.0:9092",
+            Some("a.example:9092")
+        )]
+    );
+    let both = [
+        listener("INSIDE", "10.0.0.1:9092", None),
+        listener("OUTSIDE", "0.0.0.0:19092", Some("a:1")),
+    ];
+    let args = [
+        "--kafka",
+        "INSIDE=10.0.0.1:9092,outside=0.0.0.0:19092",
+        "--advertise-kafka",
+        "Outside=a:1",
+    ];
     assert_eq!(kafka(&args), both);
     let environment = [
-        ("RAFTLINE_KAFKA", "INSIDE=10.0.0.1:9092, outside=PLAINTEXT://0.0.0.0:19092"),
+        (
+            "RAFTLINE_KAFKA",
+            "INSIDE=10.0.0.1:9092, outside=PLAINTEXT://0.0.0.0:19092",
+        ),
         ("RAFTLINE_ADVERTISE_KAFKA", "OUTSIDE=a:1"),
     ];
     assert_eq!(config(BASE, &environment).kafka, both);
@@ -273,17 +424,38 @@ fn kafka_listener_errors_describe_the_expected_values() {
         (&["--kafka", "grpc=b:1"], "GRPC is reserved"),
         (&["--kafka", "INSIDE://a:1"], "write INSIDE=a:1"),
         (&["--kafka", "=a:1"], "a listener's name of 1 to 64"),
-        (&["--kafka", "A=a:1,a=b:1"], "two listeners have the name A."),
-        (&["--kafka", "A=a:1,B=a:1"], "two listeners have the address a:1"),
-        (&["--kafka", "a:1,b:1"], "two listeners have the name PLAINTEXT"),
-        (&["--kafka", "A=0.0.0.0:1"], "also set --advertise-kafka A=HOST:PORT"),
+        (
+            &["--kafka", "A=a:1,a=b:1"],
+            "two listeners have the name A.",
+        ),
+        (
+            &["--kafka", "A=a:1,B=a:1"],
+            "two listeners have the address a:1",
+        ),
+        (
+            &["--kafka", "a:1,b:1"],
+            "two listeners have the name PLAINTEXT",
+        ),
+        (
+            &["--kafka", "A=0.0.0.0:1"],
+            "also set --advertise-kafka A=HOST:PORT",
+        ),
         (
             &["--kafka", "A=a:1,B=b:1", "--advertise-kafka", "c:1"],
             "NAME=HOST:PORT, because there are several",
         ),
-        (&["--kafka", "A=a:1", "--advertise-kafka", "B=c:1"], "B is not one of: A"),
-        (&["--kafka", "A=a:1", "--advertise-kafka", "A=c:1,A=d:1"], "A has two"),
-        (&["--kafka", "A=a:1", "--advertise-kafka", "A=0.0.0.0:1"], "that clients can connect to"),
+        (
+            &["--kafka", "A=a:1", "--advertise-kafka", "B=c:1"],
+            "B is not one of: A",
+        ),
+        (
+            &["--kafka", "A=a:1", "--advertise-kafka", "A=c:1,A=d:1"],
+            "A has two",
+        ),
+        (
+            &["--kafka", "A=a:1", "--advertise-kafka", "A=0.0.0.0:1"],
+            "that clients can connect to",
+        ),
         (&["--advertise-kafka", "a:1"], "--kafka to be set too"),
     ];
     for (args, expected) in cases {
@@ -295,17 +467,26 @@ fn kafka_listener_errors_describe_the_expected_values() {
 #[test]
 fn invalid_cluster_names_and_node_ids_are_rejected() {
     for name in ["", "a/b", "a b", "ä"] {
-        let found = error(&["--node-id", "1", "--cluster", name, "--data-dir", "d"], &[]);
+        let found = error(
+            &["--node-id", "1", "--cluster", name, "--data-dir", "d"],
+            &[],
+        );
         assert!(found.contains("`cluster`"), "{found}");
     }
-    let found = error(&["--node-id", "0", "--cluster", "c", "--data-dir", "d"], &[]);
+    let found = error(
+        &["--node-id", "0", "--cluster", "c", "--data-dir", "d"],
+        &[],
+    );
     assert!(found.contains("`node-id` = `0`"), "{found}");
 }
 
 #[test]
 fn a_missing_key_says_how_to_set_it() {
     let found = error(&["--node-id", "1", "--data-dir", "d"], &[]);
-    assert!(found.contains("--cluster") && found.contains("RAFTLINE_CLUSTER"), "{found}");
+    assert!(
+        found.contains("--cluster") && found.contains("RAFTLINE_CLUSTER"),
+        "{found}"
+    );
 }
 
 #[test]
@@ -313,7 +494,10 @@ fn invalid_config_files_are_rejected() {
     let unknown = file("node_id = 1\n");
     let path = unknown.path().to_str().unwrap();
     let found = error(&["--config", path], &[]);
-    assert!(found.contains("`node_id`") && found.contains(path) && found.contains("`node-id`"), "{found}");
+    assert!(
+        found.contains("`node_id`") && found.contains(path) && found.contains("`node-id`"),
+        "{found}"
+    );
     let found = error(&["--config", "/nowhere/raftline.toml"], &[]);
     assert!(found.contains("/nowhere/raftline.toml"), "{found}");
     let broken = file("node-id = = 1\n");
@@ -324,7 +508,12 @@ fn invalid_config_files_are_rejected() {
 
 #[test]
 fn sizes_have_binary_suffixes() {
-    let cases = [("17", Some(17)), ("4KiB", Some(4096)), ("2 GiB", Some(2 << 30)), ("1m", Some(1 << 20))];
+    let cases = [
+        ("17", Some(17)),
+        ("4KiB", Some(4096)),
+        ("2 GiB", Some(2 << 30)),
+        ("1m", Some(1 << 20)),
+    ];
     for (text, expected) in cases {
         assert_eq!(size(text), expected, "{text}");
     }
@@ -341,30 +530,62 @@ fn schemes_set_the_listener_security() {
         ("SSL://", "tls"),
         ("a=Optional+SASL+mtls://", "optional+sasl+mtls"),
     ] {
-        let flags = ["--kafka", &format!("{written}a:1"), "--tls-cert=c", "--tls-key=k", "--tls-ca=a"];
-        assert_eq!(config(&[BASE, &flags].concat(), &[]).kafka[0].security.to_string(), expected);
+        let flags = [
+            "--kafka",
+            &format!("{written}a:1"),
+            "--tls-cert=c",
+            "--tls-key=k",
+            "--tls-ca=a",
+        ];
+        assert_eq!(
+            config(&[BASE, &flags].concat(), &[]).kafka[0]
+                .security
+                .to_string(),
+            expected
+        );
     }
 }
 
 #[test]
 fn incomplete_security_settings_are_rejected() {
     for (flags, expected) in [
-        ("--acls=enforce --join=a:1", "also needs `--peer-tls required`"),
-        ("--grpc=sasl://a:2 --join=a:1", "also needs `--peer-tls required`"),
+        (
+            "--acls=enforce --join=a:1",
+            "also needs `--peer-tls required`",
+        ),
+        (
+            "--grpc=sasl://a:2 --join=a:1",
+            "also needs `--peer-tls required`",
+        ),
         ("--tls-cert=c --tls-key=k", "nothing would be encrypted"),
         ("--http=tls://a:1 --tls-cert=c", "give --tls-key"),
-        ("--http=mtls://a:1 --tls-cert=c --tls-key=k", "give --tls-client-ca"),
-        ("--peer-tls=optional --tls-cert=c --tls-key=k", "give --tls-ca"),
+        (
+            "--http=mtls://a:1 --tls-cert=c --tls-key=k",
+            "give --tls-client-ca",
+        ),
+        (
+            "--peer-tls=optional --tls-cert=c --tls-key=k",
+            "give --tls-ca",
+        ),
         ("--http=https://a:1", "tls, mtls"),
         ("--oauth-jwks=http://idp/keys", "https://"),
-        ("--oauth-jwks=https://a:planted@idp/keys", "`https://(hidden)`"),
+        (
+            "--oauth-jwks=https://a:planted@idp/keys",
+            "`https://(hidden)`",
+        ),
         ("--tls-key=-----BEGINplanted", "`(hidden)`"),
         ("--oauth-jwks=f --oauth-issuer=i", "give --oauth-audience"),
         ("--sasl-mechanisms=OAUTHBEARER", "requires --oauth-jwks"),
         ("--super-users=User:a,User:b", "semicolons"),
-        ("--max-connections=NOBODY=1", "the name of a --kafka listener"),
+        (
+            "--max-connections=NOBODY=1",
+            "the name of a --kafka listener",
+        ),
     ] {
         let found = error(&[BASE, &flags.split(' ').collect::<Vec<_>>()].concat(), &[]);
-        assert!(found.contains(expected) && !found.contains("planted"), "{flags}: {found}");
+        assert!(
+            found.contains(expected) && !found.contains("planted"),
+            "{flags}: {found}"
+        );
     }
 }

@@ -8,7 +8,10 @@ pub fn millis(text: &str) -> Option<u64> {
     while !rest.is_empty() {
         let (number, tail) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
         let tail = tail.trim_start();
-        let (unit, tail) = tail.split_at(tail.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(tail.len()));
+        let (unit, tail) = tail.split_at(
+            tail.find(|c: char| !c.is_ascii_alphabetic())
+                .unwrap_or(tail.len()),
+        );
         total = Some(scaled(number, unit_millis(unit)?)?.checked_add(total.unwrap_or(0))?);
         rest = tail.trim_start();
     }
@@ -34,13 +37,23 @@ pub(crate) fn size(text: &str) -> Option<u64> {
 }
 
 /// Parses the value of a numeric option within `min..=max`. The end of the option's name says which units it accepts.
-pub(crate) fn option_number<T: TryFrom<u64>>(key: &str, text: &str, min: u64, max: u64) -> Option<T> {
+pub(crate) fn option_number<T: TryFrom<u64>>(
+    key: &str,
+    text: &str,
+    min: u64,
+    max: u64,
+) -> Option<T> {
     let with_unit = || match key.rsplit('-').next() {
         Some("ms") => millis(text),
         Some("bytes") => size(text),
         _ => None,
     };
-    text.parse().ok().or_else(with_unit).filter(|number| (min..=max).contains(number))?.try_into().ok()
+    text.parse()
+        .ok()
+        .or_else(with_unit)
+        .filter(|number| (min..=max).contains(number))?
+        .try_into()
+        .ok()
 }
 
 fn unit_millis(unit: &str) -> Option<u64> {
@@ -62,9 +75,16 @@ fn unit_millis(unit: &str) -> Option<u64> {
 /// Multiplies a decimal number by `factor`. Returns `None` unless the product is a whole number.
 fn scaled(number: &str, factor: u64) -> Option<u64> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let product = format!("{whole}{fraction}").parse::<u128>().ok()?.checked_mul(factor.into())?;
+    let product = format!("{whole}{fraction}")
+        .parse::<u128>()
+        .ok()?
+        .checked_mul(factor.into())?;
     let divisor = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
-    product.is_multiple_of(divisor).then(|| product / divisor)?.try_into().ok()
+    product
+        .is_multiple_of(divisor)
+        .then(|| product / divisor)?
+        .try_into()
+        .ok()
 }
 
 #[cfg(test)]
@@ -73,12 +93,26 @@ mod tests {
 
     #[test]
     fn durations_need_unambiguous_units() {
-        for (text, expected) in
-            [("7d", 604_800_000), ("1.5h", 5_400_000), ("1h 30m", 5_400_000), ("2 Weeks", 1_209_600_000)]
-        {
+        for (text, expected) in [
+            ("7d", 604_800_000),
+            ("1.5h", 5_400_000),
+            ("1h 30m", 5_400_000),
+            ("2 Weeks", 1_209_600_000),
+        ] {
             assert_eq!(millis(text), Some(expected), "{text}");
         }
-        for text in ["", "7", "d", "1h30", "1M", "1,000ms", "0.5ms", "-1s", "1.2.3s", "99999999999999999w"] {
+        for text in [
+            "",
+            "7",
+            "d",
+            "1h30",
+            "1M",
+            "1,000ms",
+            "0.5ms",
+            "-1s",
+            "1.2.3s",
+            "99999999999999999w",
+        ] {
             assert_eq!(millis(text), None, "{text}");
         }
     }
@@ -86,9 +120,19 @@ mod tests {
     #[test]
     fn an_option_accepts_the_units_that_its_name_implies() {
         let number = |key, text| option_number::<u64>(key, text, 1, 5_000);
-        assert_eq!([number("resend-ms", "2s"), number("metadata-max-bytes", "2KB")], [Some(2_000); 2]);
         assert_eq!(
-            [number("resend-ms", "6s"), number("resend-ms", "2KB"), number("workers", "2s")],
+            [
+                number("resend-ms", "2s"),
+                number("metadata-max-bytes", "2KB")
+            ],
+            [Some(2_000); 2]
+        );
+        assert_eq!(
+            [
+                number("resend-ms", "6s"),
+                number("resend-ms", "2KB"),
+                number("workers", "2s")
+            ],
             [None; 3]
         );
     }

@@ -120,7 +120,14 @@ impl Groups {
     #[must_use]
     pub fn new(config: GroupsConfig) -> Self {
         let (store, legacy_keys) = Default::default();
-        Self { config, store, topics: None, lead: None, legacy_keys, integrity: None }
+        Self {
+            config,
+            store,
+            topics: None,
+            lead: None,
+            legacy_keys,
+            integrity: None,
+        }
     }
 
     /// Returns the committed state as one record per key, like a fully compacted log. Applying these records to a new
@@ -140,8 +147,12 @@ impl Groups {
         let unknown = |error: codec::RecordError| error.to_string();
         if !codec::earlier::is_earlier(key) {
             match codec::decode_offset_commit(key, value).map_err(unknown)? {
-                Some((group, topic, partition, value)) => self.store.commit(group, topic, partition, value),
-                None => self.store.apply(&GroupRecord::decode(key, value).map_err(unknown)?),
+                Some((group, topic, partition, value)) => {
+                    self.store.commit(group, topic, partition, value)
+                }
+                None => self
+                    .store
+                    .apply(&GroupRecord::decode(key, value).map_err(unknown)?),
             }
             return Ok(());
         }
@@ -171,10 +182,23 @@ impl Groups {
         outputs: &'a mut Vec<GroupOutput>,
     ) -> Option<LeaderContext<'a>> {
         let lead = self.lead.as_mut()?;
-        let turn = CallContext { now, config: &self.config, log: &mut lead.log, outputs };
+        let turn = CallContext {
+            now,
+            config: &self.config,
+            log: &mut lead.log,
+            outputs,
+        };
         let topics = self.topics.as_ref();
-        let (groups, expressions, markers) = (&mut lead.groups, &mut lead.expressions, &mut lead.markers);
-        Some(LeaderContext { store: &self.store, topics, groups, expressions, markers, turn })
+        let (groups, expressions, markers) =
+            (&mut lead.groups, &mut lead.expressions, &mut lead.markers);
+        Some(LeaderContext {
+            store: &self.store,
+            topics,
+            groups,
+            expressions,
+            markers,
+            turn,
+        })
     }
 }
 
@@ -239,11 +263,23 @@ impl Machine for Groups {
         }
         while let Some(after) = lead.log.take_ready() {
             match after {
-                CommitAction::Respond { request, group: _, response } => {
-                    outputs.push(GroupOutput::Respond { request, answer: Ok(response) });
+                CommitAction::Respond {
+                    request,
+                    group: _,
+                    response,
+                } => {
+                    outputs.push(GroupOutput::Respond {
+                        request,
+                        answer: Ok(response),
+                    });
                 }
                 CommitAction::Synced { group, generation } => {
-                    let turn = &mut CallContext { now, config: &self.config, log: &mut lead.log, outputs };
+                    let turn = &mut CallContext {
+                        now,
+                        config: &self.config,
+                        log: &mut lead.log,
+                        outputs,
+                    };
                     if let Some(group) = lead.groups.classic(&group) {
                         group.complete_sync(generation, turn);
                     }
@@ -293,7 +329,11 @@ impl Machine for Groups {
             lead.expressions.forget_matches();
         }
         if let Some(mut leading) = self.leader_context(now, outputs) {
-            let change = if gone.is_empty() { TopicsChange::Added } else { TopicsChange::Deleted };
+            let change = if gone.is_empty() {
+                TopicsChange::Added
+            } else {
+                TopicsChange::Deleted
+            };
             if change == TopicsChange::Deleted {
                 leading.delete_topic_offsets(&gone);
             }
@@ -303,27 +343,52 @@ impl Machine for Groups {
 
     /// Drops the leader state, and fails every waiting request with `NOT_COORDINATOR`.
     fn resign(&mut self, _: Abort, outputs: &mut Vec<GroupOutput>) {
-        let Some(mut lead) = self.lead.take() else { return };
-        let withheld = lead.log.take_all().into_iter().filter_map(|after| match after {
-            CommitAction::Respond { request, .. } => Some(request),
-            CommitAction::Synced { .. } => None,
-        });
+        let Some(mut lead) = self.lead.take() else {
+            return;
+        };
+        let withheld = lead
+            .log
+            .take_all()
+            .into_iter()
+            .filter_map(|after| match after {
+                CommitAction::Respond { request, .. } => Some(request),
+                CommitAction::Synced { .. } => None,
+            });
         for request in withheld.chain(lead.groups.take_waiting()) {
-            outputs.push(GroupOutput::Respond { request, answer: Err(GroupError::NotCoordinator) });
+            outputs.push(GroupOutput::Respond {
+                request,
+                answer: Err(GroupError::NotCoordinator),
+            });
         }
     }
 
-    fn handle(&mut self, now: Now, id: RequestId, request: GroupRequest, outputs: &mut Vec<GroupOutput>) {
+    fn handle(
+        &mut self,
+        now: Now,
+        id: RequestId,
+        request: GroupRequest,
+        outputs: &mut Vec<GroupOutput>,
+    ) {
         let Some(lead) = &mut self.lead else {
-            outputs.push(GroupOutput::Respond { request: id, answer: Err(GroupError::NotCoordinator) });
+            outputs.push(GroupOutput::Respond {
+                request: id,
+                answer: Err(GroupError::NotCoordinator),
+            });
             return;
         };
         let checked = validation::check(&request, &self.config).and_then(|()| {
             let full = lead.log.withheld() >= limits::COMMIT_WAITERS_MAX;
-            if full { Err(GroupError::CoordinatorLoadInProgress) } else { Ok(()) }
+            if full {
+                Err(GroupError::CoordinatorLoadInProgress)
+            } else {
+                Ok(())
+            }
         });
         if let Err(error) = checked {
-            outputs.push(GroupOutput::Respond { request: id, answer: Err(error) });
+            outputs.push(GroupOutput::Respond {
+                request: id,
+                answer: Err(error),
+            });
             return;
         }
         if let Some(leading) = self.leader_context(now, outputs) {
@@ -345,7 +410,12 @@ impl Machine for Groups {
                     outputs.push(GroupOutput::Respond { request, answer });
                 }
                 CommitAction::Synced { group, generation } => {
-                    let turn = &mut CallContext { now, config: &self.config, log: &mut lead.log, outputs };
+                    let turn = &mut CallContext {
+                        now,
+                        config: &self.config,
+                        log: &mut lead.log,
+                        outputs,
+                    };
                     if let Some(group) = lead.groups.classic(&group) {
                         group.sync_failed(generation, turn);
                     }
@@ -354,11 +424,17 @@ impl Machine for Groups {
             }
         }
         let cleans_up = lead.cleanup_at <= now.monotonic;
-        let Some(mut leading) = self.leader_context(now, outputs) else { return };
+        let Some(mut leading) = self.leader_context(now, outputs) else {
+            return;
+        };
         leading.tick_groups();
         if cleans_up {
             let more = expiry == Expiry::Allowed && leading.expire();
-            let next = if more { EXPIRY_PAUSE } else { self.config.offsets_check_interval };
+            let next = if more {
+                EXPIRY_PAUSE
+            } else {
+                self.config.offsets_check_interval
+            };
             if let Some(lead) = &mut self.lead {
                 lead.cleanup_at = now.monotonic + next;
             }
@@ -369,7 +445,12 @@ impl Machine for Groups {
         let lead = self.lead.as_ref()?;
         let idle = lead.groups.is_empty() && self.store.offsets.is_empty();
         let cleanup = (!idle).then_some(lead.cleanup_at);
-        lead.log.deadline().into_iter().chain(lead.groups.deadline()).chain(cleanup).min()
+        lead.log
+            .deadline()
+            .into_iter()
+            .chain(lead.groups.deadline())
+            .chain(cleanup)
+            .min()
     }
 }
 

@@ -55,7 +55,9 @@ pub(crate) fn optional_text(reader: &mut Reader<'_>) -> Read<Option<String>> {
 
 pub(crate) fn byte_string(reader: &mut Reader<'_>, max: usize) -> Read<Vec<u8>> {
     let size = int32(reader)?;
-    Ok(counted(reader, size, max, 1).and_then(|size| Ok(reader.bytes(size)?))?.to_owned())
+    Ok(counted(reader, size, max, 1)
+        .and_then(|size| Ok(reader.bytes(size)?))?
+        .to_owned())
 }
 
 pub(crate) fn list<T>(
@@ -82,7 +84,9 @@ pub(crate) fn optional_compact_text(reader: &mut Reader<'_>) -> Read<Option<Stri
 
 pub(crate) fn compact_bytes(reader: &mut Reader<'_>, max: usize) -> Read<Vec<u8>> {
     let size = compact_size(reader)?;
-    Ok(counted(reader, size, max, 1).and_then(|size| Ok(reader.bytes(size)?))?.to_owned())
+    Ok(counted(reader, size, max, 1)
+        .and_then(|size| Ok(reader.bytes(size)?))?
+        .to_owned())
 }
 
 pub(crate) fn compact_list<T>(
@@ -150,9 +154,16 @@ fn items<T>(
 fn counted(reader: &Reader<'_>, found: i32, max: usize, item_bytes_min: usize) -> Read<usize> {
     let count = usize::try_from(found).map_err(|_| RecordError::Number { found })?;
     if count > max {
-        return Err(CursorError::Count { found: count as u64, max: max as u64 }.into());
+        return Err(CursorError::Count {
+            found: count as u64,
+            max: max as u64,
+        }
+        .into());
     }
-    let (needed, available) = (count.saturating_mul(item_bytes_min) as u64, reader.remaining() as u64);
+    let (needed, available) = (
+        count.saturating_mul(item_bytes_min) as u64,
+        reader.remaining() as u64,
+    );
     if needed > available {
         return Err(CursorError::Truncated { needed, available }.into());
     }
@@ -185,7 +196,10 @@ fn put_unsigned(writer: &mut Writer, value: u32) {
 }
 
 pub(crate) fn put_text(writer: &mut Writer, text: &str) {
-    put_int16(writer, i16::try_from(text.len()).expect("request validation limits string lengths"));
+    put_int16(
+        writer,
+        i16::try_from(text.len()).expect("request validation limits string lengths"),
+    );
     writer.bytes(text.as_bytes());
 }
 
@@ -202,7 +216,10 @@ pub(crate) fn put_bytes(writer: &mut Writer, bytes: &[u8]) {
 }
 
 pub(crate) fn put_count(writer: &mut Writer, count: usize) {
-    put_int32(writer, i32::try_from(count).expect("request validation limits list lengths"));
+    put_int32(
+        writer,
+        i32::try_from(count).expect("request validation limits list lengths"),
+    );
 }
 
 pub(crate) fn put_compact_text(writer: &mut Writer, text: &str) {
@@ -222,7 +239,10 @@ pub(crate) fn put_compact_bytes(writer: &mut Writer, bytes: &[u8]) {
 }
 
 pub(crate) fn put_compact_count(writer: &mut Writer, count: usize) {
-    put_unsigned(writer, u32::try_from(count + 1).expect("request validation limits list lengths"));
+    put_unsigned(
+        writer,
+        u32::try_from(count + 1).expect("request validation limits list lengths"),
+    );
 }
 
 /// Writes a structure's tagged fields, which must be sorted by tag.
@@ -230,7 +250,10 @@ pub(crate) fn put_tagged_fields(writer: &mut Writer, fields: &[(u32, Writer)]) {
     put_unsigned(writer, u32::try_from(fields.len()).expect("a few"));
     for (tag, field) in fields {
         put_unsigned(writer, *tag);
-        put_unsigned(writer, u32::try_from(field.len()).expect("request validation limits list lengths"));
+        put_unsigned(
+            writer,
+            u32::try_from(field.len()).expect("request validation limits list lengths"),
+        );
         writer.bytes(&field.clone().into_bytes());
     }
 }
@@ -291,13 +314,15 @@ impl fmt::Display for RecordError {
                      on this broker"
                 )
             }
-            Self::Tag { found } => formatter.write_str(&unreadable(format_args!("unknown tag {found}"))),
+            Self::Tag { found } => {
+                formatter.write_str(&unreadable(format_args!("unknown tag {found}")))
+            }
             Self::Number { found } => {
                 formatter.write_str(&unreadable(format_args!("out-of-range number {found}")))
             }
-            Self::NoTopicName { id } => {
-                formatter.write_str(&unreadable(format_args!("topic id {id:032x} has no topic name")))
-            }
+            Self::NoTopicName { id } => formatter.write_str(&unreadable(format_args!(
+                "topic id {id:032x} has no topic name"
+            ))),
         }
     }
 }

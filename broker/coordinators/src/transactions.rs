@@ -23,7 +23,9 @@ use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use leader::{Coordinator, Leader};
 use limits::TransactionsConfig;
-use raftline_machines::machine::{Abort, CallId, EncodedRecord, Expiry, Integrity, Machine, Outputs, State};
+use raftline_machines::machine::{
+    Abort, CallId, EncodedRecord, Expiry, Integrity, Machine, Outputs, State,
+};
 use raftline_proto::batch::Record;
 use raftline_proto::ids::Term;
 use raftline_proto::time::{Monotonic, Now};
@@ -48,7 +50,13 @@ impl Transactions {
     /// Creates a coordinator without state. It adds the transactions that it decides to `counts`.
     #[must_use]
     pub const fn new(config: TransactionsConfig, counts: Arc<TransactionCounts>) -> Self {
-        Self { config, counts, committed: BTreeMap::new(), leader: None, integrity: None }
+        Self {
+            config,
+            counts,
+            committed: BTreeMap::new(),
+            leader: None,
+            integrity: None,
+        }
     }
 
     /// Returns the committed state of each transactional id.
@@ -64,9 +72,30 @@ impl Transactions {
         };
     }
 
-    fn as_leader(&mut self, now: Now, outputs: &mut Outputs<Self>, act: impl FnOnce(&mut Coordinator<'_>)) {
-        let Self { config, counts, committed, leader: Some(leader), .. } = self else { return };
-        act(&mut Coordinator { now, config, counts, committed, leader, outputs });
+    fn as_leader(
+        &mut self,
+        now: Now,
+        outputs: &mut Outputs<Self>,
+        act: impl FnOnce(&mut Coordinator<'_>),
+    ) {
+        let Self {
+            config,
+            counts,
+            committed,
+            leader: Some(leader),
+            ..
+        } = self
+        else {
+            return;
+        };
+        act(&mut Coordinator {
+            now,
+            config,
+            counts,
+            committed,
+            leader,
+            outputs,
+        });
     }
 }
 
@@ -103,7 +132,10 @@ impl Machine for Transactions {
     type Cursor = ();
 
     fn lead(&mut self, now: Now, term: Term, outputs: &mut Outputs<Self>) {
-        self.leader = Some(Leader::new(term, now.monotonic + self.config.expiry_interval()));
+        self.leader = Some(Leader::new(
+            term,
+            now.monotonic + self.config.expiry_interval(),
+        ));
         self.as_leader(now, outputs, |context| context.take_over());
     }
 
@@ -113,7 +145,13 @@ impl Machine for Transactions {
         }
     }
 
-    fn handle(&mut self, now: Now, id: RequestId, request: TransactionRequest, outputs: &mut Outputs<Self>) {
+    fn handle(
+        &mut self,
+        now: Now,
+        id: RequestId,
+        request: TransactionRequest,
+        outputs: &mut Outputs<Self>,
+    ) {
         if self.leader.is_none() {
             outputs.push(raftline_machines::machine::Output::Respond {
                 request: id,

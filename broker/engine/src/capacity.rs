@@ -55,7 +55,11 @@ pub fn of_this_process(data_dir: &Path) -> io::Result<Capacity> {
     let maps = std::fs::read_to_string("/proc/sys/vm/max_map_count");
     let maps = maps.ok().and_then(|text| text.trim().parse().ok());
     let disk = rustix::fs::statvfs(data_dir)?;
-    Ok(capacity_for(descriptors, maps, disk.f_blocks.saturating_mul(disk.f_frsize)))
+    Ok(capacity_for(
+        descriptors,
+        maps,
+        disk.f_blocks.saturating_mul(disk.f_frsize),
+    ))
 }
 
 /// The connection limit of each API. By default, connections may use just over half of the file descriptors that are
@@ -84,9 +88,13 @@ impl Connections {
     #[must_use]
     pub fn of_this_process(requested: &RequestedConnections) -> Self {
         let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-        let (default, wanted) =
-            (Self::defaults_for(descriptors), Self::defaults_for(descriptors).raised_to(requested));
-        let Some(descriptors) = descriptors.and_then(|all| usize::try_from(all).ok()) else { return wanted };
+        let (default, wanted) = (
+            Self::defaults_for(descriptors),
+            Self::defaults_for(descriptors).raised_to(requested),
+        );
+        let Some(descriptors) = descriptors.and_then(|all| usize::try_from(all).ok()) else {
+            return wanted;
+        };
         // No single API may use the last eighth of the descriptors.
         let available = descriptors - descriptors / 8;
         let total = wanted.grpc + wanted.kafka + wanted.http;
@@ -99,7 +107,11 @@ impl Connections {
             );
         }
         let cap = |count: usize| count.min(available.max(CONNECTIONS_MIN));
-        Self { grpc: cap(wanted.grpc), kafka: cap(wanted.kafka), http: cap(wanted.http) }
+        Self {
+            grpc: cap(wanted.grpc),
+            kafka: cap(wanted.kafka),
+            http: cap(wanted.http),
+        }
     }
 
     /// Raises these connection limits to slightly above the `requested` values of `--max-connections`. The configured
@@ -107,38 +119,72 @@ impl Connections {
     /// connection.
     fn raised_to(self, requested: &RequestedConnections) -> Self {
         let raise = |default: usize, listeners: &[Option<u32>], spare: usize| {
-            let limited: usize = listeners.iter().flatten().map(|count| *count as usize).sum();
-            let unlimited = if listeners.contains(&None) { default } else { spare };
-            if limited == 0 { default } else { default.max(limited + unlimited) }
+            let limited: usize = listeners
+                .iter()
+                .flatten()
+                .map(|count| *count as usize)
+                .sum();
+            let unlimited = if listeners.contains(&None) {
+                default
+            } else {
+                spare
+            };
+            if limited == 0 {
+                default
+            } else {
+                default.max(limited + unlimited)
+            }
         };
         Self {
-            grpc: raise(self.grpc, &[requested.grpc], self.grpc.min(PEER_CONNECTIONS)),
+            grpc: raise(
+                self.grpc,
+                &[requested.grpc],
+                self.grpc.min(PEER_CONNECTIONS),
+            ),
             kafka: raise(self.kafka, &requested.kafka, CONNECTIONS_MIN),
             http: raise(self.http, &[requested.http], CONNECTIONS_MIN),
         }
     }
 
     fn defaults_for(descriptors: Option<u64>) -> Self {
-        let apart =
-            descriptors.map_or(RESERVED_DESCRIPTORS_MAX, |all| (all / 2).min(RESERVED_DESCRIPTORS_MAX));
+        let apart = descriptors.map_or(RESERVED_DESCRIPTORS_MAX, |all| {
+            (all / 2).min(RESERVED_DESCRIPTORS_MAX)
+        });
         let part = |of: u64| {
-            usize::try_from(apart / of).unwrap_or(usize::MAX).clamp(CONNECTIONS_MIN, limits::CONNECTIONS_MAX)
+            usize::try_from(apart / of)
+                .unwrap_or(usize::MAX)
+                .clamp(CONNECTIONS_MIN, limits::CONNECTIONS_MAX)
         };
-        Self { grpc: part(5), kafka: part(3), http: part(16) }
+        Self {
+            grpc: part(5),
+            kafka: part(3),
+            http: part(16),
+        }
     }
 }
 
 fn capacity_for(descriptors: Option<u64>, maps: Option<u64>, disk_bytes: u64) -> Capacity {
-    let of_descriptors = |all: u64| (all - (all / 2).min(RESERVED_DESCRIPTORS_MAX), Bound::Descriptors(all));
+    let of_descriptors = |all: u64| {
+        (
+            all - (all / 2).min(RESERVED_DESCRIPTORS_MAX),
+            Bound::Descriptors(all),
+        )
+    };
     let of_maps = |all: u64| (all.saturating_sub(RESERVED_MAPS), Bound::Maps(all));
     let bounds = [
         descriptors.map(of_descriptors),
         maps.map(of_maps),
         Some((disk_bytes / REPLICA_BYTES_MIN, Bound::Disk(disk_bytes))),
     ];
-    let least = bounds.into_iter().flatten().min_by_key(|(replicas, _)| *replicas);
+    let least = bounds
+        .into_iter()
+        .flatten()
+        .min_by_key(|(replicas, _)| *replicas);
     let (replicas, bound) = least.unwrap_or((u64::MAX, Bound::Disk(disk_bytes)));
-    Capacity { replicas: u32::try_from(replicas.max(1)).unwrap_or(u32::MAX), bound }
+    Capacity {
+        replicas: u32::try_from(replicas.max(1)).unwrap_or(u32::MAX),
+        bound,
+    }
 }
 
 /// The most descriptors that are set aside for connections and other uses than replicas.
@@ -164,24 +210,57 @@ mod tests {
     #[test]
     fn capacity_is_bound_by_the_scarcest_resource() {
         let found = capacity_for(Some(256), Some(65_530), 1 << 40);
-        assert_eq!(found, Capacity { replicas: 128, bound: Bound::Descriptors(256) });
-        assert_eq!(capacity_for(Some(65_536), Some(65_530), 1 << 40).replicas, 57_344);
+        assert_eq!(
+            found,
+            Capacity {
+                replicas: 128,
+                bound: Bound::Descriptors(256)
+            }
+        );
+        assert_eq!(
+            capacity_for(Some(65_536), Some(65_530), 1 << 40).replicas,
+            57_344
+        );
         let found = capacity_for(Some(1 << 20), Some(65_530), 1 << 40);
-        assert_eq!(found, Capacity { replicas: 64_506, bound: Bound::Maps(65_530) });
+        assert_eq!(
+            found,
+            Capacity {
+                replicas: 64_506,
+                bound: Bound::Maps(65_530)
+            }
+        );
         let found = capacity_for(None, None, 64 << 20);
-        assert_eq!(found, Capacity { replicas: 1024, bound: Bound::Disk(64 << 20) });
-        assert_eq!(capacity_for(Some(0), Some(0), 0).replicas, 1, "never unknown");
+        assert_eq!(
+            found,
+            Capacity {
+                replicas: 1024,
+                bound: Bound::Disk(64 << 20)
+            }
+        );
+        assert_eq!(
+            capacity_for(Some(0), Some(0), 0).replicas,
+            1,
+            "never unknown"
+        );
     }
 
     #[test]
     fn max_connections_raises_the_default() {
         let default = Connections::defaults_for(None);
         let kafka = |listeners: &[Option<u32>]| {
-            default.raised_to(&RequestedConnections { kafka: listeners.to_vec(), ..<_>::default() }).kafka
+            default
+                .raised_to(&RequestedConnections {
+                    kafka: listeners.to_vec(),
+                    ..<_>::default()
+                })
+                .kafka
         };
         assert_eq!(default.raised_to(&<_>::default()), default);
         assert_eq!(kafka(&[Some(15_000)]), 15_000 + CONNECTIONS_MIN);
-        assert_eq!(kafka(&[Some(15_000), Some(5000), None]), 20_000 + default.kafka);
+        assert_eq!(
+            kafka(&[Some(15_000), Some(5000), None]),
+            20_000 + default.kafka
+        );
         assert_eq!(kafka(&[Some(10)]), default.kafka);
     }
 
@@ -194,6 +273,9 @@ mod tests {
         assert_eq!(among(Some(256)), (25, 42, 16));
         assert_eq!(among(Some(1024)), (102, 170, 32));
         assert_eq!(among(Some(1 << 20)), (1638, 2048, 512));
-        assert_eq!((among(None), among(Some(16))), ((1638, 2048, 512), (16, 16, 16)));
+        assert_eq!(
+            (among(None), among(Some(16))),
+            ((1638, 2048, 512), (16, 16, 16))
+        );
     }
 }

@@ -20,8 +20,15 @@ pub(crate) fn with_inline_polling(wake: impl FnOnce()) {
 
 /// Runs a future that waking threads may poll inline. Each poll must be short and must not block.
 pub async fn poll_inline<F: Future<Output: Send> + Send + 'static>(future: F) -> F::Output {
-    let (stage, task) = (Mutex::new(Stage::Running(Box::pin(future))), Mutex::new(Waker::noop().clone()));
-    let eager = DropGuard(Arc::new(InlineWaker { stage, task, runtime: Handle::current() }));
+    let (stage, task) = (
+        Mutex::new(Stage::Running(Box::pin(future))),
+        Mutex::new(Waker::noop().clone()),
+    );
+    let eager = DropGuard(Arc::new(InlineWaker {
+        stage,
+        task,
+        runtime: Handle::current(),
+    }));
     let own = Waker::from(Arc::clone(&eager.0));
     std::future::poll_fn(|context| {
         eager.0.task.lock().clone_from(context.waker());
@@ -95,7 +102,8 @@ mod tests {
 
     #[tokio::test]
     async fn future_is_polled_inline_only_when_the_waker_allows_it() {
-        let ((ask, mut asked), (tell, mut told)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        let ((ask, mut asked), (tell, mut told)) =
+            (mpsc::unbounded_channel(), mpsc::unbounded_channel());
         let task = tokio::spawn(poll_inline(async move {
             while let Some(()) = asked.recv().await {
                 tell.send(thread::current().id()).unwrap();
@@ -103,7 +111,13 @@ mod tests {
             7
         }));
         let elsewhere = |work: &(dyn Fn() + Sync)| {
-            thread::scope(|scope| thread::Builder::new().spawn_scoped(scope, work).unwrap().thread().id())
+            thread::scope(|scope| {
+                thread::Builder::new()
+                    .spawn_scoped(scope, work)
+                    .unwrap()
+                    .thread()
+                    .id()
+            })
         };
         elsewhere(&|| ask.send(()).unwrap());
         assert_eq!(told.recv().await, Some(thread::current().id()));
@@ -115,7 +129,8 @@ mod tests {
 
     #[tokio::test]
     async fn future_is_dropped_with_its_task() {
-        let ((ask, mut asked), (tell, mut told)) = (mpsc::channel::<()>(1), mpsc::unbounded_channel());
+        let ((ask, mut asked), (tell, mut told)) =
+            (mpsc::channel::<()>(1), mpsc::unbounded_channel());
         let task = tokio::spawn(poll_inline(async move {
             tell.send(()).unwrap();
             asked.recv().await

@@ -29,7 +29,9 @@ use raftline_shard::config::ShardConfig;
 use raftline_shard::heartbeat::HeartbeatMonitor;
 use raftline_shard::types::Condition;
 use raftline_shard::types::{DiskSpace, Event, LivenessChange};
-use raftline_storage::{RealDisk, StateError, TailBudget, TailLimits, logs_dir, take_uncached_bytes};
+use raftline_storage::{
+    RealDisk, StateError, TailBudget, TailLimits, logs_dir, take_uncached_bytes,
+};
 use tokio::sync::mpsc;
 
 use crate::background::disk_probe::DiskProbe;
@@ -130,8 +132,22 @@ impl Engine {
         options: EngineOptions,
         mut peers: impl FnMut(usize) -> S,
     ) -> Result<Self, EngineError> {
-        let EngineOptions { disk, data_dir, clock, shards: configs, sync_threads, .. } = options;
-        let EngineOptions { promised, copies, clock_doubt, recorded, reserve_bytes, .. } = options;
+        let EngineOptions {
+            disk,
+            data_dir,
+            clock,
+            shards: configs,
+            sync_threads,
+            ..
+        } = options;
+        let EngineOptions {
+            promised,
+            copies,
+            clock_doubt,
+            recorded,
+            reserve_bytes,
+            ..
+        } = options;
         shard_dirs::check_promised(&disk, &data_dir, &promised, copies)?;
         shard_dirs::check(&disk, &data_dir, configs.len())?;
         let reserve_bytes = match reserve_bytes {
@@ -147,15 +163,19 @@ impl Engine {
             capacity.bound,
             capacity.bound.advice()
         );
-        let (senders, receivers): (Vec<_>, Vec<_>) =
-            configs.iter().map(|_| inbox::inbox(InboxBounds::default())).unzip();
+        let (senders, receivers): (Vec<_>, Vec<_>) = configs
+            .iter()
+            .map(|_| inbox::inbox(InboxBounds::default()))
+            .unzip();
         let shards = Shards::new(senders);
         let view = Arc::new(NodeView::default());
         let (pulse, pulse_inbox) = heartbeat::channel();
         let busy = Arc::new(ShardActivity::new(configs.len()));
         let pool = {
             let shards = shards.clone();
-            let done = move |shard, round, result| shards.notify(shard, Completion::Synced { round, result });
+            let done = move |shard, round, result| {
+                shards.notify(shard, Completion::Synced { round, result })
+            };
             Arc::new(SyncPool::start(sync_threads, Arc::new(done))?)
         };
         let openers = {
@@ -170,7 +190,11 @@ impl Engine {
             let read = move |(shard, job): (usize, ReadJob<RealDisk>)| {
                 let (began, done, ended) = (clock.monotonic(), job.run(), clock.monotonic());
                 let cold = Some(take_uncached_bytes()).filter(|bytes| *bytes > 0);
-                let cold = cold.map(|bytes| ColdRead { bytes, began, ended });
+                let cold = cold.map(|bytes| ColdRead {
+                    bytes,
+                    began,
+                    ended,
+                });
                 shards.notify(shard, Completion::Read(Box::new(done), cold));
                 raftline_common::allocator::trim_thread_arena();
             };
@@ -196,53 +220,80 @@ impl Engine {
             let compact = move |(shard, job): (usize, CompactionJob<RealDisk>)| {
                 shards.notify(shard, Completion::Compacted(Box::new(job.run())));
             };
-            Arc::new(ThreadPool::start("compact", limits::COMPACTION_THREADS, compact)?)
+            Arc::new(ThreadPool::start(
+                "compact",
+                limits::COMPACTION_THREADS,
+                compact,
+            )?)
         };
         let preallocator = {
             let (shards, pulse, kept_in) = (shards.clone(), pulse.clone(), data_dir.clone());
-            Preallocator::start(disk.clone(), data_dir.clone(), reserve_bytes, move |finding| {
-                match finding {
-                    PreallocatorEvent::Allocated { shard, group, allocation, result } => {
-                        shards.notify(shard, Completion::Allocated { group, allocation, result });
-                    }
-                    PreallocatorEvent::NoRoom => match ballast::release_some(&kept_in) {
-                        Ok(true) => tracing::warn!(
-                            "the disk is full: the broker released some of the space that it reserves for \
+            Preallocator::start(
+                disk.clone(),
+                data_dir.clone(),
+                reserve_bytes,
+                move |finding| {
+                    match finding {
+                        PreallocatorEvent::Allocated {
+                            shard,
+                            group,
+                            allocation,
+                            result,
+                        } => {
+                            shards.notify(
+                                shard,
+                                Completion::Allocated {
+                                    group,
+                                    allocation,
+                                    result,
+                                },
+                            );
+                        }
+                        PreallocatorEvent::NoRoom => match ballast::release_some(&kept_in) {
+                            Ok(true) => tracing::warn!(
+                                "the disk is full: the broker released some of the space that it reserves for \
                              emergencies, so that topics can still be deleted. Free some disk space"
-                        ),
-                        Ok(false) => {}
-                        Err(error) => {
-                            tracing::warn!(%error, "the disk is full, and the broker failed to release the \
+                            ),
+                            Ok(false) => {}
+                            Err(error) => {
+                                tracing::warn!(%error, "the disk is full, and the broker failed to release the \
                                 space that it reserves for emergencies. It cannot store metadata changes, \
                                 such as a topic deletion. Free some disk space")
-                        }
-                    },
-                    PreallocatorEvent::Space(space) => {
-                        log_space(space);
-                        if space == DiskSpace::Enough
-                            && let Err(error) = ballast::reserve(&kept_in)
-                        {
-                            tracing::warn!(%error, "failed to reserve disk space for the next start, so \
+                            }
+                        },
+                        PreallocatorEvent::Space(space) => {
+                            log_space(space);
+                            if space == DiskSpace::Enough
+                                && let Err(error) = ballast::reserve(&kept_in)
+                            {
+                                tracing::warn!(%error, "failed to reserve disk space for the next start, so \
                                 the broker may be unable to restart if the disk fills up: check the disk");
+                            }
+                            pulse.send(HeartbeatEvent::Full(space != DiskSpace::Enough));
+                            // Node-level broadcasts are never rejected: see `Shards::submit`.
+                            let _ = shards.submit(Event::DiskSpace(space));
                         }
-                        pulse.send(HeartbeatEvent::Full(space != DiskSpace::Enough));
-                        // Node-level broadcasts are never rejected: see `Shards::submit`.
-                        let _ = shards.submit(Event::DiskSpace(space));
                     }
-                }
-            })?
+                },
+            )?
         };
         let scrubber = {
             let shards = shards.clone();
             let count = configs.len() as u64;
-            Scrubber::start(disk.clone(), logs_dir(&data_dir), move |sighting| match sighting {
-                ScrubEvent::Suspect(suspect) => {
-                    let shard = usize::try_from(suspect.group.0 % count).expect("one of the shards");
-                    shards.notify(shard, Completion::Suspect(suspect));
-                }
-                ScrubEvent::Files(listing) => (0..shards.count())
-                    .for_each(|shard| shards.notify(shard, Completion::Listed(Arc::clone(&listing)))),
-            })?
+            Scrubber::start(
+                disk.clone(),
+                logs_dir(&data_dir),
+                move |sighting| match sighting {
+                    ScrubEvent::Suspect(suspect) => {
+                        let shard =
+                            usize::try_from(suspect.group.0 % count).expect("one of the shards");
+                        shards.notify(shard, Completion::Suspect(suspect));
+                    }
+                    ScrubEvent::Files(listing) => (0..shards.count()).for_each(|shard| {
+                        shards.notify(shard, Completion::Listed(Arc::clone(&listing)))
+                    }),
+                },
+            )?
         };
         let (drained_sender, drained) = mpsc::unbounded_channel();
         let own = configs.first().map_or(NodeId(0), |config| config.node);
@@ -250,9 +301,14 @@ impl Engine {
             // The shards must know this before their first decision. The heartbeat thread repeats it later.
             clock.sync_to_system(doubt.ahead.unwrap_or(0));
             view.set_clock_doubt(Some(doubt));
-            let condition = Condition { clock_off: true, ..Condition::default() };
-            let _ =
-                shards.submit(Event::Liveness { peer: own, change: LivenessChange::Condition(condition) });
+            let condition = Condition {
+                clock_off: true,
+                ..Condition::default()
+            };
+            let _ = shards.submit(Event::Liveness {
+                peer: own,
+                change: LivenessChange::Condition(condition),
+            });
         }
         let pulse_thread = HeartbeatThread {
             own,
@@ -270,7 +326,8 @@ impl Engine {
         let disk_probe = DiskProbe::start(&data_dir, Arc::clone(&busy), clock, Arc::clone(&view))?;
         let mut threads = Vec::with_capacity(configs.len());
         // The budget is one file per possible replica. Logs with many readers borrow the unused share.
-        let files_open = usize::try_from(capacity.replicas).unwrap_or(usize::MAX) / configs.len().max(1);
+        let files_open =
+            usize::try_from(capacity.replicas).unwrap_or(usize::MAX) / configs.len().max(1);
         let tails = TailLimits {
             budget: TailBudget::new(limits::TAIL_BYTES_MAX),
             log_bytes_max: limits::LOG_TAIL_BYTES_MAX,
@@ -279,10 +336,11 @@ impl Engine {
         let (mut generations, mut found) = (Vec::with_capacity(configs.len()), 0);
         for (number, (config, inbox)) in configs.into_iter().zip(receivers).enumerate() {
             let named = Arc::clone(&view);
-            let executor = Executor::new(disk.clone(), &data_dir, config.shard, config.incarnation)?
-                .with_names(Arc::new(move |group| named.name_of(group)))
-                .with_files_max(files_open)
-                .with_tails(tails.clone());
+            let executor =
+                Executor::new(disk.clone(), &data_dir, config.shard, config.incarnation)?
+                    .with_names(Arc::new(move |group| named.name_of(group)))
+                    .with_files_max(files_open)
+                    .with_tails(tails.clone());
             generations.push(executor.state_generation());
             found += executor.recorded();
             recorded.raise(executor.recorded());
@@ -301,7 +359,14 @@ impl Engine {
                 busy: Arc::clone(&busy),
                 recorded: recorded.clone(),
             };
-            threads.push(ShardThread::spawn(config, clock, executor, inbox, links, peers(number))?);
+            threads.push(ShardThread::spawn(
+                config,
+                clock,
+                executor,
+                inbox,
+                links,
+                peers(number),
+            )?);
         }
         Ok(Self {
             shards,
@@ -425,7 +490,10 @@ fn log_space(space: DiskSpace) {
         DiskSpace::Enough => {
             tracing::info!("disk space is available again: accepting records")
         }
-        DiskSpace::Low { free_bytes, reserve_bytes } => tracing::warn!(
+        DiskSpace::Low {
+            free_bytes,
+            reserve_bytes,
+        } => tracing::warn!(
             free_bytes,
             reserve_bytes,
             "the disk is almost full (free space is below --disk-reserve): this broker rejects new records, \

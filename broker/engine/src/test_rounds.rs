@@ -30,8 +30,14 @@ pub fn rounds(disk: &SimDisk, shard: usize, groups: u64) -> SyncRound<SimDisk> {
     };
     let groups = (0..groups).map(|group| GroupId(1000 * u64::from(shard) + group));
     for group in groups.clone() {
-        let config = LogConfig { segment_bytes: 64 << 20, segment_ms: i64::MAX };
-        assert!(matches!(turn(vec![Effect::Open { group, config }])[..], [Event::Opened { .. }]));
+        let config = LogConfig {
+            segment_bytes: 64 << 20,
+            segment_ms: i64::MAX,
+        };
+        assert!(matches!(
+            turn(vec![Effect::Open { group, config }])[..],
+            [Event::Opened { .. }]
+        ));
     }
     turn(groups.map(first_append).collect());
     catcher.0.expect("the appends started a round")
@@ -39,11 +45,16 @@ pub fn rounds(disk: &SimDisk, shard: usize, groups: u64) -> SyncRound<SimDisk> {
 
 fn first_append(group: GroupId) -> Effect<Payload> {
     let mut builder = Builder::new(Codec::None);
-    builder.push(Timestamp(0), None, Some(&[b'v'; 100]), &[]).unwrap();
+    builder
+        .push(Timestamp(0), None, Some(&[b'v'; 100]), &[])
+        .unwrap();
     let batch = builder.build();
     let body = EntryBody::Data(batch::validate(&batch).unwrap());
     let entry = EntryInfo::new(group, EntryId::new(Term(1), Index(1)), Offset(0), body);
-    Effect::Append { entry, payload: Some(Payload::Batch(batch)) }
+    Effect::Append {
+        entry,
+        payload: Some(Payload::Batch(batch)),
+    }
 }
 
 /// An executor environment that keeps the last batch of fsyncs and ignores all other work.

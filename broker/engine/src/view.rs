@@ -182,13 +182,19 @@ impl NodeView {
     /// Returns the in-sync replicas according to the latest known leader, or `None` if no leader has reported them.
     #[must_use]
     pub fn in_sync(&self, group: GroupId) -> Option<Vec<NodeId>> {
-        self.leaderships.read().in_sync(group).map(<[NodeId]>::to_vec)
+        self.leaderships
+            .read()
+            .in_sync(group)
+            .map(<[NodeId]>::to_vec)
     }
 
     /// Returns true if the peer has reported that its replica of the Raft group is offline.
     #[must_use]
     pub fn is_closed_on(&self, node: NodeId, group: GroupId) -> bool {
-        self.closed_elsewhere.read().get(&node).is_some_and(|groups| groups.contains(&group))
+        self.closed_elsewhere
+            .read()
+            .get(&node)
+            .is_some_and(|groups| groups.contains(&group))
     }
 
     /// Waits at most `wait` until every reachable broker serves the metadata through `index` to its clients. It also
@@ -196,9 +202,14 @@ impl NodeView {
     /// peers.
     pub(crate) async fn applied_everywhere(&self, index: Index, wait: Duration) {
         let mut changes = self.changes();
-        let lacks =
-            |node: &NodeId| self.applied_elsewhere.read().get(node).is_none_or(|applied| *applied < index);
-        let known = async { while self.alive().iter().any(lacks) && changes.changed().await.is_ok() {} };
+        let lacks = |node: &NodeId| {
+            self.applied_elsewhere
+                .read()
+                .get(node)
+                .is_none_or(|applied| *applied < index)
+        };
+        let known =
+            async { while self.alive().iter().any(lacks) && changes.changed().await.is_ok() {} };
         if tokio::time::timeout(wait, known).await.is_err() {
             let late: Vec<NodeId> = self.alive().into_iter().filter(lacks).collect();
             tracing::info!(
@@ -214,7 +225,10 @@ impl NodeView {
         let mut changes = self.changes();
         let is_behind = || {
             let own = self.image().applied;
-            self.applied_elsewhere.read().values().any(|applied| *applied > own)
+            self.applied_elsewhere
+                .read()
+                .values()
+                .any(|applied| *applied > own)
         };
         let told = async { while !is_behind() && changes.changed().await.is_ok() {} };
         let _ = tokio::time::timeout(at_most, told).await;
@@ -246,18 +260,29 @@ impl NodeView {
     /// times out for a partition, later calls skip that partition, because it may stay leaderless for a long time.
     pub async fn first_leaders(&self, topics: &[Arc<TopicImage>]) {
         let groups = |topic: &TopicImage| -> Vec<GroupId> {
-            topic.partitions.iter().map(|partition| partition.group).collect()
+            topic
+                .partitions
+                .iter()
+                .map(|partition| partition.group)
+                .collect()
         };
         let mut changes = self.changes();
         let waits = || {
             let (leaderships, image) = (self.leaderships.read(), self.image());
-            let there = topics.iter().filter(|topic| image.topics.get(topic.id).is_some());
-            there.flat_map(|topic| groups(topic)).any(|group| leaderships.awaits_first_leader(group))
+            let there = topics
+                .iter()
+                .filter(|topic| image.topics.get(topic.id).is_some());
+            there
+                .flat_map(|topic| groups(topic))
+                .any(|group| leaderships.awaits_first_leader(group))
         };
         let led = async { while waits() && changes.changed().await.is_ok() {} };
         if tokio::time::timeout(FIRST_LEADER_WAIT, led).await.is_err() {
             let mut leaderships = self.leaderships.write();
-            topics.iter().flat_map(|topic| groups(topic)).for_each(|group| leaderships.stop_awaiting(group));
+            topics
+                .iter()
+                .flat_map(|topic| groups(topic))
+                .for_each(|group| leaderships.stop_awaiting(group));
         }
     }
 
@@ -269,7 +294,12 @@ impl NodeView {
     /// Records the leader that a peer reports for a Raft group, and returns true if the information is new. Wakes no
     /// waiting task: a peer may send thousands of reports at once, so the caller calls [`NodeView::changed`] once after
     /// all of them.
-    pub fn record_announcement(&self, group: GroupId, news: LeaderAnnouncement, from: NodeId) -> bool {
+    pub fn record_announcement(
+        &self,
+        group: GroupId,
+        news: LeaderAnnouncement,
+        from: NodeId,
+    ) -> bool {
         let mut leaderships = self.leaderships.write();
         if !leaderships.record_announcement(group, news, from) {
             return false;
@@ -292,7 +322,9 @@ impl NodeView {
 
     /// Records the complete list of the replicas that are offline on a peer.
     pub fn set_peer_closed(&self, node: NodeId, groups: Vec<GroupId>) {
-        self.closed_elsewhere.write().insert(node, groups.into_iter().collect());
+        self.closed_elsewhere
+            .write()
+            .insert(node, groups.into_iter().collect());
         self.changed();
     }
 
@@ -312,7 +344,10 @@ impl NodeView {
         let image = self.image();
         let found = image.topics.iter().find_map(|topic| {
             // Group ids are assigned in ascending order.
-            let at = topic.partitions.binary_search_by_key(&group, |partition| partition.group).ok()?;
+            let at = topic
+                .partitions
+                .binary_search_by_key(&group, |partition| partition.group)
+                .ok()?;
             Some(format!("{}/{at}", topic.name))
         });
         found.unwrap_or_else(|| unnamed(group))
@@ -325,7 +360,9 @@ impl NodeView {
 
     /// Logs the collected leader changes if they are due.
     pub(crate) fn log_new_leaders(&self, now: Monotonic) {
-        let Some(leaders) = self.leader_changes.due(now) else { return };
+        let Some(leaders) = self.leader_changes.due(now) else {
+            return;
+        };
         let image = self.image();
         let mut names = HashMap::from([(GroupId::COORDINATOR, unnamed(GroupId::COORDINATOR))]);
         for topic in image.topics.iter() {
@@ -335,14 +372,21 @@ impl NodeView {
                 }
             }
         }
-        tracing::info!("leaders changed: {}", leader_change_log::line(&leaders, &names));
+        tracing::info!(
+            "leaders changed: {}",
+            leader_change_log::line(&leaders, &names)
+        );
     }
 
     /// Returns the health (stalled shards, disk and clock) that a broker last reported. A broker that has reported
     /// nothing counts as healthy.
     #[must_use]
     pub fn condition(&self, node: NodeId) -> Condition {
-        self.conditions.read().get(&node).cloned().unwrap_or_default()
+        self.conditions
+            .read()
+            .get(&node)
+            .cloned()
+            .unwrap_or_default()
     }
 
     /// Returns true if this broker's wall clock cannot be trusted, so that nothing may expire by age.
@@ -388,13 +432,18 @@ impl NodeView {
     /// Returns the duration of the slowest fsync during the last `within`, if any fsync was slow enough to be logged.
     #[must_use]
     pub fn slow_sync(&self, now: Monotonic, within: Duration) -> Option<Duration> {
-        self.slow_sync.read().filter(|(_, at)| now.since(*at) < within).map(|(took, _)| took)
+        self.slow_sync
+            .read()
+            .filter(|(_, at)| now.since(*at) < within)
+            .map(|(took, _)| took)
     }
 
     /// Returns true if a log could not get a file descriptor during the last `within`.
     #[must_use]
     pub fn was_short_of_descriptors(&self, now: Monotonic, within: Duration) -> bool {
-        self.short_of_descriptors.read().is_some_and(|at| now.since(at) < within)
+        self.short_of_descriptors
+            .read()
+            .is_some_and(|at| now.since(at) < within)
     }
 
     pub(crate) fn note_short_of_descriptors(&self, now: Monotonic) {
@@ -403,7 +452,8 @@ impl NodeView {
 
     pub(crate) fn note_slow_sync(&self, took: Duration, now: Monotonic) {
         let mut slowest = self.slow_sync.write();
-        let is_worse = |(known, at): (Duration, Monotonic)| took >= known || now.since(at) >= TROUBLE_KEPT;
+        let is_worse =
+            |(known, at): (Duration, Monotonic)| took >= known || now.since(at) >= TROUBLE_KEPT;
         if slowest.is_none_or(is_worse) {
             *slowest = Some((took, now));
         }
@@ -440,11 +490,15 @@ impl NodeView {
     /// Returns the leader and Kafka's leader epoch, which is the latest term known to have had a leader.
     pub fn leader_and_epoch(&self, group: GroupId) -> Option<(Option<NodeId>, Term)> {
         let leaderships = self.leaderships.read();
-        Some((leaderships.leader(group)?.leader, leaderships.led_term(group)))
+        Some((
+            leaderships.leader(group)?.leader,
+            leaderships.led_term(group),
+        ))
     }
 
     pub fn set_image(&self, image: Arc<MetadataImage>) {
-        self.has_quotas.fetch_or(!image.access.quotas.is_empty(), Ordering::Relaxed);
+        self.has_quotas
+            .fetch_or(!image.access.quotas.is_empty(), Ordering::Relaxed);
         let before = self.image.swap(Arc::clone(&image));
         if !Arc::ptr_eq(&before.removed, &image.removed) {
             for gone in before
@@ -493,9 +547,9 @@ impl NodeView {
 
     pub(crate) fn set_liveness(&self, node: NodeId, change: &LivenessChange, now: Monotonic) {
         let state = match change {
-            LivenessChange::Up | LivenessChange::Reset => {
-                Reachability::Up { epoch: self.epoch.fetch_add(1, Ordering::Relaxed) }
-            }
+            LivenessChange::Up | LivenessChange::Reset => Reachability::Up {
+                epoch: self.epoch.fetch_add(1, Ordering::Relaxed),
+            },
             LivenessChange::Down => Reachability::Down { since: now },
             LivenessChange::Condition(condition) => {
                 self.conditions.write().insert(node, condition.clone());
@@ -508,7 +562,8 @@ impl NodeView {
 
     /// Wakes the tasks that wait for a change.
     pub fn changed(&self) {
-        self.changes.send_modify(|count| *count = count.wrapping_add(1));
+        self.changes
+            .send_modify(|count| *count = count.wrapping_add(1));
     }
 }
 

@@ -72,10 +72,22 @@ impl BackgroundReads {
 
     /// Queues a read. Returns false if the same read is already pending.
     fn push(&mut self, group: GroupId, order: BackgroundRead) -> bool {
-        let Self { orders, queued, next_number, .. } = self;
+        let Self {
+            orders,
+            queued,
+            next_number,
+            ..
+        } = self;
         // Peers repeat these requests for as long as the disk hangs.
-        let may_repeat = matches!(order, BackgroundRead::Range { .. } | BackgroundRead::Chunk { .. });
-        if may_repeat && orders.range(keys_of(group)).any(|(_, waiting)| *waiting == order) {
+        let may_repeat = matches!(
+            order,
+            BackgroundRead::Range { .. } | BackgroundRead::Chunk { .. }
+        );
+        if may_repeat
+            && orders
+                .range(keys_of(group))
+                .any(|(_, waiting)| *waiting == order)
+        {
             return false;
         }
         orders.insert((group, *next_number), order);
@@ -103,17 +115,32 @@ impl BackgroundRead {
     /// Prepares the read, or returns `None` if the log does not hold the data.
     fn begin<D: Disk>(&self, log: &Log<D>) -> Option<DeferredRead<ReadResult>> {
         let entries = |from, up_to, bytes_max| {
-            Some(log.defer_entries(from, up_to, bytes_max)?.map(ReadResult::Entries))
+            Some(
+                log.defer_entries(from, up_to, bytes_max)?
+                    .map(ReadResult::Entries),
+            )
         };
         match *self {
-            Self::Replicate(Replicate { from, up_to, bytes_max, .. }) => entries(from, up_to, bytes_max),
-            Self::Range { range, .. } if !(log.holds(range.previous) && log.holds(range.last)) => None,
-            Self::Range { range, .. } => {
-                entries(range.previous.index.next(), range.last.index.next(), limits::REPAIR_BYTES_MAX)
+            Self::Replicate(Replicate {
+                from,
+                up_to,
+                bytes_max,
+                ..
+            }) => entries(from, up_to, bytes_max),
+            Self::Range { range, .. } if !(log.holds(range.previous) && log.holds(range.last)) => {
+                None
             }
-            Self::Chunk { chunk, bytes_max, .. } => {
-                Some(log.defer_chunk(chunk.segment, chunk.at, bytes_max)?.map(ReadResult::Chunk))
-            }
+            Self::Range { range, .. } => entries(
+                range.previous.index.next(),
+                range.last.index.next(),
+                limits::REPAIR_BYTES_MAX,
+            ),
+            Self::Chunk {
+                chunk, bytes_max, ..
+            } => Some(
+                log.defer_chunk(chunk.segment, chunk.at, bytes_max)?
+                    .map(ReadResult::Chunk),
+            ),
             Self::Snapshot { index, .. } => entries(index, index.next(), 1),
             Self::Search(search) => Some(search.defer(log).map(ReadResult::Reply)),
         }
@@ -151,12 +178,18 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    fn begin_deferred(&mut self, outside: &mut impl Environment<D>, answers: &mut Vec<Event<Payload>>) {
+    fn begin_deferred(
+        &mut self,
+        outside: &mut impl Environment<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
         while self.background_reads.running < limits::BACKGROUND_READS_MAX
             && let Some(key @ (group, _)) = self.background_reads.queued.pop_front()
         {
             self.logs.touch(group);
-            let Some(order) = self.background_reads.orders.get(&key) else { continue };
+            let Some(order) = self.background_reads.orders.get(&key) else {
+                continue;
+            };
             let Some(read) = self.log(group).and_then(|log| order.begin(log)) else {
                 self.answer_order(key, None, outside, answers);
                 continue;
@@ -175,7 +208,9 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        let Some(order) = self.background_reads.orders.remove(&key) else { return };
+        let Some(order) = self.background_reads.orders.remove(&key) else {
+            return;
+        };
         let (entries, bytes, reply) = match result {
             Some(ReadResult::Entries(entries)) => (Some(entries), None, None),
             Some(ReadResult::Chunk(bytes)) => (None, Some(bytes), None),
@@ -183,19 +218,29 @@ impl<D: Disk> Executor<D> {
             None => (None, None, None),
         };
         match order {
-            BackgroundRead::Replicate(replicate) => self.replicate_late(replicate, entries, outside, answers),
+            BackgroundRead::Replicate(replicate) => {
+                self.replicate_late(replicate, entries, outside, answers)
+            }
             BackgroundRead::Range { to, range } => {
                 self.serve_range(group, to, range, entries, outside, answers)
             }
             BackgroundRead::Chunk { peer, chunk, .. } => match bytes {
-                Some(bytes) => send_side(group, peer, SideMessage::Chunk(chunk), vec![bytes], outside),
+                Some(bytes) => {
+                    send_side(group, peer, SideMessage::Chunk(chunk), vec![bytes], outside)
+                }
                 // If the cause is corruption, replicating the same entries will detect it.
-                None => answers.push(Event::Sealed { group, peer, found: None }),
+                None => answers.push(Event::Sealed {
+                    group,
+                    peer,
+                    found: None,
+                }),
             },
             BackgroundRead::Snapshot { request, index } => {
                 self.read_snapshot(request, group, index, entries, outside, answers);
             }
-            BackgroundRead::Search(search) => self.find_offset(group, search, reply, outside, answers),
+            BackgroundRead::Search(search) => {
+                self.find_offset(group, search, reply, outside, answers)
+            }
         }
     }
 }

@@ -41,7 +41,11 @@ struct Running<D: Disk> {
 
 impl<D: Disk> Default for Compactions<D> {
     fn default() -> Self {
-        Self { waiting: VecDeque::new(), running: None, placement: None }
+        Self {
+            waiting: VecDeque::new(),
+            running: None,
+            placement: None,
+        }
     }
 }
 
@@ -63,7 +67,9 @@ impl<D: Disk> Compactions<D> {
 
     /// Returns true while a compaction uses the group's files.
     pub(crate) fn is_compacting(&self, group: GroupId) -> bool {
-        self.running.as_ref().is_some_and(|running| running.group == group)
+        self.running
+            .as_ref()
+            .is_some_and(|running| running.group == group)
     }
 
     /// Drops the queued compactions and cancels the running one, for shutdown.
@@ -88,7 +94,10 @@ impl<D: Disk> Compactions<D> {
     /// Returns true if a compacted segment of the group is being renamed into place. In that case `trim`, a deletion of
     /// old segments, is saved to run after the rename.
     pub(crate) fn postpones_trim(&mut self, group: GroupId, trim: Trim) -> bool {
-        let running = self.running.as_mut().filter(|running| running.group == group && running.placing);
+        let running = self
+            .running
+            .as_mut()
+            .filter(|running| running.group == group && running.placing);
         running.is_some_and(|running| {
             running.trim = Some(trim);
             true
@@ -112,7 +121,10 @@ impl<D: Disk> CompactionJob<D> {
     /// Runs the compaction on the calling thread.
     #[must_use]
     pub fn run(self) -> CompactionDone<D> {
-        CompactionDone { group: self.group, result: self.compaction.run() }
+        CompactionDone {
+            group: self.group,
+            result: self.compaction.run(),
+        }
     }
 
     /// Returns the group whose log is compacted.
@@ -142,19 +154,37 @@ impl<D: Disk> Executor<D> {
         {
             self.logs.write(group, &mut self.shortages);
             // The group may have been deleted or closed meanwhile.
-            let Some(open) = self.logs.touch(group) else { continue };
+            let Some(open) = self.logs.touch(group) else {
+                continue;
+            };
             let memory_bytes_max = limits::COMPACTION_MEMORY_BYTES;
-            let types::CompactionRule { through, tombstones_before } = rule;
-            let storage_rule = CompactionRule { through, tombstones_before, memory_bytes_max };
+            let types::CompactionRule {
+                through,
+                tombstones_before,
+            } = rule;
+            let storage_rule = CompactionRule {
+                through,
+                tombstones_before,
+                memory_bytes_max,
+            };
             match open.log.compaction(storage_rule) {
                 Ok(None) => answers.push(Event::Compacted { group, rule }),
                 Ok(Some(compaction)) => {
                     // Starting the compaction may have sealed a segment.
                     self.logs.dirty.insert(group);
                     let cancel = compaction.canceller();
-                    self.compactions.running =
-                        Some(Running { group, rule, cancel, output: None, placing: false, trim: None });
-                    outside.compact(CompactionJob { group, compaction: compaction.with_aborted(aborted) });
+                    self.compactions.running = Some(Running {
+                        group,
+                        rule,
+                        cancel,
+                        output: None,
+                        placing: false,
+                        trim: None,
+                    });
+                    outside.compact(CompactionJob {
+                        group,
+                        compaction: compaction.with_aborted(aborted),
+                    });
                 }
                 Err(error) => {
                     tracing::warn!(partition = self.logs.name_of(group), %error, "a log compaction could \
@@ -174,7 +204,11 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         let CompactionDone { group, result } = done;
-        let running = self.compactions.running.as_mut().filter(|running| running.group == group);
+        let running = self
+            .compactions
+            .running
+            .as_mut()
+            .filter(|running| running.group == group);
         let Some(running) = running else {
             panic!("internal error: received the result of a compaction that was not running")
         };
@@ -196,7 +230,13 @@ impl<D: Disk> Executor<D> {
                 match error {
                     CompactionError::Corrupt { ref file, .. } => {
                         self.set_damaged(group).suspect = Some(file.clone());
-                        self.fail(group, FailureCause::Damage, error.to_string(), outside, answers)
+                        self.fail(
+                            group,
+                            FailureCause::Damage,
+                            error.to_string(),
+                            outside,
+                            answers,
+                        )
                     }
                     CompactionError::Cancelled => {}
                     _ => {
@@ -216,8 +256,12 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         self.logs.write(group, &mut self.shortages);
-        let Some(mut running) = self.compactions.running.take() else { return };
-        let Some(mut made) = running.output.take() else { return };
+        let Some(mut running) = self.compactions.running.take() else {
+            return;
+        };
+        let Some(mut made) = running.output.take() else {
+            return;
+        };
         let Some(open) = self.logs.touch(group) else {
             // The group was deleted or closed meanwhile.
             self.garbage.old_files.extend(made.into_files());
@@ -234,8 +278,14 @@ impl<D: Disk> Executor<D> {
                 let facts = open.log.compaction_extent();
                 self.garbage.old_files.extend(made.into_files());
                 let Running { rule, .. } = running;
-                if (facts.clean_through, facts.tombstones_before) >= (rule.through, rule.tombstones_before) {
-                    tracing::debug!(partition = self.logs.name_of(group), ?facts, "log compacted");
+                if (facts.clean_through, facts.tombstones_before)
+                    >= (rule.through, rule.tombstones_before)
+                {
+                    tracing::debug!(
+                        partition = self.logs.name_of(group),
+                        ?facts,
+                        "log compacted"
+                    );
                     answers.push(Event::Compacted { group, rule });
                 } else {
                     // The log was trimmed or reset while the job ran.
@@ -256,7 +306,11 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        let Placed { group, placement, result } = placed;
+        let Placed {
+            group,
+            placement,
+            result,
+        } = placed;
         let trim = self.compactions.running.as_mut().and_then(|running| {
             running.placing = false;
             running.trim.take()
@@ -267,8 +321,14 @@ impl<D: Disk> Executor<D> {
             None => result,
         };
         if let Err(error) = taken {
-            let made = self.compactions.running.take().and_then(|running| running.output);
-            self.garbage.old_files.extend(made.into_iter().flat_map(Compacted::into_files));
+            let made = self
+                .compactions
+                .running
+                .take()
+                .and_then(|running| running.output);
+            self.garbage
+                .old_files
+                .extend(made.into_iter().flat_map(Compacted::into_files));
             self.placement_failed(group, &error, outside, answers);
         }
         if let Some(open) = self.logs.groups.get_mut(&group) {

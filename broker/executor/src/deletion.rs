@@ -46,13 +46,19 @@ impl Deletions {
     /// Returns true if the group's directory still belongs to an earlier replica that is being deleted. In that case,
     /// opening the new log is postponed until the directory is gone.
     pub(crate) fn postpones_open(&mut self, group: GroupId, config: LogConfig) -> bool {
-        let Some(departure) = self.unfinished.get_mut(&group) else { return false };
+        let Some(departure) = self.unfinished.get_mut(&group) else {
+            return false;
+        };
         departure.opens_again = Some(config);
         true
     }
 
     pub(crate) fn configure(&mut self, group: GroupId, config: LogConfig) {
-        if let Some(DeletionProgress { opens_again: Some(latest), .. }) = self.unfinished.get_mut(&group) {
+        if let Some(DeletionProgress {
+            opens_again: Some(latest),
+            ..
+        }) = self.unfinished.get_mut(&group)
+        {
             *latest = config;
         }
     }
@@ -75,7 +81,9 @@ impl Deletions {
 
     /// Takes the groups whose directories may be renamed now, except those for which `is_in_use` is true.
     pub(crate) fn take_renames(&mut self, is_in_use: impl Fn(GroupId) -> bool) -> Vec<GroupId> {
-        self.to_rename.extract_if(.., |group| !is_in_use(*group)).collect()
+        self.to_rename
+            .extract_if(.., |group| !is_in_use(*group))
+            .collect()
     }
 
     pub(crate) fn rename_again(&mut self, group: GroupId) {
@@ -91,7 +99,9 @@ impl Deletions {
     /// Accounts for a finished disk space preallocation if its replica is being deleted. Returns false if the replica
     /// is not being deleted.
     pub(crate) fn absorb_allocation(&mut self, group: GroupId) -> bool {
-        let Some(departure) = self.unfinished.get_mut(&group) else { return false };
+        let Some(departure) = self.unfinished.get_mut(&group) else {
+            return false;
+        };
         departure.jobs = departure.jobs.saturating_sub(1);
         true
     }
@@ -100,7 +110,9 @@ impl Deletions {
     /// not being deleted. The job may have recreated the log's directory, so the directory is scheduled for removal
     /// again.
     pub(crate) fn absorb_open(&mut self, group: GroupId) -> bool {
-        let Some(departure) = self.unfinished.get_mut(&group) else { return false };
+        let Some(departure) = self.unfinished.get_mut(&group) else {
+            return false;
+        };
         departure.jobs = departure.jobs.saturating_sub(1);
         if std::mem::take(&mut departure.is_renamed) {
             self.to_rename.push(group);
@@ -128,7 +140,13 @@ impl<D: Disk> Executor<D> {
         self.logs.dirty.remove(&group);
         self.shipments.forget(group);
         let jobs = allocations + self.repairs.forget(group) + usize::from(is_being_opened);
-        self.deletions.unfinished.insert(group, DeletionProgress { jobs, ..DeletionProgress::default() });
+        self.deletions.unfinished.insert(
+            group,
+            DeletionProgress {
+                jobs,
+                ..DeletionProgress::default()
+            },
+        );
         self.deletions.unrecorded.push(group);
     }
 
@@ -142,7 +160,12 @@ impl<D: Disk> Executor<D> {
         let is_over = |group: &GroupId, departure: &mut DeletionProgress| {
             departure.is_renamed && departure.jobs == 0 && self.journal.release(*group)
         };
-        for (group, departure) in self.deletions.unfinished.extract_if(.., is_over).collect::<Vec<_>>() {
+        for (group, departure) in self
+            .deletions
+            .unfinished
+            .extract_if(.., is_over)
+            .collect::<Vec<_>>()
+        {
             if let Some(config) = departure.opens_again {
                 self.open(group, config, outside, answers);
             }

@@ -142,7 +142,10 @@ pub trait Environment<D: Disk> {
     /// later submits the result as [`Event::CopiesVerified`]. An implementation that has no other brokers to ask
     /// returns that event immediately.
     fn verify_copies(&mut self, check: CopyCheck) -> Option<Event<Payload>> {
-        Some(Event::CopiesVerified { group: check.group, assignment: check.assignment })
+        Some(Event::CopiesVerified {
+            group: check.group,
+            assignment: check.assignment,
+        })
     }
 
     /// Reports that a log has deleted its oldest records. The offsets are the old and the new log start.

@@ -23,11 +23,17 @@ struct FoundBytes {
 impl FetchBudget {
     pub fn new(bytes_max: u64) -> Arc<Self> {
         // The first batch is always returned, however large it is.
-        Arc::new(Self { bytes_max: bytes_max.max(1), found: Mutex::default() })
+        Arc::new(Self {
+            bytes_max: bytes_max.max(1),
+            found: Mutex::default(),
+        })
     }
 
     pub fn share(self: &Arc<Self>, place: usize) -> FetchShare {
-        FetchShare { budget: Arc::clone(self), place }
+        FetchShare {
+            budget: Arc::clone(self),
+            place,
+        }
     }
 }
 
@@ -48,7 +54,9 @@ impl FetchShare {
         let FoundBytes { by_place, sum } = &mut *self.budget.found.lock();
         *by_place.entry(self.place).or_default() += bytes;
         *sum += bytes;
-        while let Some(last) = by_place.last_entry().filter(|last| *sum - last.get() >= self.budget.bytes_max)
+        while let Some(last) = by_place
+            .last_entry()
+            .filter(|last| *sum - last.get() >= self.budget.bytes_max)
         {
             *sum -= last.remove();
         }
@@ -68,7 +76,11 @@ mod tests {
                 found[place] += bytes;
                 for asked in 0..found.len() {
                     let fits = found[..=asked].iter().sum::<u64>() < bytes_max.max(1);
-                    assert_eq!(budget.share(asked).has_room(), fits, "{asked} of {found:?}, {bytes_max}");
+                    assert_eq!(
+                        budget.share(asked).has_room(),
+                        fits,
+                        "{asked} of {found:?}, {bytes_max}"
+                    );
                 }
             }
         }

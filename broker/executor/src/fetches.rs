@@ -86,7 +86,11 @@ impl PendingFetches {
     pub(crate) fn note_role(&mut self, group: GroupId, role: Role) {
         if role == Role::Leader {
             let fetches = self.reads.values().map(|read| read.fetch);
-            self.outdated.extend(fetches.filter(|fetch| fetch.group == group).map(|fetch| fetch.request));
+            self.outdated.extend(
+                fetches
+                    .filter(|fetch| fetch.group == group)
+                    .map(|fetch| fetch.request),
+            );
         }
     }
 
@@ -95,11 +99,14 @@ impl PendingFetches {
     /// that finds too little data would go on waiting for more.
     pub(crate) fn note_completed(&mut self, events: &[Event<Payload>]) {
         self.completed.clear();
-        self.outdated.retain(|request| self.reads.contains_key(request));
+        self.outdated
+            .retain(|request| self.reads.contains_key(request));
         for event in events {
             if let Event::CompleteFetch { request, .. } = event {
                 self.completed.insert(*request);
-                self.reads.entry(*request).and_modify(|read| read.force = true);
+                self.reads
+                    .entry(*request)
+                    .and_modify(|read| read.force = true);
             }
         }
     }
@@ -114,11 +121,22 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        let FetchRequest { request, group, from, .. } = read.fetch;
+        let FetchRequest {
+            request,
+            group,
+            from,
+            ..
+        } = read.fetch;
         read.force |= self.pending_fetches.completed.contains(&request);
-        if outside.fetch_share(request).is_some_and(|share| !share.has_room()) {
+        if outside
+            .fetch_share(request)
+            .is_some_and(|share| !share.has_room())
+        {
             return self.answer(
-                &LogRead { force: true, ..read },
+                &LogRead {
+                    force: true,
+                    ..read
+                },
                 Ok(BatchesRead::default()),
                 outside,
                 answers,
@@ -126,7 +144,11 @@ impl<D: Disk> Executor<D> {
         }
         self.logs.write(group, &mut self.shortages);
         let bytes_max = self.bytes_max(&read);
-        match self.logs.touch_for_read(group).map(|open| open.log.begin_read(from, read.up_to, bytes_max)) {
+        match self
+            .logs
+            .touch_for_read(group)
+            .map(|open| open.log.begin_read(from, read.up_to, bytes_max))
+        {
             Ok(Ok(BegunRead::Done(found))) => self.answer(&read, Ok(found), outside, answers),
             Ok(Ok(BegunRead::Deferred(excerpt))) => {
                 let has_room = self.pending_fetches.has_room();
@@ -151,13 +173,23 @@ impl<D: Disk> Executor<D> {
     ) {
         let (request, found) = match done.0 {
             DoneKind::Fetch(request, found) => (request, found),
-            DoneKind::Deferred(key, result) => return self.deferred_done(key, result, outside, answers),
+            DoneKind::Deferred(key, result) => {
+                return self.deferred_done(key, result, outside, answers);
+            }
         };
-        let Some(read) = self.pending_fetches.reads.remove(&request) else { return };
+        let Some(read) = self.pending_fetches.reads.remove(&request) else {
+            return;
+        };
         let bytes_max = self.bytes_max(&read);
         // If the job returned nothing, the log reads again. The job has already cached the readable pages.
         let found = self.logs.touch_for_read(read.fetch.group).map(|open| {
-            found.map_or_else(|| open.log.read_batches(read.fetch.from, read.up_to, bytes_max), Ok)
+            found.map_or_else(
+                || {
+                    open.log
+                        .read_batches(read.fetch.from, read.up_to, bytes_max)
+                },
+                Ok,
+            )
         });
         match found {
             Ok(found) => self.answer(&read, found, outside, answers),
@@ -173,7 +205,11 @@ impl<D: Disk> Executor<D> {
 
     /// Returns the size in bytes of each open log.
     pub fn log_sizes(&self) -> Vec<(GroupId, u64)> {
-        self.logs.groups.iter().map(|(group, open)| (*group, open.log.bytes())).collect()
+        self.logs
+            .groups
+            .iter()
+            .map(|(group, open)| (*group, open.log.bytes()))
+            .collect()
     }
 
     /// Returns the bytes that all shards have read for clients and that the clients have not received yet.
@@ -184,7 +220,11 @@ impl<D: Disk> Executor<D> {
     /// Returns the byte limit for one partition's read. While too much fetched data is waiting in memory for slow
     /// clients, the limit allows only one batch.
     fn bytes_max(&self, read: &LogRead) -> u64 {
-        if self.is_much_held() { read.fetch.bytes_max.min(1) } else { read.fetch.bytes_max }
+        if self.is_much_held() {
+            read.fetch.bytes_max.min(1)
+        } else {
+            read.fetch.bytes_max
+        }
     }
 
     fn is_much_held(&self) -> bool {
@@ -198,8 +238,22 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        let &LogRead { fetch, up_to, force, start_offset, high_watermark, last_stable_offset, .. } = read;
-        let FetchRequest { request, group, from, bytes_min, .. } = fetch;
+        let &LogRead {
+            fetch,
+            up_to,
+            force,
+            start_offset,
+            high_watermark,
+            last_stable_offset,
+            ..
+        } = read;
+        let FetchRequest {
+            request,
+            group,
+            from,
+            bytes_min,
+            ..
+        } = fetch;
         if self.pending_fetches.outdated.remove(&request) {
             return outside.reply(request, refusal(FetchError::NotYet));
         }
@@ -213,15 +267,28 @@ impl<D: Disk> Executor<D> {
         };
         let may_wait = !force && !self.is_much_held() && found.failed.is_none();
         if may_wait && found.bytes < bytes_min && reaches(&found, up_to) {
-            answers.push(Event::ReadShort { read: read.clone(), bytes: found.bytes });
+            answers.push(Event::ReadShort {
+                read: read.clone(),
+                bytes: found.bytes,
+            });
             return;
         }
-        let BatchesRead { batches, bytes, failed } = found;
+        let BatchesRead {
+            batches,
+            bytes,
+            failed,
+        } = found;
         if let Some(share) = outside.fetch_share(request) {
             share.spend(bytes);
         }
         let aborted = aborted_among(&batches, &read.aborted);
-        let fetched = FetchedBatches { batches, aborted, start_offset, high_watermark, last_stable_offset };
+        let fetched = FetchedBatches {
+            batches,
+            aborted,
+            start_offset,
+            high_watermark,
+            last_stable_offset,
+        };
         outside.reply(request, OutReply::Fetched(fetched));
         if let Some(error) = failed {
             self.read_failed(group, &error, outside, answers);
@@ -236,8 +303,10 @@ fn aborted_among(batches: &[Bytes], candidates: &[AbortedRange]) -> Vec<AbortedR
         return Vec::new();
     }
     let candidates = AbortedSet::new(candidates);
-    let mut found: Vec<AbortedRange> =
-        batches.iter().filter_map(|batch| candidates.of(&BatchHeader::decode(batch).ok()?)).collect();
+    let mut found: Vec<AbortedRange> = batches
+        .iter()
+        .filter_map(|batch| candidates.of(&BatchHeader::decode(batch).ok()?))
+        .collect();
     found.sort_unstable_by_key(|range| range.first);
     found.dedup();
     found
@@ -251,9 +320,14 @@ fn refusal(why: FetchError) -> OutReply {
 /// because retention can move the log start before the shard learns of that.
 fn fetch_error(error: &ReadError, asked: Offset, high_watermark: Offset) -> FetchError {
     match *error {
-        ReadError::Trimmed { previous: _, offset } => {
-            FetchError::OffsetOutOfRange { asked, start_offset: offset, high_watermark }
-        }
+        ReadError::Trimmed {
+            previous: _,
+            offset,
+        } => FetchError::OffsetOutOfRange {
+            asked,
+            start_offset: offset,
+            high_watermark,
+        },
         ReadError::Io { .. } | ReadError::Unreadable { .. } | ReadError::Corrupt { .. } => {
             read_refusal(error)
         }
@@ -263,6 +337,8 @@ fn fetch_error(error: &ReadError, asked: Offset, high_watermark: Offset) -> Fetc
 /// Returns true if a consumer's read reached the offset `up_to`. If not, it stopped because the next batch exceeded the
 /// byte limit, so waiting for more records is useless.
 fn reaches(read: &BatchesRead, up_to: Offset) -> bool {
-    let Some(last) = read.batches.last() else { return true };
+    let Some(last) = read.batches.last() else {
+        return true;
+    };
     BatchHeader::decode(last).is_ok_and(|header| header.next_offset() >= up_to)
 }

@@ -60,7 +60,17 @@ impl<D: Disk> FileWork<D> {
     /// of its files is removed, so a crash cannot bring back a half-deleted log.
     #[must_use]
     pub fn run(self) -> FileWorkDone<D> {
-        let Self { disk, footer, journal, repair, staging, placement, groups_dir, mut groups, files } = self;
+        let Self {
+            disk,
+            footer,
+            journal,
+            repair,
+            staging,
+            placement,
+            groups_dir,
+            mut groups,
+            files,
+        } = self;
         let journal = journal.map(JournalJob::run);
         if let Some(Err(error)) = footer.map(|footer| footer.run()) {
             tracing::debug!(%error, "failed to write the index of a closed segment, so the broker must scan \
@@ -69,14 +79,23 @@ impl<D: Disk> FileWork<D> {
         let stored = staging.into_iter().filter_map(StagingJob::run).collect();
         let placed = placement.map(|(group, placement)| {
             let result = placement.run();
-            Placed { group, placement, result }
+            Placed {
+                group,
+                placement,
+                result,
+            }
         });
         let mut trash = Vec::new();
         let mut outcomes = Vec::new();
-        let held = if groups.is_empty() { Ok(None) } else { disk.hold_dir(&groups_dir).map(Some) };
+        let held = if groups.is_empty() {
+            Ok(None)
+        } else {
+            disk.hold_dir(&groups_dir).map(Some)
+        };
         let held = match held {
             Err(error) if is_out_of_descriptors(&error) => {
-                let short = |(group, ..): (GroupId, _, _)| (group, Err(io::Error::from(error.kind())));
+                let short =
+                    |(group, ..): (GroupId, _, _)| (group, Err(io::Error::from(error.kind())));
                 outcomes.extend(std::mem::take(&mut groups).into_iter().map(short));
                 None
             }
@@ -95,7 +114,11 @@ impl<D: Disk> FileWork<D> {
             };
             outcomes.push((group, outcome));
         }
-        let synced = if trash.is_empty() { Ok(()) } else { disk.sync_dir(&groups_dir) };
+        let synced = if trash.is_empty() {
+            Ok(())
+        } else {
+            disk.sync_dir(&groups_dir)
+        };
         drop(held);
         for (from, to) in files {
             match disk.rename(&from, &to) {
@@ -127,7 +150,11 @@ pub(crate) struct FileQueue {
 
 impl FileQueue {
     pub(crate) const fn new() -> Self {
-        Self { is_busy: false, footers_due: BTreeSet::new(), footer_from_bytes: limits::FOOTER_FROM_BYTES }
+        Self {
+            is_busy: false,
+            footers_due: BTreeSet::new(),
+            footer_from_bytes: limits::FOOTER_FROM_BYTES,
+        }
     }
 
     /// Schedules a check for sealed segments that lack a footer, the index that lets startup skip scanning them. The
@@ -138,12 +165,18 @@ impl FileQueue {
         }
     }
 
-    fn next_footer<D: Disk>(&mut self, logs: &mut OpenLogs<D>, state: &StateFile<D>) -> Option<FooterJob<D>> {
+    fn next_footer<D: Disk>(
+        &mut self,
+        logs: &mut OpenLogs<D>,
+        state: &StateFile<D>,
+    ) -> Option<FooterJob<D>> {
         loop {
             let group = *self.footers_due.first()?;
             let (committed, bytes_min) = (state.get(group).commit_hint, self.footer_from_bytes);
-            let job =
-                logs.groups.get_mut(&group).and_then(|open| open.log.footer_wanted(committed, bytes_min));
+            let job = logs
+                .groups
+                .get_mut(&group)
+                .and_then(|open| open.log.footer_wanted(committed, bytes_min));
             if job.is_some() {
                 return job;
             }
@@ -190,7 +223,9 @@ impl<D: Disk> Executor<D> {
         let footer = self.file_queue.next_footer(&mut self.logs, &self.state);
         let repair = self.next_repair();
         // A compaction opens files by name, so its group's directory is renamed only after it returns.
-        let now = self.deletions.take_renames(|group| self.compactions.is_compacting(group));
+        let now = self
+            .deletions
+            .take_renames(|group| self.compactions.is_compacting(group));
         let journal = self.journal.next_job();
         let has_files = footer.is_some()
             || journal.is_some()

@@ -55,7 +55,8 @@ impl IdleTracker {
 
     /// Returns the time of the next check for idle logs whose files can be closed.
     pub(crate) fn deadline(&self) -> Option<Monotonic> {
-        self.checked_at.map(|looked| looked + limits::IDLE_LOG_INTERVAL)
+        self.checked_at
+            .map(|looked| looked + limits::IDLE_LOG_INTERVAL)
     }
 }
 
@@ -78,7 +79,11 @@ impl<D: Disk> OpenLogs<D> {
     /// If that is not enough, also closes the files of the least recently used logs.
     fn count_files(&mut self) {
         let files = |logs: &Self| {
-            let open = |group: &GroupId| logs.groups.get(group).map_or(0, |open| open.log.files_open());
+            let open = |group: &GroupId| {
+                logs.groups
+                    .get(group)
+                    .map_or(0, |open| open.log.files_open())
+            };
             logs.idle.active.iter().map(open).sum::<usize>()
         };
         let mut left = self.idle.files_max.saturating_sub(files(self)) / OPEN_FILES_MAX;
@@ -120,7 +125,10 @@ impl<D: Disk> OpenLogs<D> {
         }
         // Each active log may have opened more files since the last count.
         if self.idle.active.len().saturating_mul(OPEN_FILES_MAX) > self.idle.files_max
-            && self.idle.counted.is_none_or(|counted| now >= counted + limits::FILES_COUNT_INTERVAL)
+            && self
+                .idle
+                .counted
+                .is_none_or(|counted| now >= counted + limits::FILES_COUNT_INTERVAL)
         {
             self.idle.counted = Some(now);
             self.count_files();
@@ -136,8 +144,8 @@ impl<D: Disk> OpenLogs<D> {
         }
         self.close_unused();
         self.idle.is_crowded = false;
-        self.idle.became_idle =
-            self.idle.closed >= limits::IDLE_LOGS_BEFORE_TRIM.max(self.idle.previously_active.len());
+        self.idle.became_idle = self.idle.closed
+            >= limits::IDLE_LOGS_BEFORE_TRIM.max(self.idle.previously_active.len());
         self.idle.checked_at = (!self.idle.previously_active.is_empty()).then_some(now);
     }
 

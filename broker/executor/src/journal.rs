@@ -31,10 +31,20 @@ pub fn open_journal<D: Disk>(
         age: limits::LAP_AGE,
         files: usize::MAX,
     };
-    let (opened, file) =
-        (SharedJournal::open(disk.clone(), data_dir, &dir, owner, limits), journal::path(&dir));
-    let (opened, replayed) = opened.map_err(|source| StateError::Io { file: file.clone(), source })?;
-    let Replayed { records, was_damaged, is_torn, .. } = replayed;
+    let (opened, file) = (
+        SharedJournal::open(disk.clone(), data_dir, &dir, owner, limits),
+        journal::path(&dir),
+    );
+    let (opened, replayed) = opened.map_err(|source| StateError::Io {
+        file: file.clone(),
+        source,
+    })?;
+    let Replayed {
+        records,
+        was_damaged,
+        is_torn,
+        ..
+    } = replayed;
     if was_damaged {
         tracing::warn!(file = %file.display(), records,
             "the write-ahead journal was damaged: check the disk. The broker recovered {records} writes \
@@ -51,8 +61,13 @@ impl<D: Disk> Executor<D> {
     /// segments). Short simulations use this, because they write too little to reach the defaults. The size doubles once four logs use the journal.
     #[must_use]
     pub fn with_laps_of(mut self, bytes: u64, age: Duration) -> Self {
-        self.journal.limits =
-            LapLimits { bytes, large_bytes: 2 * bytes, large_from_files: 4, age, ..self.journal.limits };
+        self.journal.limits = LapLimits {
+            bytes,
+            large_bytes: 2 * bytes,
+            large_from_files: 4,
+            age,
+            ..self.journal.limits
+        };
         self
     }
 

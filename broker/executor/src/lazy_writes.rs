@@ -36,7 +36,15 @@ impl LazyWritePolicy {
                 Event::Produce { produce, .. } if produce.durability == Durability::Memory => {
                     self.eager.insert(produce.group);
                 }
-                Event::Peer { group, message: Message::Append { ack: AckWanted::Memory, .. }, .. } => {
+                Event::Peer {
+                    group,
+                    message:
+                        Message::Append {
+                            ack: AckWanted::Memory,
+                            ..
+                        },
+                    ..
+                } => {
                     self.eager.insert(*group);
                 }
                 Event::DiskSpace(disk) => self.is_disk_low = *disk != DiskSpace::Enough,
@@ -49,7 +57,9 @@ impl LazyWritePolicy {
     /// written at once, because it is small and offline recovery depends on it.
     pub(crate) fn limits_for(&self, group: GroupId) -> Option<&TailLimits> {
         let is_lazy = self.is_allowed && !self.is_disk_low && group != GroupId::COORDINATOR;
-        self.limits.as_ref().filter(|_| is_lazy && !self.eager.contains(&group))
+        self.limits
+            .as_ref()
+            .filter(|_| is_lazy && !self.eager.contains(&group))
     }
 }
 

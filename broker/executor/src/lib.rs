@@ -126,15 +126,23 @@ impl<D: Disk> Executor<D> {
     /// # Errors
     /// Fails if the state file cannot be read, the journal cannot be replayed, or an fsync fails. The broker must then
     /// neither vote nor lead.
-    pub fn new(disk: D, data_dir: &Path, shard: u32, incarnation: Incarnation) -> Result<Self, StateError> {
+    pub fn new(
+        disk: D,
+        data_dir: &Path,
+        shard: u32,
+        incarnation: Incarnation,
+    ) -> Result<Self, StateError> {
         let dir = data_dir.join(format!("shard-{shard}"));
         let state = StateFile::open(disk.clone(), &dir, shard)?;
         let (journal, replayed) = journal::open_journal(&disk, data_dir, shard, incarnation)?;
         let shortages = Shortages::new(&disk, dir.join("state"));
         let openings = Openings::new(torn_logs(replayed, &state));
         let groups_dir = logs_dir(data_dir);
-        let garbage = Garbage::find(&disk, &groups_dir, shard)
-            .map_err(|source| StateError::Io { file: groups_dir.clone(), source })?;
+        let garbage =
+            Garbage::find(&disk, &groups_dir, shard).map_err(|source| StateError::Io {
+                file: groups_dir.clone(),
+                source,
+            })?;
         Ok(Self {
             vote_recovery: VoteRecovery::of(&state),
             disk,
@@ -179,7 +187,10 @@ impl<D: Disk> Executor<D> {
     /// [`StateFile::rewritten_from`].
     #[must_use]
     pub fn with_state_rewrite_from(self, records: u64) -> Self {
-        Self { state: self.state.rewritten_from(records), ..self }
+        Self {
+            state: self.state.rewritten_from(records),
+            ..self
+        }
     }
 
     /// Performs the writes, reads and sends that the shard has requested in `effects`, in order. Appends their
@@ -225,7 +236,8 @@ impl<D: Disk> Executor<D> {
         }
         self.rounds.end_turn(now.monotonic);
         if self.rounds.is_idle()
-            && let Some(round) = self.begin_round(now.monotonic, self.rounds.lazy_due(now.monotonic), outside)
+            && let Some(round) =
+                self.begin_round(now.monotonic, self.rounds.lazy_due(now.monotonic), outside)
         {
             self.rounds.start();
             outside.start_sync(round);
@@ -356,12 +368,17 @@ impl<D: Disk> Executor<D> {
         if self.rounds.has_failed() {
             return Ok(());
         }
-        assert!(self.rounds.is_idle(), "shutdown requires that no sync round is in flight");
+        assert!(
+            self.rounds.is_idle(),
+            "shutdown requires that no sync round is in flight"
+        );
         self.compactions.cancel();
         self.logs.write_all(&mut self.shortages);
         // The second round persists the floors that the first round raised.
         for _ in 0..2 {
-            let Some(round) = self.begin_round(Monotonic::ZERO, LazyWrites::Flush, outside) else { break };
+            let Some(round) = self.begin_round(Monotonic::ZERO, LazyWrites::Flush, outside) else {
+                break;
+            };
             self.rounds.start();
             let result = round.run();
             self.sync_done(round, &result, outside, &mut Vec::new());
@@ -411,7 +428,12 @@ impl<D: Disk> Executor<D> {
                 self.rounds.note_lazy();
             }
             Effect::Append { entry, payload } => self.logs.append(&entry, payload),
-            Effect::Accept { group, entries, skip_bytes, payload } => {
+            Effect::Accept {
+                group,
+                entries,
+                skip_bytes,
+                payload,
+            } => {
                 if self.logs.accept(group, &entries, skip_bytes, &payload) {
                     self.discard_staged(group);
                 }
@@ -421,49 +443,112 @@ impl<D: Disk> Executor<D> {
             Effect::Truncate { group, from } => {
                 self.truncate_or_reset(group, outside, answers, |log| log.truncate(from));
             }
-            Effect::Reset { group, start, membership } => {
+            Effect::Reset {
+                group,
+                start,
+                membership,
+            } => {
                 let membership = membership.map(|membership| {
-                    encode_membership(&membership).expect("the engine has checked it").into()
+                    encode_membership(&membership)
+                        .expect("the engine has checked it")
+                        .into()
                 });
                 self.truncate_or_reset(group, outside, answers, |log| {
                     log.reset(start.previous, start.offset, membership.clone())
                 });
             }
-            Effect::Replicate { group, to, from, up_to, bytes_max, message, headers_only, urgency } => {
+            Effect::Replicate {
+                group,
+                to,
+                from,
+                up_to,
+                bytes_max,
+                message,
+                headers_only,
+                urgency,
+            } => {
                 self.replicate(
-                    Replicate { group, to, from, up_to, bytes_max, message, headers_only, urgency },
+                    Replicate {
+                        group,
+                        to,
+                        from,
+                        up_to,
+                        bytes_max,
+                        message,
+                        headers_only,
+                        urgency,
+                    },
                     outside,
                     answers,
                 );
             }
-            Effect::Send { group, to, message, urgency } => {
-                self.send_message(group, to, (message, urgency), outside)
-            }
+            Effect::Send {
+                group,
+                to,
+                message,
+                urgency,
+            } => self.send_message(group, to, (message, urgency), outside),
             Effect::SendSide { group, to, message } => {
                 replica_reads::send_side(group, to, message, Vec::new(), outside)
             }
             Effect::Repair { group, order } => self.repair(group, order, outside, answers),
-            Effect::Ship { group, peer, order } => self.ship((group, peer), order, outside, answers),
+            Effect::Ship { group, peer, order } => {
+                self.ship((group, peer), order, outside, answers)
+            }
             Effect::Reply { request, reply } => {
                 let reply: OutReply = self.complete_reply(reply);
                 outside.reply(request, reply);
             }
             Effect::Read(read) => self.read(read, outside, answers),
-            Effect::ReadSnapshot { request, group, index } => {
-                self.defer(group, BackgroundRead::Snapshot { request, index }, outside, answers);
+            Effect::ReadSnapshot {
+                request,
+                group,
+                index,
+            } => {
+                self.defer(
+                    group,
+                    BackgroundRead::Snapshot { request, index },
+                    outside,
+                    answers,
+                );
             }
-            Effect::FindOffset { request, group, by, from, up_to } => {
-                let search = OffsetSearch { request, by, from, up_to };
+            Effect::FindOffset {
+                request,
+                group,
+                by,
+                from,
+                up_to,
+            } => {
+                let search = OffsetSearch {
+                    request,
+                    by,
+                    from,
+                    up_to,
+                };
                 self.defer(group, BackgroundRead::Search(search), outside, answers);
             }
             Effect::Survey { group } => self.logs.report_compaction(group, answers),
-            Effect::Compact { group, rule, aborted } => self.compactions.enqueue(group, rule, aborted),
-            Effect::FindExpired { group, older_than, bytes_max, up_to } => {
+            Effect::Compact {
+                group,
+                rule,
+                aborted,
+            } => self.compactions.enqueue(group, rule, aborted),
+            Effect::FindExpired {
+                group,
+                older_than,
+                bytes_max,
+                up_to,
+            } => {
                 self.check_retention(group, (older_than, bytes_max), up_to, answers);
             }
             Effect::Trim { group, trim } => self.trim(group, trim, answers),
             Effect::PublishImage(image) => outside.publish_image(image),
-            Effect::LeaderChanged { group, term, leader, role } => {
+            Effect::LeaderChanged {
+                group,
+                term,
+                leader,
+                role,
+            } => {
                 self.background_reads.cancel_replication(group, answers);
                 self.pending_fetches.note_role(group, role);
                 outside.leader_changed(group, term, leader, role);
@@ -495,7 +580,11 @@ impl<D: Disk> Executor<D> {
         self.logs.close(group);
         self.logs.dirty.remove(&group);
         outside.group_failed(group, &reason);
-        answers.push(Event::Failed { group, cause, reason });
+        answers.push(Event::Failed {
+            group,
+            cause,
+            reason,
+        });
     }
 
     /// Saves the position up to which each log is known to be fsynced. Call this before acknowledging data that has
@@ -511,5 +600,8 @@ impl<D: Disk> Executor<D> {
 }
 
 fn log_options(config: LogConfig) -> LogOptions {
-    LogOptions { segment_bytes: config.segment_bytes, segment_ms: config.segment_ms }
+    LogOptions {
+        segment_bytes: config.segment_bytes,
+        segment_ms: config.segment_ms,
+    }
 }

@@ -11,8 +11,8 @@ use raftline_proto::time::Monotonic;
 use raftline_raft::types::LogStart;
 use raftline_shard::types::{Event, FailureCause, LogConfig, OpenedGroup, RepairOutcome};
 use raftline_storage::{
-    CORRUPTION_ADVICE, Disk, Log, LogOptions, OpenError, ReadError, is_bad_sector, is_out_of_descriptors,
-    quarantine_strays, repair_with_snapshot,
+    CORRUPTION_ADVICE, Disk, Log, LogOptions, OpenError, ReadError, is_bad_sector,
+    is_out_of_descriptors, quarantine_strays, repair_with_snapshot,
 };
 
 use super::{Environment, Executor, Names, log_options};
@@ -42,7 +42,10 @@ pub(crate) struct Openings {
 
 impl Openings {
     pub(crate) fn new(torn: BTreeSet<GroupId>) -> Self {
-        Self { torn, ..Self::default() }
+        Self {
+            torn,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn waiting(&self) -> usize {
@@ -126,20 +129,29 @@ impl<D: Disk> Executor<D> {
         if self.deletions.absorb_open(group) {
             return;
         }
-        let Some(config) = self.openings.being_opened.remove(&group) else { return };
+        let Some(config) = self.openings.being_opened.remove(&group) else {
+            return;
+        };
         if !matches!(result, Err(OpenError::Io { .. })) && self.openings.unopened.remove(&group) {
             // The shard has closed the replica, and will open the log again for a new one. Remember a torn tail,
             // because only this attempt saw it.
-            self.openings.torn.extend(result.is_ok_and(|log| log.recovery().torn).then_some(group));
+            self.openings
+                .torn
+                .extend(result.is_ok_and(|log| log.recovery().torn).then_some(group));
             outside.group_reopened(group);
-            return answers.push(Event::Repaired { group, outcome: RepairOutcome::Done });
+            return answers.push(Event::Repaired {
+                group,
+                outcome: RepairOutcome::Done,
+            });
         }
         match result {
             Ok(mut log) => {
                 log.configure(log_options(config));
                 log.remove_later();
                 let recovery = log.take_recovery();
-                self.shipments.staged.extend(recovery.has_staged.then_some(group));
+                self.shipments
+                    .staged
+                    .extend(recovery.has_staged.then_some(group));
                 let (partition, last) = (self.logs.name_of(group), log.last());
                 if recovery.bytes_cut > 0 {
                     tracing::warn!(
@@ -153,7 +165,11 @@ impl<D: Disk> Executor<D> {
                          needed. `last` is the log's last entry, as TERM.INDEX",
                         recovery.bytes_settled);
                 }
-                tracing::debug!(partition = self.logs.name_of(group), ?recovery, "log opened");
+                tracing::debug!(
+                    partition = self.logs.name_of(group),
+                    ?recovery,
+                    "log opened"
+                );
                 // All recovered entries are durable now, and may be acknowledged.
                 if log.durable_position() > self.state.get(group).floor {
                     self.state.note_floor(group, log.durable_position());
@@ -174,7 +190,8 @@ impl<D: Disk> Executor<D> {
             }
             Err(error) => {
                 let cause = cause_of(&error, self.state.get(group).floor);
-                let may_pass = matches!(error, OpenError::Io { .. }) && cause == FailureCause::Other;
+                let may_pass =
+                    matches!(error, OpenError::Io { .. }) && cause == FailureCause::Other;
                 let is_retry = self.openings.unopened.contains(&group);
                 if may_pass || is_retry {
                     self.openings.unopened.insert(group);
@@ -199,8 +216,11 @@ impl<D: Disk> Executor<D> {
             None if self.openings.retries.is_empty() && self.logs.needing_segment.is_empty() => {}
             None => {
                 self.openings.retry_at = Some(now + limits::SHORTAGE_INTERVAL);
-                if let Some(first) =
-                    self.openings.retries.iter().find(|group| !self.openings.unopened.contains(group))
+                if let Some(first) = self
+                    .openings
+                    .retries
+                    .iter()
+                    .find(|group| !self.openings.unopened.contains(group))
                 {
                     self.shortages.missing.descriptors = true;
                     self.warn_of_shortage(*first, self.openings.retries.len(), now);
@@ -236,36 +256,56 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        let mut budget =
-            ReplayBudget { entries: limits::REPLAY_ENTRIES_MAX, bytes: limits::REPLAY_BYTES_MAX };
+        let mut budget = ReplayBudget {
+            entries: limits::REPLAY_ENTRIES_MAX,
+            bytes: limits::REPLAY_BYTES_MAX,
+        };
         while !budget.is_spent()
             && let Some((group, from)) = self.openings.replaying.pop_front()
         {
             // The group may have been deleted or closed while it was being opened.
             let (state, is_torn) = (self.state.get(group), self.openings.torn.contains(&group));
-            let Some(open) = self.logs.touch(group) else { continue };
+            let Some(open) = self.logs.touch(group) else {
+                continue;
+            };
             let last = open.log.last();
             let outline = open.log.take_summary(from);
-            let outlined = outline.as_ref().and_then(|outline| outline.last()).map(|(last, _)| last.id.index);
-            let commit_hint = state.commit_hint.min(last.index).max(outlined.unwrap_or_default());
+            let outlined = outline
+                .as_ref()
+                .and_then(|outline| outline.last())
+                .map(|(last, _)| last.id.index);
+            let commit_hint = state
+                .commit_hint
+                .min(last.index)
+                .max(outlined.unwrap_or_default());
             let chunk = match outline {
-                Some(outline) => {
-                    outline.iter().map(|(header, payload)| budget.decode(*header, payload)).collect()
-                }
+                Some(outline) => outline
+                    .iter()
+                    .map(|(header, payload)| budget.decode(*header, payload))
+                    .collect(),
                 None => replay_chunk(&open.log, from, &mut budget),
             };
             match chunk {
                 Ok(entries) => {
-                    let next = entries.last().map_or(from, |entry| entry.header.id.index.next());
+                    let next = entries
+                        .last()
+                        .map_or(from, |entry| entry.header.id.index.next());
                     if !entries.is_empty() {
-                        answers.push(Event::Replay { group, commit_hint, entries });
+                        answers.push(Event::Replay {
+                            group,
+                            commit_hint,
+                            entries,
+                        });
                     }
                     if next <= last.index {
                         self.openings.replaying.push_front((group, next));
                         continue;
                     }
                     let (previous, offset) = open.log.start();
-                    let membership = open.log.start_membership().map(|payload| decode_membership(payload));
+                    let membership = open
+                        .log
+                        .start_membership()
+                        .map(|payload| decode_membership(payload));
                     let start_membership = match membership.transpose() {
                         Ok(membership) => membership,
                         Err(error) => {
@@ -296,10 +336,14 @@ impl<D: Disk> Executor<D> {
                         be loaded later, because no file descriptor is available");
                     self.warn_of_shortage(group, self.openings.replaying.len() + 1, now);
                     self.openings.replaying.push_back((group, from));
-                    self.openings.retry_at.get_or_insert(now + limits::SHORTAGE_INTERVAL);
+                    self.openings
+                        .retry_at
+                        .get_or_insert(now + limits::SHORTAGE_INTERVAL);
                     return;
                 }
-                Err(ReplayError::Broken(cause, reason)) => self.fail(group, cause, reason, outside, answers),
+                Err(ReplayError::Broken(cause, reason)) => {
+                    self.fail(group, cause, reason, outside, answers)
+                }
             }
         }
     }
@@ -310,7 +354,10 @@ impl<D: Disk> Executor<D> {
     /// Fails if the parent directory cannot be listed.
     pub fn groups_found(&self) -> io::Result<Vec<GroupId>> {
         match self.disk.list(&self.groups_dir) {
-            Ok(names) => Ok(names.iter().filter_map(|name| name.parse().ok().map(GroupId)).collect()),
+            Ok(names) => Ok(names
+                .iter()
+                .filter_map(|name| name.parse().ok().map(GroupId))
+                .collect()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
             Err(error) => Err(error),
         }
@@ -358,14 +405,25 @@ impl<D: Disk> OpenJob<D> {
     /// Opens the log on the calling thread.
     #[must_use]
     pub fn run(self) -> OpenedLog<D> {
-        let Self { disk, dir, group, names, options, floor, committed } = self;
+        let Self {
+            disk,
+            dir,
+            group,
+            names,
+            options,
+            floor,
+            committed,
+        } = self;
         let open = || Log::open(disk.clone(), &dir, group, options, floor);
         let mut result = open();
         if result.as_ref().is_err_and(may_be_stray_file)
             && let Ok(files) = quarantine_strays(&disk, &dir, group)
             && !files.is_empty()
         {
-            let files: Vec<_> = files.iter().map(|file| file.display().to_string()).collect();
+            let files: Vec<_> = files
+                .iter()
+                .map(|file| file.display().to_string())
+                .collect();
             tracing::warn!(partition = names(group), %group, dir = %dir.display(), files = %files.join(", "),
                 "the broker moved files out of a partition's directory, because they do not belong to its \
                  log. `files` lists their new paths. Keep them until the cluster is healthy, because \
@@ -373,9 +431,16 @@ impl<D: Disk> OpenJob<D> {
             result = open();
         }
         for _ in 0..MENDED_MAX {
-            let Err(OpenError::Corrupt { file, at, reason, .. }) = &result else { break };
+            let Err(OpenError::Corrupt {
+                file, at, reason, ..
+            }) = &result
+            else {
+                break;
+            };
             let error = format!("{} is damaged at byte {at}: {reason}", file.display());
-            let Ok(Some(mended)) = repair_with_snapshot(&disk, &dir, group, committed) else { break };
+            let Ok(Some(mended)) = repair_with_snapshot(&disk, &dir, group, committed) else {
+                break;
+            };
             tracing::warn!(
                 partition = names(group), %group, error, dropped = mended.to_string(),
                 "dropped a corrupt part of the log. Nothing is lost, because the rest of the log holds the \
@@ -448,7 +513,10 @@ fn replay_chunk<D: Disk>(
     for next in log.replay(from) {
         let (header, payload) = next.map_err(|error| match error {
             ReadError::Io { .. } => ReplayError::Short(error),
-            error => ReplayError::Broken(FailureCause::Damage, format!("{error}. {CORRUPTION_ADVICE}")),
+            error => ReplayError::Broken(
+                FailureCause::Damage,
+                format!("{error}. {CORRUPTION_ADVICE}"),
+            ),
         })?;
         entries.push(budget.decode(header, &payload)?);
         if budget.is_spent() || log.next_summary() == Some(header.id.index.next()) {

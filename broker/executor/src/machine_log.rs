@@ -5,7 +5,9 @@ use crate::limits;
 use crate::payload::{FetchedBatches, OutReply, Payload};
 use raftline_machines::limits::{CALL_TIMEOUT, FOLLOW_WAIT};
 use raftline_machines::machine::{EncodedRecord, Machine, MarkerWrite, TopicSummary};
-use raftline_machines::runtime::{Actions, LoadedPart, LogReply, LogRequest, LogState, Runtime, Ticket};
+use raftline_machines::runtime::{
+    Actions, LoadedPart, LogReply, LogRequest, LogState, Runtime, Ticket,
+};
 use raftline_proto::batch::{self, BatchError, BatchView, Builder, Codec, Header};
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::limits::BATCH_BYTES_MAX;
@@ -15,8 +17,8 @@ use raftline_proto::transactions::Isolation;
 use raftline_raft::types::Role;
 use raftline_shard::image::Topics;
 use raftline_shard::types::{
-    Assurance, Durability, Event, FetchRequest, OffsetQuery, Precondition, ProduceError, ProduceRequest,
-    ReplicaDescription, Reply, RequestId, ServedBy, SnapshotWrite,
+    Assurance, Durability, Event, FetchRequest, OffsetQuery, Precondition, ProduceError,
+    ProduceRequest, ReplicaDescription, Reply, RequestId, ServedBy, SnapshotWrite,
 };
 use std::collections::BTreeMap;
 
@@ -37,13 +39,17 @@ pub fn event(question: LogRequest, group: GroupId, now: Now) -> Result<EventBuil
     let deadline = now.monotonic + limits::MACHINE_APPEND_TIMEOUT;
     Ok(match question {
         LogRequest::State => Box::new(move |request| Event::Describe { request, group }),
-        LogRequest::Confirm(term) => {
-            Box::new(move |request| Event::ListOffset { request, group, query: OffsetQuery::LatestIn(term) })
-        }
+        LogRequest::Confirm(term) => Box::new(move |request| Event::ListOffset {
+            request,
+            group,
+            query: OffsetQuery::LatestIn(term),
+        }),
         // Without leader leases, which are a broker option, this falls back to ReadIndex.
-        LogRequest::Barrier => {
-            Box::new(move |request| Event::Barrier { request, group, assurance: Assurance::Lease })
-        }
+        LogRequest::Barrier => Box::new(move |request| Event::Barrier {
+            request,
+            group,
+            assurance: Assurance::Lease,
+        }),
         LogRequest::Read { from, term } => Box::new(move |request| {
             Event::Fetch(FetchRequest {
                 request,
@@ -57,26 +63,59 @@ pub fn event(question: LogRequest, group: GroupId, now: Now) -> Result<EventBuil
                 known_term: Some(term),
             })
         }),
-        LogRequest::Snapshot { part } => {
-            Box::new(move |request| Event::ReadSnapshot { request, group, part })
-        }
-        LogRequest::WriteSnapshot { term: in_term, part, is_last, state } => Box::new(move |request| {
+        LogRequest::Snapshot { part } => Box::new(move |request| Event::ReadSnapshot {
+            request,
+            group,
+            part,
+        }),
+        LogRequest::WriteSnapshot {
+            term: in_term,
+            part,
+            is_last,
+            state,
+        } => Box::new(move |request| {
             let state = state.into();
-            Event::WriteSnapshot(SnapshotWrite { request, group, in_term, part, is_last, state, deadline })
+            Event::WriteSnapshot(SnapshotWrite {
+                request,
+                group,
+                in_term,
+                part,
+                is_last,
+                state,
+                deadline,
+            })
         }),
         LogRequest::Append { term, records } => {
             let too_large = |error| {
-                let found = if let BatchError::TooLarge { found, .. } = error { found } else { u64::MAX };
+                let found = if let BatchError::TooLarge { found, .. } = error {
+                    found
+                } else {
+                    u64::MAX
+                };
                 let batch_bytes = u32::try_from(found).unwrap_or(u32::MAX);
-                ProduceError::TooLarge { batch_bytes, bytes_max: BATCH_BYTES_MAX }
+                ProduceError::TooLarge {
+                    batch_bytes,
+                    bytes_max: BATCH_BYTES_MAX,
+                }
             };
             let bytes = batch_of(&records, now.wall).map_err(too_large)?;
             let batch = batch::validate(&bytes).map_err(too_large)?;
-            let (in_term, precondition, durability) = (Some(term), Precondition::None, Durability::Quorum);
+            let (in_term, precondition, durability) =
+                (Some(term), Precondition::None, Durability::Quorum);
             Box::new(move |request| {
-                let produce =
-                    ProduceRequest { request, group, in_term, batch, precondition, durability, deadline };
-                Event::Produce { produce, payload: Payload::Batch(bytes) }
+                let produce = ProduceRequest {
+                    request,
+                    group,
+                    in_term,
+                    batch,
+                    precondition,
+                    durability,
+                    deadline,
+                };
+                Event::Produce {
+                    produce,
+                    payload: Payload::Batch(bytes),
+                }
             })
         }
     })
@@ -86,21 +125,42 @@ pub fn event(question: LogRequest, group: GroupId, now: Now) -> Result<EventBuil
 #[must_use]
 pub fn marker_event(write: MarkerWrite, group: GroupId, now: Now) -> EventBuilder {
     let (bytes, batch) = batch::marker::build(write.producer, write.marker, now.wall);
-    let precondition = if write.raises_epoch { Precondition::RaisesEpoch } else { Precondition::None };
+    let precondition = if write.raises_epoch {
+        Precondition::RaisesEpoch
+    } else {
+        Precondition::None
+    };
     let (durability, deadline) = (Durability::Quorum, now.monotonic + CALL_TIMEOUT);
     Box::new(move |request| {
-        let produce =
-            ProduceRequest { request, group, in_term: None, batch, precondition, durability, deadline };
-        Event::Produce { produce, payload: Payload::Batch(bytes) }
+        let produce = ProduceRequest {
+            request,
+            group,
+            in_term: None,
+            batch,
+            precondition,
+            durability,
+            deadline,
+        };
+        Event::Produce {
+            produce,
+            payload: Payload::Batch(bytes),
+        }
     })
 }
 
 fn batch_of(records: &[EncodedRecord], now: Timestamp) -> Result<bytes::Bytes, BatchError> {
     let (mut builder, mut borrowed) = (Builder::new(Codec::None), Vec::new());
-    for EncodedRecord { key, value, headers } in records {
+    for EncodedRecord {
+        key,
+        value,
+        headers,
+    } in records
+    {
         borrowed.clear();
-        borrowed
-            .extend(headers.iter().map(|(name, value)| Header { name: name.as_bytes(), value: Some(value) }));
+        borrowed.extend(headers.iter().map(|(name, value)| Header {
+            name: name.as_bytes(),
+            value: Some(value),
+        }));
         builder.push(now, Some(key), value.as_deref(), &borrowed)?;
     }
     Ok(builder.build())
@@ -123,12 +183,22 @@ pub fn answered<M: Machine>(
                 pass(LogReply::Unreadable(format!("{error:#}")));
             }
         }
-        OutReply::Snapshot { state, offset, is_last } => {
-            pass(LogReply::Snapshot(Some(LoadedPart { state: &state, offset, is_last })));
+        OutReply::Snapshot {
+            state,
+            offset,
+            is_last,
+        } => {
+            pass(LogReply::Snapshot(Some(LoadedPart {
+                state: &state,
+                offset,
+                is_last,
+            })));
         }
         OutReply::Shard(Reply::NoSnapshot) => pass(LogReply::Snapshot(None)),
         OutReply::Shard(Reply::Produced(outcome)) => {
-            pass(LogReply::Appended(outcome.map(|produced| produced.base_offset)));
+            pass(LogReply::Appended(
+                outcome.map(|produced| produced.base_offset),
+            ));
         }
         OutReply::Shard(Reply::Offset(Ok(end)) | Reply::Assured(Ok((_, end)))) => {
             pass(LogReply::Confirmed(end))
@@ -152,10 +222,21 @@ fn state_of(description: &ReplicaDescription) -> LogState {
 
 /// Parses the fetched batches, and lends their records to `pass`.
 fn with_records(found: &FetchedBatches, pass: impl FnOnce(LogReply<'_>)) -> Result<(), BatchError> {
-    let views = found.batches.iter().map(BatchView::open).collect::<Result<Vec<_>, _>>()?;
-    let records = views.iter().flat_map(BatchView::records).collect::<Result<Vec<_>, _>>()?;
+    let views = found
+        .batches
+        .iter()
+        .map(BatchView::open)
+        .collect::<Result<Vec<_>, _>>()?;
+    let records = views
+        .iter()
+        .flat_map(BatchView::records)
+        .collect::<Result<Vec<_>, _>>()?;
     let next = views.last().map(|view| view.header().next_offset());
-    pass(LogReply::Records { records: &records, next, high_watermark: found.high_watermark });
+    pass(LogReply::Records {
+        records: &records,
+        next,
+        high_watermark: found.high_watermark,
+    });
     Ok(())
 }
 
@@ -163,10 +244,19 @@ fn with_records(found: &FetchedBatches, pass: impl FnOnce(LogReply<'_>)) -> Resu
 #[must_use]
 pub fn changed_topics(before: &Topics, now: &Topics) -> BTreeMap<String, Option<TopicSummary>> {
     let ids = now.changed_since(before);
-    let gone = ids.iter().filter_map(|id| before.get(*id)).map(|topic| (topic.name.clone(), None));
+    let gone = ids
+        .iter()
+        .filter_map(|id| before.get(*id))
+        .map(|topic| (topic.name.clone(), None));
     let there = ids.iter().filter_map(|id| now.get(*id)).map(|topic| {
         let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-        (topic.name.clone(), Some(TopicSummary { partitions, id: topic.id.0 }))
+        (
+            topic.name.clone(),
+            Some(TopicSummary {
+                partitions,
+                id: topic.id.0,
+            }),
+        )
     });
     gone.chain(there).collect()
 }

@@ -13,7 +13,9 @@ use raftline_proto::entry::{EntryHeader, EntryInfo, EntryKind};
 use raftline_proto::group_map::GroupMap;
 use raftline_proto::ids::{GroupId, Index};
 use raftline_proto::time::Timestamp;
-use raftline_shard::types::{CompactionFacts, Event, ExpiredPrefix, FailureCause, FetchError, Trim};
+use raftline_shard::types::{
+    CompactionFacts, Event, ExpiredPrefix, FailureCause, FetchError, Trim,
+};
 use raftline_storage::{AppendError, Disk, Log, SyncTicket, is_out_of_descriptors};
 
 use super::idle_logs::IdleTracker;
@@ -98,7 +100,9 @@ impl<D: Disk> OpenLogs<D> {
 
     /// Closes the log, if it is open. Returns the number of its disk space preallocations that are still running.
     pub(crate) fn close(&mut self, group: GroupId) -> usize {
-        let Some(open) = self.groups.remove(&group) else { return 0 };
+        let Some(open) = self.groups.remove(&group) else {
+            return 0;
+        };
         // A repair or a reopening reads the files. Writing the tail after either could overwrite other entries.
         if let Err(error) = open.log.write_tail() {
             self.lost_write = Some(error);
@@ -118,10 +122,15 @@ impl<D: Disk> OpenLogs<D> {
 
     /// Collects the fsyncs that each log with unsynced writes needs, and starts any disk space preallocation that those
     /// logs request.
-    pub(crate) fn begin_sync(&mut self, outside: &mut impl Environment<D>) -> Vec<(GroupId, SyncTicket<D>)> {
+    pub(crate) fn begin_sync(
+        &mut self,
+        outside: &mut impl Environment<D>,
+    ) -> Vec<(GroupId, SyncTicket<D>)> {
         let mut logs = Vec::with_capacity(self.dirty.len());
         for group in std::mem::take(&mut self.dirty) {
-            let Some(open) = self.groups.get_mut(&group) else { continue };
+            let Some(open) = self.groups.get_mut(&group) else {
+                continue;
+            };
             if let Some(ticket) = open.log.begin_sync() {
                 logs.push((group, ticket));
             }
@@ -139,7 +148,9 @@ impl<D: Disk> OpenLogs<D> {
     /// Buffers an entry that this replica created as the leader.
     pub(crate) fn append(&mut self, entry: &EntryInfo, payload: Option<Payload>) {
         let header = entry.header;
-        let Some(open) = self.touch(header.group) else { return };
+        let Some(open) = self.touch(header.group) else {
+            return;
+        };
         if open.refused {
             return;
         }
@@ -148,7 +159,9 @@ impl<D: Disk> OpenLogs<D> {
                 batch::stamped(payload.bytes(), header.base_offset, header.id.term)
             }
             (EntryKind::Data, None) => {
-                panic!("internal error: a log entry was appended without its record batch: {header:?}")
+                panic!(
+                    "internal error: a log entry was appended without its record batch: {header:?}"
+                )
             }
             (
                 EntryKind::NoOp
@@ -159,7 +172,10 @@ impl<D: Disk> OpenLogs<D> {
                 | EntryKind::Snapshot,
                 _,
             ) => {
-                let encoded = entry.body.encode_payload().expect("only data entries have no encoding");
+                let encoded = entry
+                    .body
+                    .encode_payload()
+                    .expect("only data entries have no encoding");
                 [encoded.into(), bytes::Bytes::new()]
             }
         };
@@ -177,14 +193,17 @@ impl<D: Disk> OpenLogs<D> {
         skip_bytes: u64,
         payload: &Payload,
     ) -> bool {
-        let Some(open) = self.touch(group) else { return false };
+        let Some(open) = self.touch(group) else {
+            return false;
+        };
         if open.refused || entries.is_empty() {
             return false;
         }
         let skip = usize::try_from(skip_bytes).expect("within a message");
         let entry_bytes: u64 = entries.iter().map(EntryHeader::entry_bytes).sum();
         let up_to = skip + usize::try_from(entry_bytes).expect("within a message");
-        open.log.append_encoded(entries, payload.bytes().slice(skip..up_to));
+        open.log
+            .append_encoded(entries, payload.bytes().slice(skip..up_to));
         self.bytes_appended += entry_bytes;
         self.stage(group);
         true
@@ -194,7 +213,11 @@ impl<D: Disk> OpenLogs<D> {
     /// loop.
     pub(crate) fn refuse_appends(&mut self, group: GroupId, shortages: &mut Shortages<D>) {
         self.write(group, shortages);
-        if self.groups.get_mut(&group).is_some_and(|open| !std::mem::replace(&mut open.refused, true)) {
+        if self
+            .groups
+            .get_mut(&group)
+            .is_some_and(|open| !std::mem::replace(&mut open.refused, true))
+        {
             self.refused.push(group);
         }
     }
@@ -211,13 +234,17 @@ impl<D: Disk> OpenLogs<D> {
     /// Writes the buffered entries of all groups.
     pub(crate) fn write_all(&mut self, shortages: &mut Shortages<D>) {
         let mut unwritten = std::mem::take(&mut self.unwritten);
-        unwritten.drain(..).for_each(|group| self.write(group, shortages));
+        unwritten
+            .drain(..)
+            .for_each(|group| self.write(group, shortages));
         self.unwritten = unwritten;
     }
 
     /// Writes one group's buffered entries with a single write.
     pub(crate) fn write(&mut self, group: GroupId, shortages: &mut Shortages<D>) {
-        let Some(open) = self.groups.get_mut(&group).filter(|open| open.unwritten) else { return };
+        let Some(open) = self.groups.get_mut(&group).filter(|open| open.unwritten) else {
+            return;
+        };
         open.unwritten = false;
         // Even a failed write may have written its first entries.
         self.dirty.insert(group);
@@ -258,7 +285,14 @@ impl<D: Disk> OpenLogs<D> {
             if let Some(open) = self.groups.get_mut(&group) {
                 open.refused = false;
                 let (last, next_offset) = (open.log.last(), open.log.next_offset());
-                answers.insert(0, Event::AppendFailed { group, last, next_offset });
+                answers.insert(
+                    0,
+                    Event::AppendFailed {
+                        group,
+                        last,
+                        next_offset,
+                    },
+                );
             }
         }
     }
@@ -267,7 +301,9 @@ impl<D: Disk> OpenLogs<D> {
     /// for lack of disk space or file descriptors.
     pub(crate) fn create_needed_segments(&mut self) {
         for group in std::mem::take(&mut self.needing_segment) {
-            let Some(open) = self.touch(group) else { continue };
+            let Some(open) = self.touch(group) else {
+                continue;
+            };
             match open.log.create_pending_segment() {
                 Ok(()) => {
                     self.dirty.insert(group);
@@ -281,7 +317,9 @@ impl<D: Disk> OpenLogs<D> {
 
     /// Reports how much of a log is compacted.
     pub(crate) fn report_compaction(&self, group: GroupId, answers: &mut Vec<Event<Payload>>) {
-        let Some(open) = self.groups.get(&group) else { return };
+        let Some(open) = self.groups.get(&group) else {
+            return;
+        };
         let facts = open.log.compaction_extent();
         let facts = CompactionFacts {
             clean_bytes: facts.clean_bytes,
@@ -314,17 +352,26 @@ impl<D: Disk> Executor<D> {
     ) {
         self.logs.write(group, &mut self.shortages);
         self.logs.touch(group);
-        let Some(open) = self.logs.groups.get_mut(&group) else { return };
+        let Some(open) = self.logs.groups.get_mut(&group) else {
+            return;
+        };
         let mut changed = change(&mut open.log);
-        if changed.as_ref().is_err_and(|refused| is_out_of_descriptors(&refused.source)) {
+        if changed
+            .as_ref()
+            .is_err_and(|refused| is_out_of_descriptors(&refused.source))
+        {
             // The log is unchanged. Another thread may take a freed descriptor first, so free as many as possible.
             self.shortages.give_spare();
             self.journal.end_lap();
             self.logs.close_files();
-            let Some(open) = self.logs.groups.get_mut(&group) else { return };
+            let Some(open) = self.logs.groups.get_mut(&group) else {
+                return;
+            };
             changed = change(&mut open.log);
         }
-        let Some(open) = self.logs.groups.get_mut(&group) else { return };
+        let Some(open) = self.logs.groups.get_mut(&group) else {
+            return;
+        };
         match changed {
             Ok(()) => {
                 if open.log.has_pending_segment() {
@@ -347,9 +394,9 @@ impl<D: Disk> Executor<D> {
                      Check the disk. If the replica stays offline, restart the broker"
                 );
                 let cause = match source.kind() {
-                    io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof | io::ErrorKind::NotFound => {
-                        FailureCause::Damage
-                    }
+                    io::ErrorKind::InvalidData
+                    | io::ErrorKind::UnexpectedEof
+                    | io::ErrorKind::NotFound => FailureCause::Damage,
                     _ => FailureCause::Other,
                 };
                 self.fail(group, cause, reason, outside, answers);
@@ -366,10 +413,14 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         self.logs.write(group, &mut self.shortages);
-        let Some(open) = self.logs.groups.get(&group) else { return };
+        let Some(open) = self.logs.groups.get(&group) else {
+            return;
+        };
         let outlived = open.log.expired_prefix(older_than, bytes_max, up_to);
-        let outlived =
-            outlived.map(|outlived| ExpiredPrefix { below: outlived.below, reason: outlived.reason });
+        let outlived = outlived.map(|outlived| ExpiredPrefix {
+            below: outlived.below,
+            reason: outlived.reason,
+        });
         answers.push(Event::ExpiredFound { group, outlived });
     }
 
@@ -380,9 +431,16 @@ impl<D: Disk> Executor<D> {
         if self.compactions.postpones_trim(group, trim) {
             return;
         }
-        let Trim { below, reason, up_to: commit_limit, kept_from } = trim;
+        let Trim {
+            below,
+            reason,
+            up_to: commit_limit,
+            kept_from,
+        } = trim;
         self.logs.touch(group);
-        let Some(open) = self.logs.groups.get_mut(&group) else { return };
+        let Some(open) = self.logs.groups.get_mut(&group) else {
+            return;
+        };
         let up_to = kept_from.map_or(commit_limit, |kept_from| kept_from.min(commit_limit));
         match open.log.trim(below, up_to) {
             Ok(false) => {}
@@ -399,7 +457,10 @@ impl<D: Disk> Executor<D> {
         if let Some(first_left) = open.log.first_retained(below, commit_limit)
             && first_left > up_to
         {
-            answers.push(Event::TrimHeld { group, up_to: first_left });
+            answers.push(Event::TrimHeld {
+                group,
+                up_to: first_left,
+            });
         }
     }
 }

@@ -64,7 +64,10 @@ pub enum PeerBody {
     Applied(Index),
     /// A message between replicas that is not part of Raft, such as for repairing a log or copying segment files, with
     /// the data that it carries.
-    Side { message: SideMessage, entries: Vec<Bytes> },
+    Side {
+        message: SideMessage,
+        entries: Vec<Bytes>,
+    },
     /// A Raft message.
     Raft {
         message: Message,
@@ -183,7 +186,11 @@ impl FetchedBatches {
     /// Replaces markers and aborted batches with empty batches, for readers that do not filter them themselves.
     pub fn hide_markers_and_aborted(&mut self) {
         let aborted = AbortedSet::new(&std::mem::take(&mut self.aborted));
-        for batch in self.batches.iter_mut().filter(|batch| batch::is_transactional(batch)) {
+        for batch in self
+            .batches
+            .iter_mut()
+            .filter(|batch| batch::is_transactional(batch))
+        {
             if let Ok(header) = BatchHeader::decode(batch)
                 && (header.attributes.is_control() || aborted.of(&header).is_some())
             {

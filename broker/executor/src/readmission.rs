@@ -1,15 +1,17 @@
 //! Readmission: lets a broker vote again after its state file of Raft terms and votes was lost or corrupted. The file
 //! is rebuilt from the terms that other brokers report (docs/decisions/0024).
 
-use raftline_proto::ids::{EntryId, GroupId, HardState, Index, Membership, NodeId, Offset, Position, Term};
+use raftline_proto::ids::{
+    EntryId, GroupId, HardState, Index, Membership, NodeId, Offset, Position, Term,
+};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_raft::types::Role;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::ReplicaDescription;
 use raftline_storage::journal::sync_logs;
 use raftline_storage::{
-    Disk, GROUPS_UNKNOWN, GroupState, Log, SegmentReport, StateError, StateFile, StateReplacement, log_dir,
-    logs_dir,
+    Disk, GROUPS_UNKNOWN, GroupState, Log, SegmentReport, StateError, StateFile, StateReplacement,
+    log_dir, logs_dir,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -64,7 +66,11 @@ impl ReplicaTerms {
     #[must_use]
     pub fn voting(&self) -> BTreeSet<GroupId> {
         let abstaining: BTreeSet<&GroupId> = self.abstaining.iter().collect();
-        self.terms.iter().map(|(group, _)| *group).filter(|group| !abstaining.contains(group)).collect()
+        self.terms
+            .iter()
+            .map(|(group, _)| *group)
+            .filter(|group| !abstaining.contains(group))
+            .collect()
     }
 
     /// Adds one replica's term and log end to the answer that broker `own` sends to a peer that has lost its saved
@@ -75,15 +81,24 @@ impl ReplicaTerms {
         }
         self.terms.push((group, replica.term));
         // A replica that is being opened has its term, but no entries yet.
-        let abstains = replica.is_joining || replica.failure.is_some() || replica.last.term == Term::ZERO;
+        let abstains =
+            replica.is_joining || replica.failure.is_some() || replica.last.term == Term::ZERO;
         self.abstaining.extend(abstains.then_some(group));
-        self.ends.extend(replica.failure.is_none().then_some((group, replica.last)));
+        self.ends
+            .extend(replica.failure.is_none().then_some((group, replica.last)));
         if replica.failure.is_none() && replica.role == Role::Leader {
             self.led.push((group, replica.membership.clone()));
         }
-        let Membership { voters, outgoing, .. } = &replica.membership;
+        let Membership {
+            voters, outgoing, ..
+        } = &replica.membership;
         if voters.len() == 2 && outgoing.is_empty() && voters.contains(&own) {
-            self.partners.extend(voters.iter().filter(|node| **node != own).map(|node| (group, *node)));
+            self.partners.extend(
+                voters
+                    .iter()
+                    .filter(|node| **node != own)
+                    .map(|node| (group, *node)),
+            );
         }
     }
 }
@@ -91,15 +106,25 @@ impl ReplicaTerms {
 impl Survey {
     /// Adds the terms and log ends that broker `from` has reported.
     pub fn add(&mut self, from: NodeId, told: ReplicaTerms) {
-        self.partners.extend(told.partners.into_iter().map(|(group, partner)| ((group, from), partner)));
-        self.voteless.extend(told.voteless.into_iter().map(|group| (group, from)));
-        self.ends.extend(told.ends.into_iter().map(|(group, end)| ((group, from), end)));
+        self.partners.extend(
+            told.partners
+                .into_iter()
+                .map(|(group, partner)| ((group, from), partner)),
+        );
+        self.voteless
+            .extend(told.voteless.into_iter().map(|group| (group, from)));
+        self.ends.extend(
+            told.ends
+                .into_iter()
+                .map(|(group, end)| ((group, from), end)),
+        );
         for (group, term) in told.terms {
             self.terms.entry(group).or_default().insert(from, term);
         }
         for (group, membership) in told.led {
             let term = self.terms.get(&group).and_then(|terms| terms.get(&from));
-            self.led.extend(term.map(|term| ((group, *term), membership)));
+            self.led
+                .extend(term.map(|term| ((group, *term), membership)));
         }
     }
 
@@ -137,9 +162,12 @@ impl Survey {
     #[must_use]
     pub fn is_led_without(&self, group: GroupId, absent: NodeId) -> bool {
         let term = self.highest(group);
-        let follows =
-            |node| node != absent && self.terms.get(&group).and_then(|told| told.get(&node)) == Some(&term);
-        self.led.get(&(group, term)).is_some_and(|voters| voters.is_majority(follows))
+        let follows = |node| {
+            node != absent && self.terms.get(&group).and_then(|told| told.get(&node)) == Some(&term)
+        };
+        self.led
+            .get(&(group, term))
+            .is_some_and(|voters| voters.is_majority(follows))
     }
 
     /// Returns true if the broker `own`, which lost its saved terms and votes, has learned the Raft terms of all other
@@ -153,13 +181,18 @@ impl Survey {
     /// §5.4.1). It then holds every entry committed on any of them.
     fn is_up_to_date(&self, partition: &PartitionRecord, own: NodeId, last: EntryId) -> bool {
         let mut others = partition.replicas.iter().filter(|node| **node != own);
-        others.all(|node| self.ends.get(&(partition.group, *node)).is_some_and(|end| *end <= last))
+        others.all(|node| {
+            self.ends
+                .get(&(partition.group, *node))
+                .is_some_and(|end| *end <= last)
+        })
     }
 
     /// Returns true if no more Raft terms will be reported for the partition, because every replica that has not
     /// reported one has lost its saved term and vote too.
     fn is_wait_hopeless(&self, partition: &PartitionRecord, own: NodeId) -> bool {
-        self.silent(partition, own).all(|node| self.voteless.contains(&(partition.group, node)))
+        self.silent(partition, own)
+            .all(|node| self.voteless.contains(&(partition.group, node)))
     }
 
     fn silent(&self, partition: &PartitionRecord, own: NodeId) -> impl Iterator<Item = NodeId> {
@@ -172,7 +205,10 @@ impl Survey {
     }
 
     fn highest(&self, group: GroupId) -> Term {
-        self.terms.get(&group).and_then(|told| told.values().copied().max()).unwrap_or_default()
+        self.terms
+            .get(&group)
+            .and_then(|told| told.values().copied().max())
+            .unwrap_or_default()
     }
 }
 
@@ -191,7 +227,10 @@ impl Readmitted {
     /// until other brokers have reported their terms. Not valid for shard 0, which must run the metadata group.
     #[must_use]
     pub const fn nothing() -> Self {
-        Self { groups: BTreeMap::new(), followed: GROUPS_UNKNOWN }
+        Self {
+            groups: BTreeMap::new(),
+            followed: GROUPS_UNKNOWN,
+        }
     }
 
     /// Durably replaces a shard's file of Raft terms and votes with the rebuilt state. `generation` (how often that
@@ -208,20 +247,42 @@ impl Readmitted {
     ) -> Result<(), StateError> {
         // The logs may stay closed for a long time. Without their floors, a tail torn by a power cut meanwhile would
         // look like corruption.
-        sync_logs(disk, data_dir).map_err(|source| StateError::Io { file: logs_dir(data_dir), source })?;
-        let Self { mut groups, followed } = self;
+        sync_logs(disk, data_dir).map_err(|source| StateError::Io {
+            file: logs_dir(data_dir),
+            source,
+        })?;
+        let Self {
+            mut groups,
+            followed,
+        } = self;
         for (group, floor) in missed_floors(disk, data_dir, shard) {
             if followed == GROUPS_UNKNOWN {
-                groups
-                    .entry(group)
-                    .or_insert(GroupState { hard_state: GroupState::VOTES_UNKNOWN, ..GroupState::default() });
+                groups.entry(group).or_insert(GroupState {
+                    hard_state: GroupState::VOTES_UNKNOWN,
+                    ..GroupState::default()
+                });
             }
-            groups.entry(group).and_modify(|state| state.floor = state.floor.max(floor));
+            groups
+                .entry(group)
+                .and_modify(|state| state.floor = state.floor.max(floor));
         }
         // Exceed any count that peers may have seen, or they would reject the directory as an old copy.
-        let recorded = starts.max(generation).saturating_mul(RECORDED_STEP).min(u64::MAX >> 8);
-        let replacement = StateReplacement { groups, deletions_through: followed, generation, recorded };
-        StateFile::replace(disk.clone(), &data_dir.join(format!("shard-{shard}")), shard, replacement)
+        let recorded = starts
+            .max(generation)
+            .saturating_mul(RECORDED_STEP)
+            .min(u64::MAX >> 8);
+        let replacement = StateReplacement {
+            groups,
+            deletions_through: followed,
+            generation,
+            recorded,
+        };
+        StateFile::replace(
+            disk.clone(),
+            &data_dir.join(format!("shard-{shard}")),
+            shard,
+            replacement,
+        )
     }
 }
 
@@ -240,7 +301,11 @@ impl Unknown {
     ///
     /// # Errors
     /// Fails if the file cannot be read.
-    pub fn on_disk(disk: &impl Disk, data_dir: &Path, shard: u32) -> Result<Option<Self>, StateError> {
+    pub fn on_disk(
+        disk: &impl Disk,
+        data_dir: &Path,
+        shard: u32,
+    ) -> Result<Option<Self>, StateError> {
         let (groups, followed) =
             StateFile::inspect_all(disk, &data_dir.join(format!("shard-{shard}")), shard)?;
         Ok(Self::after(&Readmitted { groups, followed }))
@@ -253,7 +318,9 @@ impl Unknown {
         if *followed == GROUPS_UNKNOWN {
             return Some(Self::Groups);
         }
-        let unknown = groups.iter().filter(|(_, state)| state.hard_state == GroupState::VOTES_UNKNOWN);
+        let unknown = groups
+            .iter()
+            .filter(|(_, state)| state.hard_state == GroupState::VOTES_UNKNOWN);
         Some(unknown.map(|(group, _)| *group).collect::<BTreeSet<_>>())
             .filter(|it| !it.is_empty())
             .map(Self::Terms)
@@ -275,8 +342,19 @@ impl Readmission<'_> {
     /// Computes a safe Raft state for each of a shard's replicas, to replace the lost terms and votes. Reads the
     /// replicas' logs, which must not be in use.
     #[must_use]
-    pub fn of_shard(&self, shard: u32, unknown: &Unknown, disk: &impl Disk, data_dir: &Path) -> Readmitted {
-        let Self { node, image, survey, shards } = *self;
+    pub fn of_shard(
+        &self,
+        shard: u32,
+        unknown: &Unknown,
+        disk: &impl Disk,
+        data_dir: &Path,
+    ) -> Readmitted {
+        let Self {
+            node,
+            image,
+            survey,
+            shards,
+        } = *self;
         let dir_of = |group: GroupId| log_dir(data_dir, group);
         let is_unknown = |it: &&PartitionRecord| match unknown {
             Unknown::Terms(groups) => groups.contains(&it.group),
@@ -284,7 +362,10 @@ impl Readmission<'_> {
             // A replica that is being removed may be assigned again before this broker has deleted it.
             Unknown::Groups => {
                 it.replicas.contains(&node)
-                    || it.changes.as_ref().is_some_and(|it| it.former.contains(&node))
+                    || it
+                        .changes
+                        .as_ref()
+                        .is_some_and(|it| it.former.contains(&node))
                         && disk.list(&dir_of(it.group)).is_ok()
             }
         };
@@ -294,10 +375,23 @@ impl Readmission<'_> {
         let mut groups: BTreeMap<GroupId, GroupState> = states.collect();
         if shard == 0 && *unknown == Unknown::Groups {
             let term = survey.highest(GroupId::COORDINATOR).next();
-            let hard_state = HardState { term, voted_for: None, joining: true };
-            groups.insert(GroupId::COORDINATOR, GroupState { hard_state, ..GroupState::default() });
+            let hard_state = HardState {
+                term,
+                voted_for: None,
+                joining: true,
+            };
+            groups.insert(
+                GroupId::COORDINATOR,
+                GroupState {
+                    hard_state,
+                    ..GroupState::default()
+                },
+            );
         }
-        Readmitted { groups, followed: image.applied }
+        Readmitted {
+            groups,
+            followed: image.applied,
+        }
     }
 
     /// Computes a safe Raft state for this broker's replica of a partition, to replace its lost term and vote. The
@@ -306,7 +400,10 @@ impl Readmission<'_> {
         let (own, group, changes) = (self.node, partition.group, partition.changes.as_deref());
         let lacks_terms = self.survey.awaited(partition, own).is_some();
         if lacks_terms && !self.survey.is_wait_hopeless(partition, own) {
-            return GroupState { hard_state: GroupState::VOTES_UNKNOWN, ..GroupState::default() };
+            return GroupState {
+                hard_state: GroupState::VOTES_UNKNOWN,
+                ..GroupState::default()
+            };
         }
         let is_held = partition.replicas.contains(&own);
         let is_one_of_two = partition.quorums().any(|voters| voters.len() <= 2 && voters.contains(&own))
@@ -320,9 +417,12 @@ impl Readmission<'_> {
         // 3. The replica would elect itself and assign the same offsets again.
         // A floor cannot prove that a log is complete, because the floor may be old or belong to such a copy.
         let may_count = is_one_of_two && !lacks_terms;
-        let log = may_count.then(|| Log::inspect(disk.clone(), dir, group, Position::ZERO).ok()).flatten();
+        let log = may_count
+            .then(|| Log::inspect(disk.clone(), dir, group, Position::ZERO).ok())
+            .flatten();
         let last = log.as_ref().map_or(EntryId::ZERO, Log::last);
-        let is_whole = is_survivor(partition, own) || self.survey.is_up_to_date(partition, own, last);
+        let is_whole =
+            is_survivor(partition, own) || self.survey.is_up_to_date(partition, own, last);
         // Otherwise the replica does not vote, as when terms are lost permanently, and an operator may have to recover
         // the partition.
         let joining = !(may_count && is_whole);
@@ -333,9 +433,17 @@ impl Readmission<'_> {
             .filter(|_| !joining)
             .and_then(|log| cautious_floor(&log))
             .unwrap_or(Position(is_only_copy.into()));
-        let term = self.survey.highest(group).max(changes.map_or(Term::ZERO, |it| it.settled)).next();
+        let term = self
+            .survey
+            .highest(group)
+            .max(changes.map_or(Term::ZERO, |it| it.settled))
+            .next();
         GroupState {
-            hard_state: HardState { term, voted_for: None, joining },
+            hard_state: HardState {
+                term,
+                voted_for: None,
+                joining,
+            },
             floor,
             ..GroupState::default()
         }
@@ -355,13 +463,26 @@ impl WaitingLog {
     /// be fsynced. Returns `None` if the log cannot be trusted: it ends below `floor`, or it ends in invalid data and
     /// `floor` is unknown.
     #[must_use]
-    pub fn read(disk: &impl Disk, data_dir: &Path, group: GroupId, floor: Option<Position>) -> Option<Self> {
-        let log =
-            Log::inspect(disk.clone(), &log_dir(data_dir, group), group, floor.unwrap_or_default()).ok()?;
+    pub fn read(
+        disk: &impl Disk,
+        data_dir: &Path,
+        group: GroupId,
+        floor: Option<Position>,
+    ) -> Option<Self> {
+        let log = Log::inspect(
+            disk.clone(),
+            &log_dir(data_dir, group),
+            group,
+            floor.unwrap_or_default(),
+        )
+        .ok()?;
         if floor.is_none() && has_unreadable_tail(&log) {
             return None;
         }
-        Some(Self { last: log.last(), offsets: log.start().1..log.next_offset() })
+        Some(Self {
+            last: log.last(),
+            offsets: log.start().1..log.next_offset(),
+        })
     }
 }
 
@@ -376,17 +497,22 @@ pub fn floors_of(disk: &impl Disk, data_dir: &Path, shard: u32) -> BTreeMap<Grou
 /// would be mistaken for an incomplete write.
 fn missed_floors(disk: &impl Disk, data_dir: &Path, shard: u32) -> Vec<(GroupId, Position)> {
     let told = floors_of(disk, data_dir, shard);
-    let states =
-        StateFile::inspect(disk, &data_dir.join(format!("shard-{shard}")), shard).unwrap_or_default();
-    let floors = states.into_iter().map(|(group, state)| (group, state.floor));
+    let states = StateFile::inspect(disk, &data_dir.join(format!("shard-{shard}")), shard)
+        .unwrap_or_default();
+    let floors = states
+        .into_iter()
+        .map(|(group, state)| (group, state.floor));
     let is_missed = |(group, floor): &(GroupId, Position)| {
-        !told.contains_key(group) && Log::ends_below(disk, &log_dir(data_dir, *group), *group, *floor)
+        !told.contains_key(group)
+            && Log::ends_below(disk, &log_dir(data_dir, *group), *group, *floor)
     };
     floors.filter(is_missed).collect()
 }
 
 fn is_survivor(partition: &PartitionRecord, own: NodeId) -> bool {
-    partition.recovery().is_some_and(|recovery| recovery.survivor == Some(own))
+    partition
+        .recovery()
+        .is_some_and(|recovery| recovery.survivor == Some(own))
 }
 
 fn partitions(image: &MetadataImage) -> impl Iterator<Item = &PartitionRecord> {
@@ -409,7 +535,11 @@ fn cautious_floor<D: Disk>(log: &Log<D>) -> Option<Position> {
 
 /// Returns true if the log's files contain data beyond the last readable entry.
 fn has_unreadable_tail<D: Disk>(log: &Log<D>) -> bool {
-    let last_used = log.recovery().segments.iter().rfind(|segment| !segment.blank);
+    let last_used = log
+        .recovery()
+        .segments
+        .iter()
+        .rfind(|segment| !segment.blank);
     log.recovery().torn || matches!(last_used, Some(SegmentReport { live: false, .. }))
 }
 
@@ -428,19 +558,46 @@ mod tests {
         let mut survey = Survey::default();
         for node in answering {
             let terms = vec![(GroupId(0), Term(1)), (GroupId(1), Term(1))];
-            survey.add(NodeId(*node), ReplicaTerms { terms, ..ReplicaTerms::default() });
+            survey.add(
+                NodeId(*node),
+                ReplicaTerms {
+                    terms,
+                    ..ReplicaTerms::default()
+                },
+            );
         }
         survey.awaited(&partition, NodeId(1)).map(|node| node.0)
     }
 
     #[test]
     fn log_is_up_to_date_only_if_all_others_report_no_later_end() {
-        let (group, id) = (GroupId(1), |term, index| EntryId::new(Term(term), Index(index)));
-        let partition = PartitionRecord { group, replicas: [1, 2, 3].map(NodeId).into(), changes: None };
+        let (group, id) = (GroupId(1), |term, index| {
+            EntryId::new(Term(term), Index(index))
+        });
+        let partition = PartitionRecord {
+            group,
+            replicas: [1, 2, 3].map(NodeId).into(),
+            changes: None,
+        };
         let mut survey = Survey::default();
-        survey.add(NodeId(2), ReplicaTerms { ends: vec![(group, id(2, 5))], ..ReplicaTerms::default() });
-        assert!(!survey.is_up_to_date(&partition, NodeId(1), id(9, 9)), "node 3 has not reported");
-        survey.add(NodeId(3), ReplicaTerms { ends: vec![(group, id(1, 7))], ..ReplicaTerms::default() });
+        survey.add(
+            NodeId(2),
+            ReplicaTerms {
+                ends: vec![(group, id(2, 5))],
+                ..ReplicaTerms::default()
+            },
+        );
+        assert!(
+            !survey.is_up_to_date(&partition, NodeId(1), id(9, 9)),
+            "node 3 has not reported"
+        );
+        survey.add(
+            NodeId(3),
+            ReplicaTerms {
+                ends: vec![(group, id(1, 7))],
+                ..ReplicaTerms::default()
+            },
+        );
         let judged = [id(2, 5), id(3, 5), id(2, 4), id(1, 9)]
             .map(|last| survey.is_up_to_date(&partition, NodeId(1), last));
         assert_eq!(judged, [true, true, false, false]);
@@ -450,26 +607,48 @@ mod tests {
     fn majority_in_its_leaders_term_suffices_regardless_of_the_metadata() {
         use raftline_proto::metadata::ReplicaChanges;
         let group = GroupId(1);
-        let changes = ReplicaChanges { witnesses: vec![NodeId(4)], ..ReplicaChanges::default() };
-        let partition =
-            PartitionRecord { group, replicas: (1..=5).map(NodeId).collect(), changes: Some(changes.into()) };
+        let changes = ReplicaChanges {
+            witnesses: vec![NodeId(4)],
+            ..ReplicaChanges::default()
+        };
+        let partition = PartitionRecord {
+            group,
+            replicas: (1..=5).map(NodeId).collect(),
+            changes: Some(changes.into()),
+        };
         let is_enough = |terms: &[u64], outgoing: &[u32]| {
             let mut survey = Survey::default();
             for (node, term) in (2..).zip(terms) {
                 let outgoing = outgoing.iter().copied().map(NodeId).collect();
-                let voters = Membership { outgoing, ..Membership::of_voters(partition.replicas.clone()) };
+                let voters = Membership {
+                    outgoing,
+                    ..Membership::of_voters(partition.replicas.clone())
+                };
                 let led = (node == 2).then_some((group, voters)).into_iter().collect();
                 survey.add(
                     NodeId(node),
-                    ReplicaTerms { terms: vec![(group, Term(*term))], led, ..ReplicaTerms::default() },
+                    ReplicaTerms {
+                        terms: vec![(group, Term(*term))],
+                        led,
+                        ..ReplicaTerms::default()
+                    },
                 );
             }
             survey.awaited(&partition, NodeId(1)).is_none()
         };
         assert!(is_enough(&[3, 3, 3], &[]));
-        assert!(!is_enough(&[3, 3], &[]), "a majority would need the broker that lost its votes");
-        assert!(!is_enough(&[3, 3, 4], &[]), "the broker in term 4 may have been elected");
-        assert!(!is_enough(&[3, 3, 3], &[1, 2, 5]), "the outgoing voters have no majority");
+        assert!(
+            !is_enough(&[3, 3], &[]),
+            "a majority would need the broker that lost its votes"
+        );
+        assert!(
+            !is_enough(&[3, 3, 4], &[]),
+            "the broker in term 4 may have been elected"
+        );
+        assert!(
+            !is_enough(&[3, 3, 3], &[1, 2, 5]),
+            "the outgoing voters have no majority"
+        );
     }
 
     #[test]
@@ -493,9 +672,18 @@ mod tests {
             failure: None,
             oldest_transaction: None,
         };
-        let joining = ReplicaDescription { is_joining: true, ..open.clone() };
-        let closed = ReplicaDescription { failure: Some("bad sector".into()), ..open.clone() };
-        let opening = ReplicaDescription { last: EntryId::ZERO, ..open.clone() };
+        let joining = ReplicaDescription {
+            is_joining: true,
+            ..open.clone()
+        };
+        let closed = ReplicaDescription {
+            failure: Some("bad sector".into()),
+            ..open.clone()
+        };
+        let opening = ReplicaDescription {
+            last: EntryId::ZERO,
+            ..open.clone()
+        };
         let mut told = ReplicaTerms::default();
         for (group, replica) in (1..).zip([open, joining, closed, opening]) {
             told.add(NodeId(1), GroupId(group), &replica);

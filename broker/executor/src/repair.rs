@@ -65,14 +65,24 @@ enum RepairResult {
 
 impl<D: Disk> RepairJob<D> {
     pub(crate) fn run(self) -> RepairJobDone<D> {
-        let Self { disk, dir, group, floor, suspect, mut repair, order } = self;
+        let Self {
+            disk,
+            dir,
+            group,
+            floor,
+            suspect,
+            mut repair,
+            order,
+        } = self;
         let outcome = match (order, &mut repair) {
             (RepairOrder::Locate, _) => {
                 // A log that cannot be read is rebuilt instead of repaired.
-                repair = Repair::locate(disk, &dir, group, floor, suspect.as_deref()).ok().flatten();
-                Ok(repair
-                    .as_ref()
-                    .map_or(RepairOutcome::Failed, |repair| RepairOutcome::Lacks(repair.missing())))
+                repair = Repair::locate(disk, &dir, group, floor, suspect.as_deref())
+                    .ok()
+                    .flatten();
+                Ok(repair.as_ref().map_or(RepairOutcome::Failed, |repair| {
+                    RepairOutcome::Lacks(repair.missing())
+                }))
             }
             (RepairOrder::Patch(entries), Some(repair)) => {
                 repair.patch(entries.bytes()).map(|patched| match patched {
@@ -81,18 +91,27 @@ impl<D: Disk> RepairJob<D> {
                 })
             }
             (RepairOrder::Patch(_), None) => Ok(RepairOutcome::Failed),
-            (RepairOrder::Discard, _) => discard(&disk, &dir, group, floor).map(|()| RepairOutcome::Done),
+            (RepairOrder::Discard, _) => {
+                discard(&disk, &dir, group, floor).map(|()| RepairOutcome::Done)
+            }
             (RepairOrder::Install { range, manifest }, _) => {
-                let result = match Staging::new(disk, dir, group).install(range, manifest.bytes(), floor) {
-                    Err(error @ InstallError::SyncFailed { .. }) => Err(error),
-                    installed => {
-                        Ok(RepairResult::Installed(installed.map(|floor| (floor, range.last.index))))
-                    }
+                let result =
+                    match Staging::new(disk, dir, group).install(range, manifest.bytes(), floor) {
+                        Err(error @ InstallError::SyncFailed { .. }) => Err(error),
+                        installed => Ok(RepairResult::Installed(
+                            installed.map(|floor| (floor, range.last.index)),
+                        )),
+                    };
+                return RepairJobDone {
+                    group,
+                    repair,
+                    result,
                 };
-                return RepairJobDone { group, repair, result };
             }
             (RepairOrder::Serve { to, range }, _) => {
-                let entries = salvage(&disk, &dir, range, limits::REPAIR_BYTES_MAX).ok().flatten();
+                let entries = salvage(&disk, &dir, range, limits::REPAIR_BYTES_MAX)
+                    .ok()
+                    .flatten();
                 return RepairJobDone {
                     group,
                     repair,
@@ -100,13 +119,19 @@ impl<D: Disk> RepairJob<D> {
                 };
             }
         };
-        RepairJobDone { group, repair, result: outcome.map(RepairResult::Own) }
+        RepairJobDone {
+            group,
+            repair,
+            result: outcome.map(RepairResult::Own),
+        }
     }
 }
 
 impl<D: Disk> Repairs<D> {
     pub(crate) const fn new() -> Self {
-        Self { damaged: BTreeMap::new() }
+        Self {
+            damaged: BTreeMap::new(),
+        }
     }
 
     /// Notes that a background job has finished preallocating disk space for the group's damaged log.
@@ -119,7 +144,9 @@ impl<D: Disk> Repairs<D> {
     /// Abandons the repair of a deleted replica's log. Returns the number of background jobs that are still
     /// preallocating disk space for that log.
     pub(crate) fn forget(&mut self, group: GroupId) -> usize {
-        self.damaged.remove(&group).map_or(0, |damaged| damaged.allocations)
+        self.damaged
+            .remove(&group)
+            .map_or(0, |damaged| damaged.allocations)
     }
 }
 
@@ -147,7 +174,14 @@ impl<D: Disk> Executor<D> {
             // Move to a new term, so that all of this replica's acknowledgements belong to earlier terms. As a joining
             // replica, it helps to elect no later leader.
             let term = self.state.get(group).hard_state.term.next();
-            self.state.set_hard_state(group, HardState { term, voted_for: None, joining: true });
+            self.state.set_hard_state(
+                group,
+                HardState {
+                    term,
+                    voted_for: None,
+                    joining: true,
+                },
+            );
             self.set_damaged(group);
         }
         if matches!(order, RepairOrder::Install { .. }) {
@@ -166,7 +200,10 @@ impl<D: Disk> Executor<D> {
                 self.defer(group, BackgroundRead::Range { to, range }, outside, answers)
             }
             // The shard closed the replica itself: the files are intact, but their last entries are missing.
-            (None, _) => answers.push(Event::Repaired { group, outcome: RepairOutcome::Failed }),
+            (None, _) => answers.push(Event::Repaired {
+                group,
+                outcome: RepairOutcome::Failed,
+            }),
         }
     }
 
@@ -180,17 +217,26 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         // If the log is still being opened, the peer asks again later.
-        let Some(open) = self.logs.touch(group) else { return };
+        let Some(open) = self.logs.touch(group) else {
+            return;
+        };
         let EntryRange { previous, last } = range;
         let is_held = open.log.holds(previous) && open.log.holds(last);
         let read = is_held.then(|| {
             let (from, up_to) = (previous.index.next(), last.index.next());
-            found.map_or_else(|| open.log.read_entries(from, up_to, limits::REPAIR_BYTES_MAX), Ok)
+            found.map_or_else(
+                || open.log.read_entries(from, up_to, limits::REPAIR_BYTES_MAX),
+                Ok,
+            )
         });
         match read.transpose() {
-            Ok(read) => {
-                send_side(group, to, SideMessage::Range(range), read.unwrap_or_default().parts, outside)
-            }
+            Ok(read) => send_side(
+                group,
+                to,
+                SideMessage::Range(range),
+                read.unwrap_or_default().parts,
+                outside,
+            ),
             Err(error) => self.read_failed(group, &error, outside, answers),
         }
     }
@@ -204,8 +250,14 @@ impl<D: Disk> Executor<D> {
             !damaged.orders.is_empty() && is_quiet && !self.state.is_due_for(**group)
         });
         let ready: Vec<GroupId> = ready.map(|(group, _)| *group).collect();
-        let group = ready.into_iter().find(|group| self.journal.release(*group))?;
-        let (disk, dir, floor) = (self.disk.clone(), self.group_dir(group), self.state.get(group).floor);
+        let group = ready
+            .into_iter()
+            .find(|group| self.journal.release(*group))?;
+        let (disk, dir, floor) = (
+            self.disk.clone(),
+            self.group_dir(group),
+            self.state.get(group).floor,
+        );
         let damaged = self.repairs.damaged.get_mut(&group)?;
         let (_, order) = damaged.orders.pop_first()?;
         Some(RepairJob {
@@ -248,19 +300,28 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        let RepairJobDone { group, repair, result } = done;
+        let RepairJobDone {
+            group,
+            repair,
+            result,
+        } = done;
         if let Err(InstallError::SyncFailed { source, .. }) = &result {
             return self.rounds.fail(source, outside);
         }
         // The group may have been deleted meanwhile.
-        let Some(damaged) = self.repairs.damaged.get_mut(&group) else { return };
+        let Some(damaged) = self.repairs.damaged.get_mut(&group) else {
+            return;
+        };
         damaged.repair = repair;
         let outcome = match result {
             Ok(RepairResult::Own(outcome)) => outcome,
             Ok(RepairResult::Installed(installed)) => {
                 self.repairs.damaged.remove(&group);
                 self.note_installed(group, installed, outside);
-                return answers.push(Event::Repaired { group, outcome: RepairOutcome::Done });
+                return answers.push(Event::Repaired {
+                    group,
+                    outcome: RepairOutcome::Done,
+                });
             }
             Ok(RepairResult::Salvaged { to, range, entries }) => {
                 return send_side(

@@ -6,10 +6,12 @@ use raftline_proto::command::Command;
 use raftline_proto::entry::{EntryBody, EntryHeader, EntryInfo, EntryKind, decode_run};
 use raftline_proto::ids::{GroupId, Index, NodeId, Offset};
 use raftline_raft::types::{AppendResult, Message, ReplicateOutcome, Replicated, Urgency};
-use raftline_shard::types::{Event, FailureCause, FetchError, FindBy, Reply, RequestId, SideMessage};
+use raftline_shard::types::{
+    Event, FailureCause, FetchError, FindBy, Reply, RequestId, SideMessage,
+};
 use raftline_storage::{
-    CORRUPTION_ADVICE, DeferredRead, Disk, EntriesRead, Log, ReadError, Receiver, SearchKey, SegmentListing,
-    Suspect, is_out_of_descriptors,
+    CORRUPTION_ADVICE, DeferredRead, Disk, EntriesRead, Log, ReadError, Receiver, SearchKey,
+    SegmentListing, Suspect, is_out_of_descriptors,
 };
 
 use super::background_reads::BackgroundRead;
@@ -35,14 +37,31 @@ impl Replicate {
     }
 
     fn answer(&self, up_to: Index, bytes: u64, outcome: ReplicateOutcome) -> Event<Payload> {
-        let Self { group, to, from, message: Message::Append { term, .. }, .. } = *self else {
+        let Self {
+            group,
+            to,
+            from,
+            message: Message::Append { term, .. },
+            ..
+        } = *self
+        else {
             panic!(
                 "internal error: log entries must be replicated in a Raft Append message, but the message \
                 is {:?}",
                 self.message
             )
         };
-        Event::Replicated { group, replicated: Replicated { to, term, from, up_to, bytes, outcome } }
+        Event::Replicated {
+            group,
+            replicated: Replicated {
+                to,
+                term,
+                from,
+                up_to,
+                bytes,
+                outcome,
+            },
+        }
     }
 }
 
@@ -67,20 +86,27 @@ impl OffsetSearch {
 
     /// Searches from the current log start, so that concurrent retention cannot make the search fail.
     fn run<D: Disk>(self, log: &Log<D>) -> Result<OutReply, ReadError> {
-        let Self { by, from, up_to, .. } = self;
+        let Self {
+            by, from, up_to, ..
+        } = self;
         if log.next_offset() < up_to {
             let why = FetchError::Storage(
-                "the replica is being replaced with a copy of the leader's log. Retry the request".to_owned(),
+                "the replica is being replaced with a copy of the leader's log. Retry the request"
+                    .to_owned(),
             );
             return Ok(OutReply::Shard(Reply::Offset(Err(why))));
         }
-        let at_time = |found| OutReply::FoundOffset { found, high_watermark: up_to };
+        let at_time = |found| OutReply::FoundOffset {
+            found,
+            high_watermark: up_to,
+        };
         match by {
             FindBy::AtOrAfter(timestamp) => log.offset_at_from(timestamp, from, up_to).map(at_time),
             FindBy::MaxTimestamp => log.newest_from(from, up_to).map(at_time),
             FindBy::EndOfTerm(term) => {
                 let start = log.start().1.max(from);
-                log.end_of_term_from(term, start, up_to).map(|found| OutReply::EndOfTerm { found, start })
+                log.end_of_term_from(term, start, up_to)
+                    .map(|found| OutReply::EndOfTerm { found, start })
             }
         }
     }
@@ -114,22 +140,42 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        let Replicate { group, from, up_to, bytes_max, headers_only, .. } = replicate;
+        let Replicate {
+            group,
+            from,
+            up_to,
+            bytes_max,
+            headers_only,
+            ..
+        } = replicate;
         self.logs.write(group, &mut self.shortages);
         let Some(open) = self.logs.touch(group).filter(|open| !open.refused) else {
             // The entries may be missing from the log. The shard learns of the failed append before it retries.
             return answers.push(replicate.unsent(ReplicateOutcome::Busy));
         };
         let read = if from == up_to {
-            Some(Ok(EntriesRead { up_to, ..EntriesRead::default() }))
+            Some(Ok(EntriesRead {
+                up_to,
+                ..EntriesRead::default()
+            }))
         } else {
             // A witness gets headers with new checksums and cannot verify the originals, so they are verified here.
-            let receiver = if headers_only { Receiver::Trusts } else { Receiver::Checks };
-            open.log.read_entries_in_memory(receiver, from, up_to, bytes_max)
+            let receiver = if headers_only {
+                Receiver::Trusts
+            } else {
+                Receiver::Checks
+            };
+            open.log
+                .read_entries_in_memory(receiver, from, up_to, bytes_max)
         };
         match read {
             Some(read) => self.send_entries(replicate, read, outside, answers),
-            None => self.defer(group, BackgroundRead::Replicate(replicate), outside, answers),
+            None => self.defer(
+                group,
+                BackgroundRead::Replicate(replicate),
+                outside,
+                answers,
+            ),
         }
     }
 
@@ -142,7 +188,13 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        let Replicate { group, from, up_to, bytes_max, .. } = replicate;
+        let Replicate {
+            group,
+            from,
+            up_to,
+            bytes_max,
+            ..
+        } = replicate;
         let Some(open) = self.logs.touch(group) else {
             return answers.push(replicate.unsent(ReplicateOutcome::Busy));
         };
@@ -157,8 +209,19 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        let Replicate { group, to, headers_only, urgency, .. } = replicate;
-        let EntriesRead { parts, up_to, bytes, failed } = match read {
+        let Replicate {
+            group,
+            to,
+            headers_only,
+            urgency,
+            ..
+        } = replicate;
+        let EntriesRead {
+            parts,
+            up_to,
+            bytes,
+            failed,
+        } = match read {
             Ok(read) => read,
             Err(ReadError::Trimmed { .. }) => {
                 return answers.push(replicate.unsent(ReplicateOutcome::Trimmed));
@@ -168,13 +231,21 @@ impl<D: Disk> Executor<D> {
                 return self.read_failed(group, &error, outside, answers);
             }
         };
-        let parts =
-            if headers_only { parts.iter().map(|part| without_records(part)).collect() } else { parts };
-        let body = PeerBody::Raft { message: replicate.message.clone(), entries: parts };
-        answers.push(match send(outside, urgency, to, PeerMessage { group, body }) {
-            SendOutcome::Sent => replicate.answer(up_to, bytes, ReplicateOutcome::Sent),
-            SendOutcome::Busy => replicate.unsent(ReplicateOutcome::Busy),
-        });
+        let parts = if headers_only {
+            parts.iter().map(|part| without_records(part)).collect()
+        } else {
+            parts
+        };
+        let body = PeerBody::Raft {
+            message: replicate.message.clone(),
+            entries: parts,
+        };
+        answers.push(
+            match send(outside, urgency, to, PeerMessage { group, body }) {
+                SendOutcome::Sent => replicate.answer(up_to, bytes, ReplicateOutcome::Sent),
+                SendOutcome::Busy => replicate.unsent(ReplicateOutcome::Busy),
+            },
+        );
         if let Some(error) = failed {
             self.read_failed(group, &error, outside, answers);
         }
@@ -190,7 +261,11 @@ impl<D: Disk> Executor<D> {
         (message, urgency): (Message, Urgency),
         outside: &mut impl Environment<D>,
     ) {
-        if let Message::AppendReply { result: AppendResult::Matched { .. }, .. } = message {
+        if let Message::AppendReply {
+            result: AppendResult::Matched { .. },
+            ..
+        } = message
+        {
             self.logs.write(group, &mut self.shortages);
             if self.logs.groups.get(&group).is_none_or(|open| open.refused) {
                 // The acknowledged entries are missing. The leader will retry, and by then the shard knows of the
@@ -198,7 +273,10 @@ impl<D: Disk> Executor<D> {
                 return;
             }
         }
-        let body = PeerBody::Raft { message, entries: Vec::new() };
+        let body = PeerBody::Raft {
+            message,
+            entries: Vec::new(),
+        };
         // A rejected message is like a lost one, which Raft tolerates.
         let _ = send(outside, urgency, to, PeerMessage { group, body });
     }
@@ -211,9 +289,17 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
     ) -> bool {
-        let Suspect { group, sequence, at } = suspect;
+        let Suspect {
+            group,
+            sequence,
+            at,
+        } = suspect;
         // Usually the scrub has only reached the end of the file's entries. That must not mark an idle log as active.
-        if self.logs.groups.get(&group).is_some_and(|open| open.log.has_written(sequence, at))
+        if self
+            .logs
+            .groups
+            .get(&group)
+            .is_some_and(|open| open.log.has_written(sequence, at))
             && let Some(open) = self.logs.touch(group)
             && let Err(error) = open.log.examine(sequence, at)
         {
@@ -232,7 +318,9 @@ impl<D: Disk> Executor<D> {
     ) {
         let groups = self.logs.groups.iter();
         let lacking: Vec<_> = groups
-            .filter_map(|(group, open)| Some((*group, open.log.check_listed(*group, listing).err()?)))
+            .filter_map(|(group, open)| {
+                Some((*group, open.log.check_listed(*group, listing).err()?))
+            })
             .collect();
         for (group, error) in lacking {
             self.read_failed(group, &error, outside, answers);
@@ -250,7 +338,13 @@ impl<D: Disk> Executor<D> {
     ) {
         if let ReadError::Unreadable { file, .. } | ReadError::Corrupt { file, .. } = error {
             self.set_damaged(group).suspect = Some(file.clone());
-            self.fail(group, FailureCause::Damage, format!("{error}. {CORRUPTION_ADVICE}"), outside, answers);
+            self.fail(
+                group,
+                FailureCause::Damage,
+                format!("{error}. {CORRUPTION_ADVICE}"),
+                outside,
+                answers,
+            );
         } else if !matches!(error, ReadError::Trimmed { .. }) {
             tracing::warn!(partition = self.logs.name_of(group), %error,
                 "failed to read log entries, but the replica stays online. {}", read_advice(error));
@@ -268,8 +362,10 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         let request = search.request;
-        let found =
-            self.logs.touch_for_read(group).map(|open| found.map_or_else(|| search.run(&open.log), Ok));
+        let found = self
+            .logs
+            .touch_for_read(group)
+            .map(|open| found.map_or_else(|| search.run(&open.log), Ok));
         let refuse = |why| OutReply::Shard(Reply::Offset(Err(why)));
         match found {
             Ok(Ok(reply)) => outside.reply(request, reply),
@@ -301,11 +397,21 @@ impl<D: Disk> Executor<D> {
         let mut reply = OutReply::Shard(Reply::NoSnapshot);
         match read {
             Ok(Ok(found)) => {
-                let entry = found.parts.first().and_then(|bytes| decode_run(bytes).ok()?.pop());
-                if let Some(EntryInfo { header, body: EntryBody::Command(command) }) = entry
+                let entry = found
+                    .parts
+                    .first()
+                    .and_then(|bytes| decode_run(bytes).ok()?.pop());
+                if let Some(EntryInfo {
+                    header,
+                    body: EntryBody::Command(command),
+                }) = entry
                     && let Command::MachineSnapshot { state, is_last, .. } = command
                 {
-                    reply = OutReply::Snapshot { state, offset: header.base_offset, is_last };
+                    reply = OutReply::Snapshot {
+                        state,
+                        offset: header.base_offset,
+                        is_last,
+                    };
                 }
             }
             Ok(Err(error)) => self.read_failed(group, &error, outside, answers),
@@ -319,18 +425,24 @@ impl<D: Disk> Executor<D> {
         match reply {
             Reply::Described(Some(mut description)) => {
                 // The shard does not know the term of a log that is not open.
-                description.term = description.term.max(self.state.get(description.group).hard_state.term);
+                description.term = description
+                    .term
+                    .max(self.state.get(description.group).hard_state.term);
                 if self.vote_recovery.groups.contains_key(&description.group) {
                     description.failure = Some(VOTES_LOST.to_owned());
                 }
                 for follower in &mut description.followers {
                     follower.bytes_behind = self.log(description.group).map_or(0, |log| {
-                        log.bytes_after(follower.matched).saturating_sub(follower.bytes_shipped)
+                        log.bytes_after(follower.matched)
+                            .saturating_sub(follower.bytes_shipped)
                     });
                 }
 
                 let log_bytes = self.log(description.group).map_or(0, Log::bytes);
-                OutReply::Described { description, log_bytes }
+                OutReply::Described {
+                    description,
+                    log_bytes,
+                }
             }
             reply => OutReply::Shard(reply),
         }
@@ -356,13 +468,19 @@ fn send<D: Disk>(
 fn without_records(mut entries: &[u8]) -> Bytes {
     let mut kept = Vec::new();
     while let Ok(header) = EntryHeader::decode(entries)
-        && let Some(entry) =
-            usize::try_from(header.entry_bytes()).ok().and_then(|bytes| entries.split_off(..bytes))
+        && let Some(entry) = usize::try_from(header.entry_bytes())
+            .ok()
+            .and_then(|bytes| entries.split_off(..bytes))
     {
         match header.kind {
-            EntryKind::Data => {
-                kept.extend(EntryHeader { kind: EntryKind::Gap, payload_bytes: 0, ..header }.encode(&[]))
-            }
+            EntryKind::Data => kept.extend(
+                EntryHeader {
+                    kind: EntryKind::Gap,
+                    payload_bytes: 0,
+                    ..header
+                }
+                .encode(&[]),
+            ),
             _ => kept.extend(entry),
         }
     }
@@ -378,5 +496,11 @@ pub(crate) fn send_side<D: Disk>(
     entries: Vec<Bytes>,
     outside: &mut impl Environment<D>,
 ) {
-    let _ = outside.send(to, PeerMessage { group, body: PeerBody::Side { message, entries } });
+    let _ = outside.send(
+        to,
+        PeerMessage {
+            group,
+            body: PeerBody::Side { message, entries },
+        },
+    );
 }

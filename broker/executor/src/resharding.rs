@@ -72,7 +72,9 @@ impl<D: Disk> Resharding<'_, D> {
                     return Ok(wanted);
                 }
                 // Only a running broker can free disk space.
-                Err(StateError::Io { source, .. }) if source.kind() == io::ErrorKind::StorageFull => {
+                Err(StateError::Io { source, .. })
+                    if source.kind() == io::ErrorKind::StorageFull =>
+                {
                     settle(self.disk, self.data_dir, self.promised)?;
                     ("the disk is full", "Free some disk space")
                 }
@@ -89,11 +91,20 @@ impl<D: Disk> Resharding<'_, D> {
     }
 
     fn gather(&self) -> Result<OldShards, ShardDirsError> {
-        let Self { disk, data_dir, owner, promised, copies } = *self;
+        let Self {
+            disk,
+            data_dir,
+            owner,
+            promised,
+            copies,
+        } = *self;
         // Check first, because new files would hide that the old ones were copies or missing.
         shard_dirs::check_promised(disk, data_dir, promised, copies)?;
         shard_dirs::check(disk, data_dir, promised.len())?;
-        let OldShards { mut state, mut is_torn } = OldShards::default();
+        let OldShards {
+            mut state,
+            mut is_torn,
+        } = OldShards::default();
         let shards = shard_dirs::count(promised);
         for shard in 0..shards {
             let dir = shard_dir(data_dir, shard);
@@ -101,14 +112,22 @@ impl<D: Disk> Resharding<'_, D> {
             // is abandoned.
             let old = StateFile::open(disk.clone(), &dir, shard)?;
             let file = journal::path(&dir);
-            let replayed = journal::replay_and_keep(disk, data_dir, &dir, owner)
-                .map_err(|source| StateError::Io { file: file.clone(), source })?;
+            let replayed =
+                journal::replay_and_keep(disk, data_dir, &dir, owner).map_err(|source| {
+                    StateError::Io {
+                        file: file.clone(),
+                        source,
+                    }
+                })?;
             if replayed.was_damaged {
                 tracing::warn!(file = %file.display(), "the write-ahead journal was damaged: check the \
                     disk. Replicas that lost entries are taken offline and repaired automatically");
             }
             is_torn |= !torn_logs(replayed, &old).is_empty();
-            state.groups.extend(old.groups().filter(|(group, _)| is_on(*group, shard, shards)));
+            state.groups.extend(
+                old.groups()
+                    .filter(|(group, _)| is_on(*group, shard, shards)),
+            );
             state.deletions_through = state.deletions_through.max(old.deletions_through());
             state.generation = state.generation.max(old.generation());
             state.recorded += old.recorded();
@@ -118,21 +137,33 @@ impl<D: Disk> Resharding<'_, D> {
 
     /// Durably writes each new shard's file of Raft terms and votes. Returns each file's generation, a counter of how
     /// often it was opened. The new generations are higher than those of all old files.
-    fn stage(&self, OldShards { state, is_torn }: &OldShards, shards: u32) -> Result<Vec<u64>, StateError> {
+    fn stage(
+        &self,
+        OldShards { state, is_torn }: &OldShards,
+        shards: u32,
+    ) -> Result<Vec<u64>, StateError> {
         let stage_one = |shard| {
             let dir = staged_dir(self.data_dir, shard, shards);
-            let groups = state.groups.iter().filter(|(group, _)| is_on(**group, shard, shards));
+            let groups = state
+                .groups
+                .iter()
+                .filter(|(group, _)| is_on(**group, shard, shards));
             let groups = groups.map(|(group, state)| (*group, *state)).collect();
             // Keep the sum exact. With a lower sum, peers would reject the directory. With a higher one, they would
             // accept a rolled-back directory.
             let recorded = (state.recorded + u64::from(shard)) / u64::from(shards);
             // If this file is lost, its generation bounds the number of records that it may have had.
             let generation = state.generation.max(recorded.div_ceil(RECORDED_STEP));
-            let replacement =
-                StateReplacement { groups, deletions_through: state.deletions_through, generation, recorded };
+            let replacement = StateReplacement {
+                groups,
+                deletions_through: state.deletions_through,
+                generation,
+                recorded,
+            };
             StateFile::replace(self.disk.clone(), &dir, shard, replacement)?;
             if *is_torn {
-                journal::mark_torn(self.disk, &dir).map_err(|source| StateError::Io { file: dir, source })?;
+                journal::mark_torn(self.disk, &dir)
+                    .map_err(|source| StateError::Io { file: dir, source })?;
             }
             Ok(generation + 1)
         };
@@ -150,7 +181,10 @@ pub fn settle(disk: &impl Disk, data_dir: &Path, promised: &[u64]) -> Result<(),
     let shards = shard_dirs::count(promised);
     let mut due = Vec::new();
     for (shard, generation) in (0..).zip(promised) {
-        let (staged, dir) = (staged_dir(data_dir, shard, shards), shard_dir(data_dir, shard));
+        let (staged, dir) = (
+            staged_dir(data_dir, shard, shards),
+            shard_dir(data_dir, shard),
+        );
         // A staged directory that was restored later must not replace one that has voted since.
         let is_in_place =
             || StateFile::generation_of(disk, &dir, shard).is_ok_and(|it| it >= Some(*generation));
@@ -176,7 +210,8 @@ pub fn settle(disk: &impl Disk, data_dir: &Path, promised: &[u64]) -> Result<(),
     if !due.is_empty() {
         // Make the removals durable first, because only the staged names mark the old directories as obsolete.
         disk.sync_dir(data_dir)?;
-        due.iter().try_for_each(|(staged, dir)| disk.rename(staged, dir))?;
+        due.iter()
+            .try_for_each(|(staged, dir)| disk.rename(staged, dir))?;
         disk.sync_dir(data_dir)?;
     }
     Ok(())

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use raftline_identity::{Identity, IdentityError};
 use raftline_proto::entry::{EntryBody, EntryInfo};
 use raftline_proto::ids::{
-    ClusterId, EntryId, GroupId, HardState, Incarnation, Index, Membership, NodeId, Offset, Position, Term,
+    ClusterId, EntryId, GroupId, HardState, Incarnation, Index, Membership, NodeId, Offset,
+    Position, Term,
 };
 use raftline_proto::metadata::{PartitionRecord, ReplicaChanges};
 use raftline_shard::controller::apply::apply;
@@ -81,7 +82,11 @@ pub enum RestoreError {
     /// Two directories belong to the same node.
     #[error("{} and {} are both copies of broker {node}. List only one directory per broker",
         first.display(), second.display())]
-    SameBroker { node: NodeId, first: PathBuf, second: PathBuf },
+    SameBroker {
+        node: NodeId,
+        first: PathBuf,
+        second: PathBuf,
+    },
     /// The directories belong to different clusters.
     #[error("{} belongs to a different cluster than the first directory listed. List only directories of \
         one cluster", .0.display())]
@@ -94,14 +99,20 @@ pub enum RestoreError {
     /// A backup's write-ahead journal is unreadable, has a newer format, or belongs to another data directory.
     #[error("nothing was restored, because the files with the most recent records (write-ahead journals) \
         in {} cannot be read: {error}. Fix that, or restore without this directory", directory.display())]
-    Journal { directory: PathBuf, error: io::Error },
+    Journal {
+        directory: PathBuf,
+        error: io::Error,
+    },
     /// The output already exists. A restore never overwrites anything.
     #[error("{} already exists: remove it, or restore to another place", .0.display())]
     Exists(PathBuf),
     /// A write failed, for example on a full disk.
     #[error("{} could not be written: {error}. Fix that cause first. Then remove the partial output, and \
         restore again", directory.display())]
-    Io { directory: PathBuf, error: io::Error },
+    Io {
+        directory: PathBuf,
+        error: io::Error,
+    },
 }
 
 /// The copy of one broker's data directory.
@@ -123,12 +134,19 @@ impl<'p, D: Disk> Backup<'p, D> {
         shards: u32,
         owner: Option<Incarnation>,
     ) -> Result<Self, RestoreError> {
-        let disk = Overlay::of(disk, directory, owner)
-            .map_err(|error| RestoreError::Journal { directory: directory.to_owned(), error })?;
+        let disk = Overlay::of(disk, directory, owner).map_err(|error| RestoreError::Journal {
+            directory: directory.to_owned(),
+            error,
+        })?;
         let states = (0..shards).flat_map(|shard| {
             StateFile::inspect(&disk, &current_dir(&disk, directory, shard, shards), shard)
         });
-        Ok(Self { states: states.flatten().collect(), disk, directory, shards })
+        Ok(Self {
+            states: states.flatten().collect(),
+            disk,
+            directory,
+            shards,
+        })
     }
 }
 
@@ -145,13 +163,25 @@ impl Restore {
             if *cluster.get_or_insert(id) != id {
                 return Err(RestoreError::MismatchedDirectory(directory.clone()));
             }
-            if let Some(Backup { directory: first, .. }) = backups.get(&node) {
+            if let Some(Backup {
+                directory: first, ..
+            }) = backups.get(&node)
+            {
                 let (first, second) = (first.to_path_buf(), directory.clone());
-                return Err(RestoreError::SameBroker { node, first, second });
+                return Err(RestoreError::SameBroker {
+                    node,
+                    first,
+                    second,
+                });
             }
             backups.insert(
                 node,
-                Backup::new(disk.clone(), directory, shards, Identity::incarnation_of(directory))?,
+                Backup::new(
+                    disk.clone(),
+                    directory,
+                    shards,
+                    Identity::incarnation_of(directory),
+                )?,
             );
         }
         Self::of_backups(&backups, ClusterId(rand::random()))
@@ -165,20 +195,35 @@ impl Restore {
         backups: &BTreeMap<NodeId, Backup<'_, D>>,
         id: ClusterId,
     ) -> Result<Self, RestoreError> {
-        let nodes = backups.iter().map(|(node, backup)| (*node, backup.shards)).collect();
-        let (log, BestLog { is_truncated: are_metadata_cut, corrupt_copies: metadata_passed_over, .. }) =
-            best_log(backups, GroupId::COORDINATOR, &[]).ok_or(RestoreError::NoMetadata)?;
+        let nodes = backups
+            .iter()
+            .map(|(node, backup)| (*node, backup.shards))
+            .collect();
+        let (
+            log,
+            BestLog {
+                is_truncated: are_metadata_cut,
+                corrupt_copies: metadata_passed_over,
+                ..
+            },
+        ) = best_log(backups, GroupId::COORDINATOR, &[]).ok_or(RestoreError::NoMetadata)?;
         let old = read_image(&log);
-        let Some((old, (_, cluster_name))) = old.clone().zip(old.and_then(|old| old.cluster)) else {
+        let Some((old, (_, cluster_name))) = old.clone().zip(old.and_then(|old| old.cluster))
+        else {
             return Err(RestoreError::NoMetadata);
         };
         let mut image = inherited(&old, (id, cluster_name.clone()));
         let mut partitions = Vec::new();
-        let mut topics: Vec<TopicImage> = old.topics.iter().map(|topic| TopicImage::clone(topic)).collect();
+        let mut topics: Vec<TopicImage> = old
+            .topics
+            .iter()
+            .map(|topic| TopicImage::clone(topic))
+            .collect();
         topics.sort_by(|left, right| left.name.cmp(&right.name));
         for mut topic in topics {
             for (index, record) in topic.partitions.iter_mut().enumerate() {
-                let source = best_log(backups, record.group, record.witnesses()).map(|(_, best)| best);
+                let source =
+                    best_log(backups, record.group, record.witnesses()).map(|(_, best)| best);
                 *record = placed(record, &nodes, source.as_ref());
                 partitions.push(RestoredPartition {
                     name: format!("{}/{index}", topic.name),
@@ -215,16 +260,28 @@ impl Restore {
     /// # Errors
     /// See [`RestoreError`].
     pub fn write(&self, to: &Path) -> Result<(), RestoreError> {
-        let names =
-            |node: &NodeId| [Self::data_dir(to, *node), Self::data_dir(to, *node).with_extension("partial")];
+        let names = |node: &NodeId| {
+            [
+                Self::data_dir(to, *node),
+                Self::data_dir(to, *node).with_extension("partial"),
+            ]
+        };
         if let Some(taken) = self.nodes.keys().flat_map(names).find(|name| name.exists()) {
             return Err(RestoreError::Exists(taken));
         }
         for node in self.nodes.keys() {
             let [directory, partial] = names(node);
-            let identity = Identity::claim(&partial, *node, &self.cluster_name, Incarnation(rand::random()))?;
+            let identity = Identity::claim(
+                &partial,
+                *node,
+                &self.cluster_name,
+                Incarnation(rand::random()),
+            )?;
             identity.configure_members(self.nodes.keys().copied().collect())?;
-            self.image.cluster.iter().try_for_each(|(id, _)| identity.save_cluster_id(*id))?;
+            self.image
+                .cluster
+                .iter()
+                .try_for_each(|(id, _)| identity.save_cluster_id(*id))?;
             identity.save_feature_level(self.image.feature_level)?;
             // Record the shard count, so that even the first start can use a different one.
             identity.save_shard_generations(vec![1; self.nodes[node] as usize], 0)?;
@@ -238,7 +295,10 @@ impl Restore {
                 std::fs::rename(&partial, &directory)?;
                 File::open(to)?.sync_all()
             });
-            written.map_err(|error| RestoreError::Io { directory: partial, error })?;
+            written.map_err(|error| RestoreError::Io {
+                directory: partial,
+                error,
+            })?;
         }
         Ok(())
     }
@@ -256,38 +316,74 @@ impl Restore {
         copy: impl Fn(NodeId, &Path, &Path) -> io::Result<()>,
     ) -> io::Result<()> {
         let shards = self.nodes[&node];
-        let options = LogOptions { segment_bytes: u64::MAX, segment_ms: i64::MAX };
+        let options = LogOptions {
+            segment_bytes: u64::MAX,
+            segment_ms: i64::MAX,
+        };
         let open = |group, floor| {
-            Log::open(disk.clone(), &log_dir(directory, group), group, options, floor)
-                .map_err(io::Error::other)
+            Log::open(
+                disk.clone(),
+                &log_dir(directory, group),
+                group,
+                options,
+                floor,
+            )
+            .map_err(io::Error::other)
         };
         // Start the log as if all entries before the snapshot had been trimmed.
         let mut metadata = open(GroupId::COORDINATOR, Position::ZERO)?;
-        metadata.reset(EntryId::new(Term(1), Index(1)), Offset::ZERO, None).map_err(io::Error::other)?;
-        let snapshot = snapshots::parts(&self.image).into_iter().map(EntryBody::Snapshot);
-        let mut states = BTreeMap::from([(GroupId::COORDINATOR, commit(metadata, Term(1), snapshot)?)]);
-        for RestoredPartition { record, source, .. } in
-            self.partitions.iter().filter(|it| it.record.replicas.contains(&node))
+        metadata
+            .reset(EntryId::new(Term(1), Index(1)), Offset::ZERO, None)
+            .map_err(io::Error::other)?;
+        let snapshot = snapshots::parts(&self.image)
+            .into_iter()
+            .map(EntryBody::Snapshot);
+        let mut states =
+            BTreeMap::from([(GroupId::COORDINATOR, commit(metadata, Term(1), snapshot)?)]);
+        for RestoredPartition { record, source, .. } in self
+            .partitions
+            .iter()
+            .filter(|it| it.record.replicas.contains(&node))
         {
-            let (Some(source), Some(changes)) = (source, &record.changes) else { continue };
+            let (Some(source), Some(changes)) = (source, &record.changes) else {
+                continue;
+            };
             let dir = log_dir(directory, record.group);
             disk.create_dir_all(&dir)?;
             for file in &source.files {
-                copy(source.node, file, &dir.join(file.file_name().unwrap_or_default()))?;
+                copy(
+                    source.node,
+                    file,
+                    &dir.join(file.file_name().unwrap_or_default()),
+                )?;
             }
             write_back(disk, directory, &source.journaled)?;
             let members = EntryBody::Membership(Membership {
                 wish: changes.wish,
                 ..Membership::of_voters(record.replicas.clone())
             });
-            states.insert(record.group, commit(open(record.group, source.end)?, changes.settled, [members])?);
+            states.insert(
+                record.group,
+                commit(open(record.group, source.end)?, changes.settled, [members])?,
+            );
         }
         (0..shards).try_for_each(|shard| {
-            let groups =
-                states.extract_if(.., |group, _| group.0 % u64::from(shards) == u64::from(shard)).collect();
-            let replacement = StateReplacement { groups, ..StateReplacement::default() };
-            StateFile::replace(disk.clone(), &directory.join(format!("shard-{shard}")), shard, replacement)
-                .map_err(io::Error::other)
+            let groups = states
+                .extract_if(.., |group, _| {
+                    group.0 % u64::from(shards) == u64::from(shard)
+                })
+                .collect();
+            let replacement = StateReplacement {
+                groups,
+                ..StateReplacement::default()
+            };
+            StateFile::replace(
+                disk.clone(),
+                &directory.join(format!("shard-{shard}")),
+                shard,
+                replacement,
+            )
+            .map_err(io::Error::other)
         })
     }
 }
@@ -299,25 +395,50 @@ fn commit(
     bodies: impl IntoIterator<Item = EntryBody>,
 ) -> io::Result<GroupState> {
     for body in bodies {
-        let entry =
-            EntryInfo::new(log.group(), EntryId::new(term, log.last().index.next()), log.next_offset(), body);
-        log.append(entry.header, [entry.body.encode_payload().unwrap_or_default().into(), Bytes::new()]);
+        let entry = EntryInfo::new(
+            log.group(),
+            EntryId::new(term, log.last().index.next()),
+            log.next_offset(),
+            body,
+        );
+        log.append(
+            entry.header,
+            [
+                entry.body.encode_payload().unwrap_or_default().into(),
+                Bytes::new(),
+            ],
+        );
         log.write().map_err(io::Error::other)?;
     }
     if let Some(ticket) = log.begin_sync() {
         ticket.run()?;
         log.durable_through(ticket.through());
     }
-    let hard_state = HardState { term, ..HardState::default() };
-    Ok(GroupState { hard_state, commit_hint: log.last().index, floor: log.durable_position() })
+    let hard_state = HardState {
+        term,
+        ..HardState::default()
+    };
+    Ok(GroupState {
+        hard_state,
+        commit_hint: log.last().index,
+        floor: log.durable_position(),
+    })
 }
 
 /// Chooses a partition's replicas in the restored cluster. The partition keeps its previous brokers where they exist,
 /// and other brokers replace the missing ones.
-fn placed(old: &PartitionRecord, nodes: &BTreeMap<NodeId, u32>, source: Option<&BestLog>) -> PartitionRecord {
+fn placed(
+    old: &PartitionRecord,
+    nodes: &BTreeMap<NodeId, u32>,
+    source: Option<&BestLog>,
+) -> PartitionRecord {
     let mut replicas: Vec<NodeId> = old.wanted().chain(old.awaited()).collect();
     let count = replicas.len();
-    let others: Vec<NodeId> = nodes.keys().copied().filter(|node| !replicas.contains(node)).collect();
+    let others: Vec<NodeId> = nodes
+        .keys()
+        .copied()
+        .filter(|node| !replicas.contains(node))
+        .collect();
     replicas.retain(|node| nodes.contains_key(node));
     replicas.extend(others);
     replicas.truncate(count);
@@ -327,7 +448,11 @@ fn placed(old: &PartitionRecord, nodes: &BTreeMap<NodeId, u32>, source: Option<&
         wish: 1,
         ..ReplicaChanges::default()
     });
-    PartitionRecord { group: old.group, replicas, changes: changes.map(Box::new) }
+    PartitionRecord {
+        group: old.group,
+        replicas,
+        changes: changes.map(Box::new),
+    }
 }
 
 fn best_log<D: Disk>(
@@ -336,8 +461,13 @@ fn best_log<D: Disk>(
     witnesses: &[NodeId],
 ) -> Option<(Log<Overlay<D>>, BestLog)> {
     let read = |(node, backup): (&NodeId, &Backup<'_, D>)| {
-        let log = Log::inspect(backup.disk.clone(), &log_dir(backup.directory, group), group, Position::ZERO)
-            .ok()?;
+        let log = Log::inspect(
+            backup.disk.clone(),
+            &log_dir(backup.directory, group),
+            group,
+            Position::ZERO,
+        )
+        .ok()?;
         let (last, end) = (log.last(), log.durable_position());
         let files: Vec<PathBuf> = log
             .recovery()
@@ -346,7 +476,10 @@ fn best_log<D: Disk>(
             .filter(|segment| segment.live)
             .map(|segment| segment.file.clone())
             .collect();
-        let is_cut = backup.states.get(&group).map_or(log.recovery().torn, |state| state.floor > end);
+        let is_cut = backup
+            .states
+            .get(&group)
+            .map_or(log.recovery().torn, |state| state.floor > end);
         let best = BestLog {
             node: *node,
             offsets: log.start().1..log.next_offset(),
@@ -354,7 +487,11 @@ fn best_log<D: Disk>(
             corrupt_copies: Vec::new(),
             last,
             end,
-            journaled: files.iter().flat_map(|file| backup.disk.records_of(file)).cloned().collect(),
+            journaled: files
+                .iter()
+                .flat_map(|file| backup.disk.records_of(file))
+                .cloned()
+                .collect(),
             files,
         };
         (last != EntryId::ZERO).then_some((log, best))
@@ -362,17 +499,32 @@ fn best_log<D: Disk>(
     let (mut logs, mut damaged) = (Vec::new(), Vec::new());
     for (node, backup) in backups.iter().filter(|(node, _)| !witnesses.contains(node)) {
         let (log, state) = (read((node, backup)), backup.states.get(&group));
-        let has_files =
-            || backup.disk.list(&log_dir(backup.directory, group)).is_ok_and(|names| !names.is_empty());
+        let has_files = || {
+            backup
+                .disk
+                .list(&log_dir(backup.directory, group))
+                .is_ok_and(|names| !names.is_empty())
+        };
         let had_entries = || state.map_or_else(has_files, |state| state.floor > Position::ZERO);
-        if log.as_ref().map_or_else(had_entries, |(_, log)| log.is_truncated) {
+        if log
+            .as_ref()
+            .map_or_else(had_entries, |(_, log)| log.is_truncated)
+        {
             damaged.push(*node);
         }
         logs.extend(log);
     }
-    let (log, best) = logs.into_iter().max_by_key(|(_, best)| (best.last, !best.is_truncated))?;
+    let (log, best) = logs
+        .into_iter()
+        .max_by_key(|(_, best)| (best.last, !best.is_truncated))?;
     damaged.retain(|node| *node != best.node);
-    Some((log, BestLog { corrupt_copies: damaged, ..best }))
+    Some((
+        log,
+        BestLog {
+            corrupt_copies: damaged,
+            ..best
+        },
+    ))
 }
 
 /// Builds the metadata image from the whole metadata log.
@@ -382,9 +534,9 @@ fn read_image<D: Disk>(log: &Log<D>) -> Option<MetadataImage> {
         let (header, payload) = entry.ok()?;
         match EntryInfo::decode(header, &payload).ok()?.body {
             // Skip records that do not apply, as the brokers did.
-            EntryBody::Metadata(records) => {
-                records.iter().for_each(|record| apply(&mut image, record).unwrap_or_default())
-            }
+            EntryBody::Metadata(records) => records
+                .iter()
+                .for_each(|record| apply(&mut image, record).unwrap_or_default()),
             EntryBody::Snapshot(part) => {
                 parts.truncate(part.part as usize);
                 let is_whole = part.is_last && parts.len() == part.part as usize;

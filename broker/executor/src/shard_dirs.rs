@@ -38,7 +38,9 @@ pub enum ShardDirsError {
     )]
     Misplaced { file: PathBuf, group: GroupId },
     /// A shard's file of Raft terms and votes is missing.
-    #[error("{file} is missing. It stores this broker's votes in Raft elections. {STATE_REBUILD_ADVICE}")]
+    #[error(
+        "{file} is missing. It stores this broker's votes in Raft elections. {STATE_REBUILD_ADVICE}"
+    )]
     Missing { file: PathBuf },
     /// A shard's file of Raft terms and votes is missing, and so are all logs. The broker may have been given the wrong
     /// directory, so it does not try to rebuild the file from its peers.
@@ -111,7 +113,13 @@ pub fn check_promised<D: Disk>(
         match StateFile::generation_of(disk, &folder, shard)? {
             None if !has_logs(disk, data_dir)? => return Err(ShardDirsError::Emptied { file }),
             None => return Err(ShardDirsError::Missing { file }),
-            Some(found) if found < promised => return Err(ShardDirsError::Older { file, found, promised }),
+            Some(found) if found < promised => {
+                return Err(ShardDirsError::Older {
+                    file,
+                    found,
+                    promised,
+                });
+            }
             Some(_) => {}
         }
         for (group, state) in StateFile::inspect(disk, &folder, shard)? {
@@ -121,8 +129,18 @@ pub fn check_promised<D: Disk>(
         }
         let file = folder.join("floors");
         match StateFile::floors_file(disk, &folder)? {
-            FloorsFile::Missing => return Err(ShardDirsError::Floors { file, what: "missing" }),
-            FloorsFile::Damaged => return Err(ShardDirsError::Floors { file, what: "damaged" }),
+            FloorsFile::Missing => {
+                return Err(ShardDirsError::Floors {
+                    file,
+                    what: "missing",
+                });
+            }
+            FloorsFile::Damaged => {
+                return Err(ShardDirsError::Floors {
+                    file,
+                    what: "damaged",
+                });
+            }
             FloorsFile::Copied if copies == CopyPolicy::Refused => {
                 return Err(ShardDirsError::Copied { file });
             }
@@ -140,23 +158,37 @@ pub fn check<D: Disk>(disk: &D, data_dir: &Path, configured: usize) -> Result<()
     if !has_logs(disk, data_dir)? {
         return Ok(());
     }
-    let number = |name: String| name.strip_prefix("shard-").and_then(|number| number.parse::<usize>().ok());
+    let number = |name: String| {
+        name.strip_prefix("shard-")
+            .and_then(|number| number.parse::<usize>().ok())
+    };
     // An extra empty directory is not a shard. If it had been one, the identity check would report its missing state
     // file.
     let is_shard = |shard: &usize| {
         *shard < configured
-            || !list(disk, &data_dir.join(format!("shard-{shard}"))).is_ok_and(|names| names.is_empty())
+            || !list(disk, &data_dir.join(format!("shard-{shard}")))
+                .is_ok_and(|names| names.is_empty())
     };
-    let numbers: Vec<usize> = list(disk, data_dir)?.into_iter().filter_map(number).filter(is_shard).collect();
+    let numbers: Vec<usize> = list(disk, data_dir)?
+        .into_iter()
+        .filter_map(number)
+        .filter(is_shard)
+        .collect();
     let found = numbers.iter().max().map_or(0, |last| last + 1);
     for shard in 0..found.max(1) {
         let folder = data_dir.join(format!("shard-{shard}"));
         if !list(disk, &folder)?.iter().any(|name| name == "state") {
-            return Err(ShardDirsError::Missing { file: folder.join("state") });
+            return Err(ShardDirsError::Missing {
+                file: folder.join("state"),
+            });
         }
     }
     if found != configured {
-        return Err(ShardDirsError::Count { data_dir: data_dir.to_owned(), found, configured });
+        return Err(ShardDirsError::Count {
+            data_dir: data_dir.to_owned(),
+            found,
+            configured,
+        });
     }
     Ok(())
 }
@@ -198,12 +230,18 @@ pub(crate) fn staged_dir(data_dir: &Path, shard: u32, shards: u32) -> PathBuf {
 }
 
 pub(crate) fn is_staged_name(name: &str) -> bool {
-    let numbers = name.strip_prefix("shard-").and_then(|rest| rest.split_once(".of-"));
-    numbers.is_some_and(|(shard, shards)| shard.parse::<u32>().is_ok() && shards.parse::<u32>().is_ok())
+    let numbers = name
+        .strip_prefix("shard-")
+        .and_then(|rest| rest.split_once(".of-"));
+    numbers.is_some_and(|(shard, shards)| {
+        shard.parse::<u32>().is_ok() && shards.parse::<u32>().is_ok()
+    })
 }
 
 fn has_logs<D: Disk>(disk: &D, data_dir: &Path) -> io::Result<bool> {
-    Ok(list(disk, &logs_dir(data_dir))?.iter().any(|name| name.parse::<u64>().is_ok()))
+    Ok(list(disk, &logs_dir(data_dir))?
+        .iter()
+        .any(|name| name.parse::<u64>().is_ok()))
 }
 
 fn list<D: Disk>(disk: &D, folder: &Path) -> io::Result<Vec<String>> {
@@ -215,7 +253,11 @@ fn list<D: Disk>(disk: &D, folder: &Path) -> io::Result<Vec<String>> {
 
 /// Returns the logs that may have lost their last entries because the shared journal ended in an incomplete write.
 pub(crate) fn torn_logs<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BTreeSet<GroupId> {
-    let Replayed { is_torn, missing_groups: mut homeless, .. } = replayed;
+    let Replayed {
+        is_torn,
+        missing_groups: mut homeless,
+        ..
+    } = replayed;
     homeless.retain(|group| state.get(*group).floor > Position::ZERO);
     if !homeless.is_empty() {
         let groups: Vec<_> = homeless.iter().map(GroupId::to_string).collect();
@@ -223,7 +265,11 @@ pub(crate) fn torn_logs<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BT
             directory lacks groups/{}. The broker rebuilds each log if its partition has other replicas. \
             Run `raftline cluster health` to see the affected partitions and the next step", groups.join(", groups/"));
     }
-    state.groups().map(|(group, _)| group).filter(|_| is_torn).collect()
+    state
+        .groups()
+        .map(|(group, _)| group)
+        .filter(|_| is_torn)
+        .collect()
 }
 
 #[cfg(test)]
@@ -259,7 +305,8 @@ mod tests {
         assert!(verdict(&files, 1).is_ok());
         let error = verdict(&files, 2).expect_err("the votes of group 7 would be forgotten");
         assert!(error.to_string().contains("--shards 1"), "{error}");
-        let error = verdict(&["shard-0/state", "shard-1/state", "groups/7/x"], 1).expect_err("likewise");
+        let error =
+            verdict(&["shard-0/state", "shard-1/state", "groups/7/x"], 1).expect_err("likewise");
         assert!(error.to_string().contains("--shards 2"), "{error}");
     }
 
@@ -278,28 +325,51 @@ mod tests {
         let floors = std::fs::read(shard.join("floors")).expect("it is there");
         std::fs::write(shard.join("floors"), b"").expect("it can be written");
         let error = check(CopyPolicy::Adopted).expect_err("the durable floors are unknown");
-        assert!(error.to_string().contains("shard-0/floors is damaged"), "{error}");
+        assert!(
+            error.to_string().contains("shard-0/floors is damaged"),
+            "{error}"
+        );
         std::fs::remove_file(shard.join("floors")).expect("it can be removed");
         let error = check(CopyPolicy::Adopted).expect_err("the durable floors are unknown");
-        assert!(error.to_string().contains("shard-0/floors is missing"), "{error}");
+        assert!(
+            error.to_string().contains("shard-0/floors is missing"),
+            "{error}"
+        );
         std::fs::write(shard.join("floors"), floors).expect("it can be written");
         let error = check(CopyPolicy::Refused).expect_err("it may be an older one");
-        assert!(error.to_string().contains("shard-0/floors was replaced by a copy"), "{error}");
+        assert!(
+            error
+                .to_string()
+                .contains("shard-0/floors was replaced by a copy"),
+            "{error}"
+        );
         assert!(check(CopyPolicy::Adopted).is_ok());
         std::fs::write(shard.join("state"), old).expect("it can be written");
         let error = check(CopyPolicy::Adopted).expect_err("votes are missing");
-        assert!(error.to_string().contains("shard-0/state is an old copy"), "{error}");
+        assert!(
+            error.to_string().contains("shard-0/state is an old copy"),
+            "{error}"
+        );
         std::fs::remove_dir_all(&shard).expect("it can be removed");
         let error = check(CopyPolicy::Adopted).expect_err("all votes are gone");
-        assert!(error.to_string().contains("shard-0/state is missing"), "{error}");
+        assert!(
+            error.to_string().contains("shard-0/state is missing"),
+            "{error}"
+        );
     }
 
     #[test]
     fn error_names_the_missing_state_file() {
-        for files in [&["groups/7/x"][..], &["shard-1/state", "groups/7/x"], &["shard-0/other", "groups/7/x"]]
-        {
+        for files in [
+            &["groups/7/x"][..],
+            &["shard-1/state", "groups/7/x"],
+            &["shard-0/other", "groups/7/x"],
+        ] {
             let error = verdict(files, 1).expect_err("the votes are gone");
-            assert!(error.to_string().contains("shard-0/state is missing"), "{error}");
+            assert!(
+                error.to_string().contains("shard-0/state is missing"),
+                "{error}"
+            );
         }
     }
 }

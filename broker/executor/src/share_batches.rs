@@ -17,42 +17,70 @@ use std::collections::VecDeque;
 pub fn scan(fetched: Vec<Bytes>, read: &QueueRead, settings: &ShareSettings) -> Vec<Batch> {
     let (mut batches, mut records_total, mut decoded_bytes) = (Vec::new(), 0, 0);
     for bytes in fetched {
-        let Ok(header) = BatchHeader::decode(&bytes) else { break };
+        let Ok(header) = BatchHeader::decode(&bytes) else {
+            break;
+        };
         let (from, up_to) = (header.base_offset.0, header.next_offset().0);
         let (mut records, mut part) = (VecDeque::new(), None);
         let wanted = match &read.target {
             ReadTarget::Ahead => None,
-            ReadTarget::Records(all) => {
-                Some(&all[all.partition_point(|it| *it < from)..all.partition_point(|it| *it < up_to)])
-            }
+            ReadTarget::Records(all) => Some(
+                &all[all.partition_point(|it| *it < from)..all.partition_point(|it| *it < up_to)],
+            ),
         };
-        let is_wanted =
-            |offset| offset >= read.from && wanted.is_none_or(|wanted| wanted.binary_search(&offset).is_ok());
+        let is_wanted = |offset| {
+            offset >= read.from && wanted.is_none_or(|wanted| wanted.binary_search(&offset).is_ok())
+        };
         if header.record_count > 0 && wanted.is_none_or(|wanted| !wanted.is_empty()) {
             let has_gaps = header.record_count < header.offset_count;
             let is_trimmed = wanted.is_some() && !batch::is_compressed(&bytes);
-            let needs_records =
-                has_gaps || is_trimmed || settings.due_header.is_some() || settings.age_max.is_some();
-            let view = needs_records.then(|| BatchView::open(&bytes).ok()).flatten();
+            let needs_records = has_gaps
+                || is_trimmed
+                || settings.due_header.is_some()
+                || settings.age_max.is_some();
+            let view = needs_records
+                .then(|| BatchView::open(&bytes).ok())
+                .flatten();
             decoded_bytes += view.as_ref().map_or(0, BatchView::decompressed_bytes);
             // A batch that cannot be decoded is delivered as it is, so that consumers can reject it.
-            records =
-                view.as_ref().and_then(|view| decoded(view, is_wanted, settings)).unwrap_or_else(|| {
-                    let info = |offset| RecordInfo { offset, timestamp: header.max_timestamp, due: None };
-                    (from..up_to).filter(|offset| is_wanted(*offset)).map(info).collect()
+            records = view
+                .as_ref()
+                .and_then(|view| decoded(view, is_wanted, settings))
+                .unwrap_or_else(|| {
+                    let info = |offset| RecordInfo {
+                        offset,
+                        timestamp: header.max_timestamp,
+                        due: None,
+                    };
+                    (from..up_to)
+                        .filter(|offset| is_wanted(*offset))
+                        .map(info)
+                        .collect()
                 });
             // Redelivering one record should not resend its whole batch.
             if let Some(view) = view.filter(|_| is_trimmed)
-                && let Ok(Left::Some(trimmed)) = rewritten(&view, |record| is_wanted(record.offset.0))
+                && let Ok(Left::Some(trimmed)) =
+                    rewritten(&view, |record| is_wanted(record.offset.0))
             {
                 part = Some(trimmed);
             }
         }
         records_total += records.len();
         // A cached batch must not pin a memory map, or a buffer that counts against the memory for fetches.
-        let copy = || if records.is_empty() { Bytes::new() } else { Bytes::copy_from_slice(&bytes) };
+        let copy = || {
+            if records.is_empty() {
+                Bytes::new()
+            } else {
+                Bytes::copy_from_slice(&bytes)
+            }
+        };
         let bytes = part.unwrap_or_else(copy);
-        batches.push(Batch { from, up_to, bytes, records });
+        batches.push(Batch {
+            from,
+            up_to,
+            bytes,
+            records,
+        });
         if records_total >= SHARE_SCAN_RECORDS_MAX || decoded_bytes >= SHARE_SCAN_BYTES_MAX {
             break;
         }
@@ -69,8 +97,15 @@ fn decoded(
     for record in view.records() {
         let record = record.ok()?;
         if is_wanted(record.offset.0) {
-            let due = settings.due_header.as_ref().and_then(|name| due_time(&record, name));
-            records.push_back(RecordInfo { offset: record.offset.0, timestamp: record.timestamp, due });
+            let due = settings
+                .due_header
+                .as_ref()
+                .and_then(|name| due_time(&record, name));
+            records.push_back(RecordInfo {
+                offset: record.offset.0,
+                timestamp: record.timestamp,
+                due,
+            });
         }
     }
     Some(records)
@@ -78,8 +113,17 @@ fn decoded(
 
 /// Returns the time in the record's last header with this name. A value that is not a number is ignored.
 fn due_time(record: &Record<'_>, name: &str) -> Option<Timestamp> {
-    let value = record.headers.filter(|header| header.name == name.as_bytes()).last()?.value?;
-    std::str::from_utf8(value).ok()?.trim().parse().ok().map(Timestamp)
+    let value = record
+        .headers
+        .filter(|header| header.name == name.as_bytes())
+        .last()?
+        .value?;
+    std::str::from_utf8(value)
+        .ok()?
+        .trim()
+        .parse()
+        .ok()
+        .map(Timestamp)
 }
 
 /// The group and partition that dead letters come from.
@@ -117,13 +161,17 @@ pub fn dead_letters(
         ];
         let own = DEAD_LETTER_HEADERS.iter().zip(&values);
         let own: Vec<_> = own
-            .map(|(name, value)| Header { name: name.as_bytes(), value: Some(value.as_bytes()) })
+            .map(|(name, value)| Header {
+                name: name.as_bytes(),
+                value: Some(value.as_bytes()),
+            })
             .collect();
         let copied = record.into_iter().flat_map(|record| record.headers);
         let copied = copied.filter(|header| own.iter().all(|own| own.name != header.name));
         let headers: Vec<_> = copied.chain(own.iter().copied()).collect();
         let (key, value) = record.map_or((None, None), |record| (record.key, record.value));
-        let fits = builder.batch_bytes() + Builder::record_bytes_max(key, value, &headers) <= bytes_max;
+        let fits =
+            builder.batch_bytes() + Builder::record_bytes_max(key, value, &headers) <= bytes_max;
         let is_added = (fits && builder.push(now, key, value, &headers).is_ok())
             || (builder.is_empty() && builder.push(now, None, None, &own).is_ok());
         count += usize::from(is_added);
@@ -135,10 +183,22 @@ pub fn dead_letters(
         let within;
         (within, rest) = rest.split_at(rest.partition_point(|letter| letter.offset < up_to));
         let view = within.first().and_then(|_| BatchView::open(bytes).ok());
-        let mut records = view.iter().flat_map(BatchView::records).map_while(Result::ok).peekable();
+        let mut records = view
+            .iter()
+            .flat_map(BatchView::records)
+            .map_while(Result::ok)
+            .peekable();
         for letter in within {
-            while records.next_if(|record| record.offset.0 < letter.offset).is_some() {}
-            if !add(letter, records.peek().filter(|record| record.offset.0 == letter.offset)) {
+            while records
+                .next_if(|record| record.offset.0 < letter.offset)
+                .is_some()
+            {}
+            if !add(
+                letter,
+                records
+                    .peek()
+                    .filter(|record| record.offset.0 == letter.offset),
+            ) {
                 break 'batches;
             }
         }

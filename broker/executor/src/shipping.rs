@@ -45,7 +45,11 @@ pub(crate) struct StagingJobDone {
 
 impl<D: Disk> Shipments<D> {
     pub(crate) const fn new() -> Self {
-        Self { jobs: Vec::new(), staged: BTreeSet::new(), bytes_min: limits::SHIPPED_BYTES_MIN }
+        Self {
+            jobs: Vec::new(),
+            staged: BTreeSet::new(),
+            bytes_min: limits::SHIPPED_BYTES_MIN,
+        }
     }
 
     /// Drops the pending work of a group whose directory is being deleted.
@@ -91,7 +95,9 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         let bytes_min = self.shipments.bytes_min;
-        let Some(open) = self.logs.touch(group) else { return };
+        let Some(open) = self.logs.touch(group) else {
+            return;
+        };
         match order {
             ShipOrder::List { committed } => {
                 let found = open.log.sealed_segments(committed).filter(|(_, segments)| {
@@ -101,9 +107,22 @@ impl<D: Disk> Executor<D> {
                 answers.push(Event::Sealed { group, peer, found });
             }
             ShipOrder::Send { chunk, bytes_max } => {
-                self.defer(group, BackgroundRead::Chunk { peer, chunk, bytes_max }, outside, answers);
+                self.defer(
+                    group,
+                    BackgroundRead::Chunk {
+                        peer,
+                        chunk,
+                        bytes_max,
+                    },
+                    outside,
+                    answers,
+                );
             }
-            ShipOrder::Conclude { term, range, segments } => send_side(
+            ShipOrder::Conclude {
+                term,
+                range,
+                segments,
+            } => send_side(
                 group,
                 peer,
                 SideMessage::Install { term, range },
@@ -129,11 +148,20 @@ impl<D: Disk> Executor<D> {
 
     fn queue_staging(&mut self, group: GroupId, chunk: Option<(NodeId, SegmentChunk, Bytes)>) {
         let staging = Staging::new(self.disk.clone(), self.group_dir(group), group);
-        self.shipments.jobs.push(StagingJob { group, staging, chunk });
+        self.shipments.jobs.push(StagingJob {
+            group,
+            staging,
+            chunk,
+        });
     }
 
     pub(crate) fn chunk_stored(&mut self, done: StagingJobDone, outside: &mut impl Environment<D>) {
-        let StagingJobDone { group, from, chunk, stored } = done;
+        let StagingJobDone {
+            group,
+            from,
+            chunk,
+            stored,
+        } = done;
         let bytes = match stored {
             _ if self.rounds.has_failed() => return,
             Ok(bytes) => bytes,
@@ -148,6 +176,12 @@ impl<D: Disk> Executor<D> {
             }
         };
         self.logs.bytes_appended += bytes.saturating_sub(chunk.at);
-        send_side(group, from, SideMessage::Stored { chunk, bytes }, Vec::new(), outside);
+        send_side(
+            group,
+            from,
+            SideMessage::Stored { chunk, bytes },
+            Vec::new(),
+            outside,
+        );
     }
 }

@@ -62,7 +62,10 @@ impl SpaceWait {
     pub(crate) fn deadline(&self) -> Option<Monotonic> {
         let due = |queue: &Queue| match queue.room {
             Preallocation::UnderWay if self.is_full() => Monotonic::ZERO,
-            Preallocation::UnderWay => queue.events.front().map_or(Monotonic::ZERO, WaitingEvent::until),
+            Preallocation::UnderWay => queue
+                .events
+                .front()
+                .map_or(Monotonic::ZERO, WaitingEvent::until),
             Preallocation::NotStarted | Preallocation::Failed => Monotonic::ZERO,
         };
         self.queues.values().map(due).min()
@@ -77,7 +80,11 @@ impl SpaceWait {
     /// Records the result of a preallocation that events may be waiting for.
     pub(crate) fn allocation_done(&mut self, group: GroupId, is_made: bool) {
         if let Some(queue) = self.queues.get_mut(&group) {
-            queue.room = if is_made { Preallocation::NotStarted } else { Preallocation::Failed };
+            queue.room = if is_made {
+                Preallocation::NotStarted
+            } else {
+                Preallocation::Failed
+            };
         }
     }
 
@@ -91,7 +98,9 @@ impl SpaceWait {
         outside: &mut impl Environment<D>,
         admitted: &mut Vec<Event<Payload>>,
     ) {
-        let Some(mut queue) = self.queues.remove(&group) else { return };
+        let Some(mut queue) = self.queues.remove(&group) else {
+            return;
+        };
         let goes_on = queue.room == Preallocation::Failed || self.is_full();
         while let Some(held) = queue.events.pop_front() {
             let let_in = match queue.room {
@@ -128,7 +137,9 @@ impl SpaceWait {
             return Ok(());
         }
         logs.touch(group);
-        let Some(open) = logs.groups.get_mut(&group).filter(|open| !open.full) else { return Ok(()) };
+        let Some(open) = logs.groups.get_mut(&group).filter(|open| !open.full) else {
+            return Ok(());
+        };
         // Preallocate only for a group's first event of the turn. A preallocation borrows the next segment file, which
         // admitted events may need.
         if let Some(before) = self.let_in.get_mut(&group) {
@@ -176,25 +187,38 @@ impl<D: Disk> Executor<D> {
         let mut admitted = Vec::with_capacity(events.size_hint().0);
         let groups: Vec<GroupId> = self.space_wait.queues.keys().copied().collect();
         for group in groups {
-            self.space_wait.admit_some(now, group, &mut self.logs, outside, &mut admitted);
+            self.space_wait
+                .admit_some(now, group, &mut self.logs, outside, &mut admitted);
         }
         for event in events {
             let Some((group, demand)) = space_needed(&event, &appends) else {
                 admitted.push(event);
                 continue;
             };
-            match self.space_wait.let_in(group, demand, &mut self.logs, outside) {
+            match self
+                .space_wait
+                .let_in(group, demand, &mut self.logs, outside)
+            {
                 Ok(()) => admitted.push(event),
                 Err(room) => {
-                    let new = || Queue { events: VecDeque::new(), room };
+                    let new = || Queue {
+                        events: VecDeque::new(),
+                        room,
+                    };
                     let queue = self.space_wait.queues.entry(group).or_insert_with(new);
-                    queue.events.push_back(WaitingEvent { event, demand, since: now });
+                    queue.events.push_back(WaitingEvent {
+                        event,
+                        demand,
+                        since: now,
+                    });
                     self.space_wait.bytes += demand.bytes();
                 }
             }
         }
         self.pending_fetches.note_completed(&admitted);
-        self.logs.lazy_writes.begin_turn(outside.may_write_lazily(), &admitted);
+        self.logs
+            .lazy_writes
+            .begin_turn(outside.may_write_lazily(), &admitted);
         admitted
     }
 }
@@ -208,11 +232,26 @@ fn space_needed(
     match event {
         Event::Produce { produce, .. } => {
             let batch = SpaceDemand::batch(produce.batch.batch_bytes, produce.batch.max_timestamp);
-            Some((produce.group, if appends(produce) { batch } else { SpaceDemand::default() }))
+            Some((
+                produce.group,
+                if appends(produce) {
+                    batch
+                } else {
+                    SpaceDemand::default()
+                },
+            ))
         }
-        Event::Peer { group, message, entries, .. } if is_from_leader(message) => Some((
+        Event::Peer {
+            group,
+            message,
+            entries,
+            ..
+        } if is_from_leader(message) => Some((
             *group,
-            entries.iter().map(SpaceDemand::entry).fold(SpaceDemand::default(), SpaceDemand::and),
+            entries
+                .iter()
+                .map(SpaceDemand::entry)
+                .fold(SpaceDemand::default(), SpaceDemand::and),
         )),
         _ => None,
     }

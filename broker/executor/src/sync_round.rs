@@ -8,7 +8,8 @@ use raftline_proto::time::Monotonic;
 use raftline_raft::types::LogStart;
 use raftline_shard::types::Event;
 use raftline_storage::{
-    Disk, JournalWrite, LazyWrites, StateTicket, SyncPart, SyncSet, SyncTicket, is_out_of_descriptors,
+    Disk, JournalWrite, LazyWrites, StateTicket, SyncPart, SyncSet, SyncTicket,
+    is_out_of_descriptors,
 };
 
 use super::{Environment, Executor};
@@ -36,7 +37,11 @@ impl<D: Disk> SyncRound<D> {
     /// Returns true if the batch consists of a single fsync, so that a second thread cannot speed it up.
     #[must_use]
     pub fn is_one_sync(&self) -> bool {
-        self.files() == 1 && self.logs.iter().all(|(_, log)| log.files().len() <= 1 && log.dirs().is_empty())
+        self.files() == 1
+            && self
+                .logs
+                .iter()
+                .all(|(_, log)| log.files().len() <= 1 && log.dirs().is_empty())
     }
 
     /// Returns the number of logs that one fsync of the shared journal makes durable in this batch.
@@ -104,7 +109,10 @@ enum LazyState {
 
 impl SyncRounds {
     pub(crate) const fn new() -> Self {
-        Self { sync: SyncState::Idle, lazy: LazyState::Clean }
+        Self {
+            sync: SyncState::Idle,
+            lazy: LazyState::Clean,
+        }
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -137,7 +145,9 @@ impl SyncRounds {
 
     pub(crate) fn lazy_due(&self, now: Monotonic) -> LazyWrites {
         match self.lazy {
-            LazyState::ChangedSince(since) if now >= since + limits::LAZY_FLUSH_INTERVAL => LazyWrites::Flush,
+            LazyState::ChangedSince(since) if now >= since + limits::LAZY_FLUSH_INTERVAL => {
+                LazyWrites::Flush
+            }
             _ => LazyWrites::Hold,
         }
     }
@@ -153,7 +163,9 @@ impl SyncRounds {
     /// are running, because their completion wakes the event loop.
     pub(crate) fn deadline(&self) -> Option<Monotonic> {
         match self.lazy {
-            LazyState::ChangedSince(since) if self.is_idle() => Some(since + limits::LAZY_FLUSH_INTERVAL),
+            LazyState::ChangedSince(since) if self.is_idle() => {
+                Some(since + limits::LAZY_FLUSH_INTERVAL)
+            }
             LazyState::Clean | LazyState::Changed | LazyState::ChangedSince(_) => None,
         }
     }
@@ -178,8 +190,16 @@ impl<D: Disk> Executor<D> {
             return None;
         }
         let tickets = logs.iter_mut().map(|(_, ticket)| ticket);
-        let journal = self.journal.absorb_tickets(now, tickets, || outside.may_journal()).map(Arc::new);
-        Some(SyncRound { disk: self.disk.clone(), logs, state, journal })
+        let journal = self
+            .journal
+            .absorb_tickets(now, tickets, || outside.may_journal())
+            .map(Arc::new);
+        Some(SyncRound {
+            disk: self.disk.clone(),
+            logs,
+            state,
+            journal,
+        })
     }
 
     /// Handles the result of a batch of fsyncs, and reports to the shard which writes are now durable.
@@ -194,7 +214,10 @@ impl<D: Disk> Executor<D> {
             // Another fsync failed meanwhile, so this result cannot be trusted.
             return;
         }
-        assert!(self.rounds.is_in_flight(), "received the result of a sync round that was not in flight");
+        assert!(
+            self.rounds.is_in_flight(),
+            "received the result of a sync round that was not in flight"
+        );
         if let Err(error) = result {
             self.rounds.fail(error, outside);
             return;
@@ -209,7 +232,10 @@ impl<D: Disk> Executor<D> {
                 if let Some(let_go) = open.log.take_trim_report() {
                     let offsets = (let_go.before.1, let_go.start.1);
                     outside.log_trimmed(group, offsets, let_go.bytes, open.trim_reason);
-                    let start = LogStart { previous: let_go.start.0, offset: let_go.start.1 };
+                    let start = LogStart {
+                        previous: let_go.start.0,
+                        offset: let_go.start.1,
+                    };
                     answers.push(Event::Trimmed { group, start });
                 }
                 self.rounds.note_lazy();

@@ -7,7 +7,9 @@ use raftline_proto::batch::{self, Builder, Codec};
 use raftline_proto::entry::{EntryBody, EntryHeader, EntryInfo, decode_run};
 use raftline_proto::ids::{EntryId, HardState, Membership, NodeId, Offset, Term};
 use raftline_proto::time::Timestamp;
-use raftline_raft::types::{AckWanted, AppendResult, LogStart, Message, ReplicateOutcome, Round, Urgency};
+use raftline_raft::types::{
+    AckWanted, AppendResult, LogStart, Message, ReplicateOutcome, Round, Urgency,
+};
 use raftline_shard::types::{FetchError, FindBy, OpenedGroup, Reply, RequestId};
 use raftline_storage::SimDisk;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +37,10 @@ fn appended_entries_are_durable_after_the_sync_and_survive_a_crash() {
     machine.open(GROUP);
     machine.append(1, &[3, 1]);
     let answers = machine.turn();
-    assert!(answers.is_empty(), "nothing is durable before the sync: {answers:?}");
+    assert!(
+        answers.is_empty(),
+        "nothing is durable before the sync: {answers:?}"
+    );
     let answers = machine.finish_sync();
     assert!(
         matches!(answers[..], [Event::LogDurable { group: GROUP, last }] if last == id(1, 2)),
@@ -47,10 +52,17 @@ fn appended_entries_are_durable_after_the_sync_and_survive_a_crash() {
     for seed in 0..20 {
         let mut after = machine.after_power_cut(seed);
         let (entries, recovered) = after.open(GROUP);
-        assert!(entries.len() == 2 || entries.len() == 3, "seed {seed}: {} entries", entries.len());
+        assert!(
+            entries.len() == 2 || entries.len() == 3,
+            "seed {seed}: {} entries",
+            entries.len()
+        );
         assert_eq!(recovered.last, id(1, entries.len() as u64), "seed {seed}");
         assert_eq!(recovered.term_starts, [id(1, 1)], "seed {seed}");
-        let offsets: Vec<_> = entries.iter().map(|entry| entry.header.base_offset.0).collect();
+        let offsets: Vec<_> = entries
+            .iter()
+            .map(|entry| entry.header.base_offset.0)
+            .collect();
         assert_eq!(offsets, [0, 3, 4][..entries.len()], "seed {seed}");
     }
 }
@@ -99,7 +111,10 @@ fn a_client_batch_is_stamped_and_otherwise_untouched() {
     let header = batch::check_crc(&second).unwrap();
     assert_eq!((header.base_offset, header.leader_epoch), (Offset(2), 7));
     let sent = world::batch_of(3);
-    assert_eq!(second.slice(batch::STAMP_BYTES..), sent.slice(batch::STAMP_BYTES..));
+    assert_eq!(
+        second.slice(batch::STAMP_BYTES..),
+        sent.slice(batch::STAMP_BYTES..)
+    );
 }
 
 #[test]
@@ -117,7 +132,10 @@ fn replication_sends_entries_of_the_same_turn_within_the_byte_limit() {
     assert_eq!((outcome, up_to), (ReplicateOutcome::Sent, 4));
     // An empty range sends an append without entries.
     let (outcome, up_to, bytes) = machine.replicate(5, 5, 1, 1);
-    assert_eq!((outcome, up_to, bytes.len()), (ReplicateOutcome::Sent, 5, 0));
+    assert_eq!(
+        (outcome, up_to, bytes.len()),
+        (ReplicateOutcome::Sent, 5, 0)
+    );
     machine.world.peers_are_busy = true;
     let (outcome, up_to, _) = machine.replicate(1, 5, u64::MAX, 1);
     assert_eq!((outcome, up_to), (ReplicateOutcome::Busy, 1));
@@ -139,12 +157,18 @@ fn follower_stores_the_same_bytes_as_the_leader() {
     let (_, _, copy) = follower.replicate(1, 4, u64::MAX, 2);
     assert_eq!(copy, bytes);
     // A new leader replaces the last two entries.
-    leader.effects.push(Effect::Truncate { group: GROUP, from: Index(2) });
+    leader.effects.push(Effect::Truncate {
+        group: GROUP,
+        from: Index(2),
+    });
     leader.append_from(2, Offset(1), 5, &[4]);
     leader.turn();
     let (_, _, newer) = leader.replicate(2, 3, u64::MAX, 5);
     let run = decode_run(&newer).unwrap();
-    follower.effects.push(Effect::Truncate { group: GROUP, from: Index(2) });
+    follower.effects.push(Effect::Truncate {
+        group: GROUP,
+        from: Index(2),
+    });
     follower.accept(&run, 0, &newer);
     follower.turn();
     follower.finish_sync();
@@ -152,7 +176,13 @@ fn follower_stores_the_same_bytes_as_the_leader() {
     follower.finish_sync();
     let mut follower = follower.after_power_cut(1);
     let (entries, recovered) = follower.open(GROUP);
-    assert_eq!(entries.iter().map(|entry| entry.header.id).collect::<Vec<_>>(), [id(2, 1), id(5, 2)]);
+    assert_eq!(
+        entries
+            .iter()
+            .map(|entry| entry.header.id)
+            .collect::<Vec<_>>(),
+        [id(2, 1), id(5, 2)]
+    );
     assert_eq!(recovered.term_starts, [id(2, 1), id(5, 2)]);
 }
 
@@ -184,7 +214,10 @@ fn follower_does_not_acknowledge_entries_that_it_failed_to_write() {
     follower.disk.set_capacity(Some(follower.disk.used_bytes()));
     follower.accept(&run, 0, &bytes);
     follower.effects.push(matched(2));
-    let vote = Message::VoteReply { term: Term(2), granted: true };
+    let vote = Message::VoteReply {
+        term: Term(2),
+        granted: true,
+    };
     follower.effects.push(Effect::Send {
         urgency: Urgency::Now,
         group: GROUP,
@@ -192,7 +225,16 @@ fn follower_does_not_acknowledge_entries_that_it_failed_to_write() {
         message: vote.clone(),
     });
     let answers = follower.turn();
-    assert!(matches!(answers[..], [Event::AppendFailed { last: EntryId::ZERO, .. }]), "{answers:?}");
+    assert!(
+        matches!(
+            answers[..],
+            [Event::AppendFailed {
+                last: EntryId::ZERO,
+                ..
+            }]
+        ),
+        "{answers:?}"
+    );
     let sent: Vec<_> = std::mem::take(&mut follower.world.sent);
     assert!(
         matches!(&sent[..], [PeerMessage { body: PeerBody::Raft { message, .. }, .. }] if *message == vote),
@@ -203,7 +245,13 @@ fn follower_does_not_acknowledge_entries_that_it_failed_to_write() {
     follower.accept(&run, 0, &bytes);
     follower.effects.push(matched(2));
     assert!(follower.turn().is_empty());
-    assert_eq!((follower.world.sent.len(), follower.executor.log(GROUP).unwrap().last()), (1, id(2, 2)));
+    assert_eq!(
+        (
+            follower.world.sent.len(),
+            follower.executor.log(GROUP).unwrap().last()
+        ),
+        (1, id(2, 2))
+    );
 }
 
 #[test]
@@ -215,12 +263,25 @@ fn truncate_and_reset_succeed_on_a_full_disk() {
     machine.finish_sync();
     machine.turn();
     machine.disk.set_capacity(Some(machine.disk.used_bytes()));
-    machine.effects.push(Effect::Truncate { group: GROUP, from: Index(2) });
+    machine.effects.push(Effect::Truncate {
+        group: GROUP,
+        from: Index(2),
+    });
     machine.append_from(2, Offset(1), 2, &[1]);
     let answers = machine.turn();
-    assert!(matches!(answers[..], [Event::AppendFailed { last, .. }] if last == id(1, 1)), "{answers:?}");
-    let start = LogStart { previous: id(2, 50), offset: Offset(60) };
-    machine.effects.push(Effect::Reset { group: GROUP, start, membership: None });
+    assert!(
+        matches!(answers[..], [Event::AppendFailed { last, .. }] if last == id(1, 1)),
+        "{answers:?}"
+    );
+    let start = LogStart {
+        previous: id(2, 50),
+        offset: Offset(60),
+    };
+    machine.effects.push(Effect::Reset {
+        group: GROUP,
+        start,
+        membership: None,
+    });
     assert!(machine.turn().is_empty(), "it is not closed");
     assert_eq!(machine.executor.log(GROUP).unwrap().last(), id(2, 50));
     // Once there is space, the reset becomes durable without another effect.
@@ -233,7 +294,10 @@ fn truncate_and_reset_succeed_on_a_full_disk() {
         assert!(waits < 10, "it tries again");
     }
     let answers = machine.finish_sync();
-    assert!(matches!(answers[..], [Event::LogDurable { last, .. }] if last == id(2, 50)), "{answers:?}");
+    assert!(
+        matches!(answers[..], [Event::LogDurable { last, .. }] if last == id(2, 50)),
+        "{answers:?}"
+    );
 }
 
 #[test]
@@ -242,14 +306,23 @@ fn round_in_flight_does_not_report_replaced_entries_as_durable() {
     machine.open(GROUP);
     machine.append(1, &[1, 1, 1]);
     machine.turn();
-    machine.effects.push(Effect::Truncate { group: GROUP, from: Index(2) });
+    machine.effects.push(Effect::Truncate {
+        group: GROUP,
+        from: Index(2),
+    });
     machine.append_from(2, Offset(1), 2, &[1, 1, 1]);
     machine.turn();
     let answers = machine.finish_sync();
-    assert!(matches!(answers[..], [Event::LogDurable { last, .. }] if last == id(1, 1)), "{answers:?}");
+    assert!(
+        matches!(answers[..], [Event::LogDurable { last, .. }] if last == id(1, 1)),
+        "{answers:?}"
+    );
     machine.turn();
     let answers = machine.finish_sync();
-    assert!(matches!(answers[..], [Event::LogDurable { last, .. }] if last == id(2, 4)), "{answers:?}");
+    assert!(
+        matches!(answers[..], [Event::LogDurable { last, .. }] if last == id(2, 4)),
+        "{answers:?}"
+    );
 }
 
 #[test]
@@ -283,7 +356,10 @@ fn full_disk_is_reported_once_with_the_actual_log_end() {
     machine.append(1, &[1]);
     assert!(machine.turn().is_empty());
     let answers = machine.finish_sync();
-    assert!(matches!(answers[..], [Event::LogDurable { last, .. }] if last == id(1, 2)), "{answers:?}");
+    assert!(
+        matches!(answers[..], [Event::LogDurable { last, .. }] if last == id(1, 2)),
+        "{answers:?}"
+    );
 }
 
 #[test]
@@ -294,7 +370,11 @@ fn failed_append_is_reported_before_dependent_answers() {
     machine.turn();
     machine.disk.set_capacity(Some(machine.disk.used_bytes()));
     machine.append(1, &[200]);
-    machine.effects.push(world::replicate_effect((Index(2), Index(3)), u64::MAX, Term(1)));
+    machine.effects.push(world::replicate_effect(
+        (Index(2), Index(3)),
+        u64::MAX,
+        Term(1),
+    ));
     let answers = machine.turn();
     let busy = ReplicateOutcome::Busy;
     assert!(
@@ -313,10 +393,16 @@ fn truncation_applies_in_a_turn_whose_append_failed() {
     machine.turn();
     machine.disk.fail_next_write(10);
     machine.append(1, &[1]);
-    machine.effects.push(Effect::Truncate { group: GROUP, from: Index(2) });
+    machine.effects.push(Effect::Truncate {
+        group: GROUP,
+        from: Index(2),
+    });
     machine.append_from(2, Offset(1), 2, &[1]);
     let answers = machine.turn();
-    assert!(matches!(answers[..], [Event::AppendFailed { last, .. }] if last == id(1, 1)), "{answers:?}");
+    assert!(
+        matches!(answers[..], [Event::AppendFailed { last, .. }] if last == id(1, 1)),
+        "{answers:?}"
+    );
 }
 
 #[test]
@@ -333,7 +419,10 @@ fn failed_fsync_stops_all_effects() {
         urgency: Urgency::Now,
         group: GROUP,
         to: PEER,
-        message: Message::VoteReply { term: Term(1), granted: true },
+        message: Message::VoteReply {
+            term: Term(1),
+            granted: true,
+        },
     });
     assert!(machine.turn().is_empty());
     assert!(machine.world.sent.is_empty() && machine.world.rounds.is_empty());
@@ -354,21 +443,34 @@ fn log_opened_in_the_background_is_replayed_when_its_job_returns() {
     assert!(after.turn().is_empty());
     after.effects.push(Effect::Configure {
         group: GROUP,
-        config: LogConfig { segment_bytes: 4096, segment_ms: i64::MAX },
+        config: LogConfig {
+            segment_bytes: 4096,
+            segment_ms: i64::MAX,
+        },
     });
     assert!(after.turn().is_empty());
     let job = after.world.opens.pop().unwrap();
     let mut answers = Vec::new();
-    after.executor.log_opened(job.run(), &mut after.world, &mut answers);
+    after
+        .executor
+        .log_opened(job.run(), &mut after.world, &mut answers);
     assert!(answers.is_empty());
     let answers = after.turn();
-    assert!(matches!(&answers[..], [Event::Replay { .. }, Event::Opened { .. }]), "{answers:?}");
+    assert!(
+        matches!(&answers[..], [Event::Replay { .. }, Event::Opened { .. }]),
+        "{answers:?}"
+    );
     // A group that was deleted meanwhile stays deleted.
     after.effects.push(world::open_effect(GroupId(9)));
-    after.effects.push(Effect::Delete { group: GroupId(9), followed: Index(5) });
+    after.effects.push(Effect::Delete {
+        group: GroupId(9),
+        followed: Index(5),
+    });
     after.turn();
     let job = after.world.opens.pop().unwrap();
-    after.executor.log_opened(job.run(), &mut after.world, &mut Vec::new());
+    after
+        .executor
+        .log_opened(job.run(), &mut after.world, &mut Vec::new());
     assert!(after.turn().is_empty());
 }
 
@@ -377,7 +479,10 @@ fn a_graceful_stop_leaves_nothing_to_repair() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.append(1, &[1]);
-    machine.effects.push(Effect::NoteCommit { group: GROUP, commit: Index(1) });
+    machine.effects.push(Effect::NoteCommit {
+        group: GROUP,
+        commit: Index(1),
+    });
     machine.turn();
     machine.finish_sync();
     machine.executor.shutdown(&mut machine.world).unwrap();
@@ -396,8 +501,14 @@ fn id(term: u64, index: u64) -> EntryId {
 #[test]
 fn growing_log_creates_and_renames_no_files_on_the_shard_thread() {
     let mut machine = Machine::new();
-    let config = LogConfig { segment_bytes: 200_000, segment_ms: i64::MAX };
-    machine.effects.push(Effect::Open { group: GROUP, config });
+    let config = LogConfig {
+        segment_bytes: 200_000,
+        segment_ms: i64::MAX,
+    };
+    machine.effects.push(Effect::Open {
+        group: GROUP,
+        config,
+    });
     machine.turn();
     machine.turn();
     while machine.executor.log(GROUP).unwrap().segment_count() < 5 {
@@ -408,7 +519,9 @@ fn growing_log_creates_and_renames_no_files_on_the_shard_thread() {
         assert_eq!(machine.disk.counters().names, names);
         for (group, allocation) in std::mem::take(&mut machine.world.allocations) {
             let result = allocation.run();
-            machine.executor.allocated(group, allocation, result, &mut machine.world);
+            machine
+                .executor
+                .allocated(group, allocation, result, &mut machine.world);
         }
     }
     let mut after = machine.after_power_cut(3);
@@ -425,13 +538,25 @@ fn deleted_group_is_removed_off_the_shard_thread() {
     machine.finish_sync();
     machine.world.removes_elsewhere = true;
     let names = machine.disk.counters().names;
-    machine.effects.push(Effect::Delete { group: GROUP, followed: Index(5) });
+    machine.effects.push(Effect::Delete {
+        group: GROUP,
+        followed: Index(5),
+    });
     machine.turn();
     machine.finish_sync();
     machine.turn();
-    assert_eq!((machine.disk.counters().names, &machine.world.deleted[..]), (names, &[][..]));
-    let work = machine.world.removals.pop().expect("there is something to remove");
-    machine.executor.files_done(work.run(), &mut machine.world, &mut Vec::new());
+    assert_eq!(
+        (machine.disk.counters().names, &machine.world.deleted[..]),
+        (names, &[][..])
+    );
+    let work = machine
+        .world
+        .removals
+        .pop()
+        .expect("there is something to remove");
+    machine
+        .executor
+        .files_done(work.run(), &mut machine.world, &mut Vec::new());
     assert_eq!(machine.world.deleted, [GROUP]);
     assert!(machine.disk.counters().names > names);
 }
@@ -443,14 +568,22 @@ fn group_deleted_while_opening_leaves_no_directory() {
     machine.effects.push(world::open_effect(GROUP));
     machine.turn();
     let opening = machine.world.opens.pop().unwrap();
-    machine.effects.push(Effect::Delete { group: GROUP, followed: Index(5) });
+    machine.effects.push(Effect::Delete {
+        group: GROUP,
+        followed: Index(5),
+    });
     machine.turn();
     machine.finish_sync();
     machine.turn();
     assert_eq!(machine.world.deleted, [GROUP]);
     let mut answers = Vec::new();
-    machine.executor.log_opened(opening.run(), &mut machine.world, &mut answers);
+    machine
+        .executor
+        .log_opened(opening.run(), &mut machine.world, &mut answers);
     assert_eq!(machine.executor.groups_found().unwrap(), [GROUP]);
     machine.turn();
-    assert_eq!((machine.executor.groups_found().unwrap(), answers.len()), (Vec::new(), 0));
+    assert_eq!(
+        (machine.executor.groups_found().unwrap(), answers.len()),
+        (Vec::new(), 0)
+    );
 }

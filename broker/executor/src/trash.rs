@@ -68,7 +68,12 @@ impl<D: Disk> Garbage<D> {
             renamed.extend(found.iter().map(|name| groups_dir.join(name)));
             disk.sync_dir(groups_dir)?;
         }
-        Ok(Self { old_files: Vec::new(), renamed, nameless: Vec::new(), names })
+        Ok(Self {
+            old_files: Vec::new(),
+            renamed,
+            nameless: Vec::new(),
+            names,
+        })
     }
 
     pub(crate) fn waiting(&self) -> usize {
@@ -89,7 +94,9 @@ impl<D: Disk> Garbage<D> {
     /// Takes the obsolete segment files, each with the new name that will mark it for deletion.
     pub(crate) fn take_old_files(&mut self) -> Vec<(PathBuf, PathBuf)> {
         let files = std::mem::take(&mut self.old_files).into_iter().map(|file| {
-            let trash = self.names.next(file.parent().expect("it lies in a log's directory"));
+            let trash = self
+                .names
+                .next(file.parent().expect("it lies in a log's directory"));
             (file, trash)
         });
         files.collect()
@@ -97,7 +104,9 @@ impl<D: Disk> Garbage<D> {
 
     /// Takes everything that is ready to be freed.
     pub(crate) fn take_trash(&mut self) -> impl Iterator<Item = Trash<D>> {
-        let named = std::mem::take(&mut self.renamed).into_iter().map(Trash::Named);
+        let named = std::mem::take(&mut self.renamed)
+            .into_iter()
+            .map(Trash::Named);
         named.chain(self.nameless.drain(..).map(Trash::Nameless))
     }
 }
@@ -112,8 +121,12 @@ struct TrashNames {
 impl TrashNames {
     /// Returns true if `name` marks a file for deletion, and ensures that the same name is never generated again.
     fn note(&mut self, name: &str) -> bool {
-        let Some(stem) = name.strip_suffix(SUFFIX) else { return false };
-        let number = stem.split_once('.').and_then(|(_, number)| number.parse().ok());
+        let Some(stem) = name.strip_suffix(SUFFIX) else {
+            return false;
+        };
+        let number = stem
+            .split_once('.')
+            .and_then(|(_, number)| number.parse().ok());
         self.last = self.last.max(number.unwrap_or(0));
         true
     }

@@ -25,28 +25,49 @@ pub(crate) struct VoteRecovery {
 
 impl VoteRecovery {
     pub(crate) fn of<D: Disk>(state: &StateFile<D>) -> Self {
-        let unknown = state.groups().filter(|(_, state)| state.hard_state == GroupState::VOTES_UNKNOWN);
-        Self { groups: unknown.map(|(group, _)| (group, false)).collect(), followed: None }
+        let unknown = state
+            .groups()
+            .filter(|(_, state)| state.hard_state == GroupState::VOTES_UNKNOWN);
+        Self {
+            groups: unknown.map(|(group, _)| (group, false)).collect(),
+            followed: None,
+        }
     }
 }
 
 impl<D: Disk> Executor<D> {
     /// Saves the rebuilt term and vote of each replica that had lost them. A replica whose term and vote are already
     /// known keeps them, so a repeated call is harmless.
-    pub fn readmit(&mut self, Readmitted { mut groups, followed }: Readmitted) {
+    pub fn readmit(
+        &mut self,
+        Readmitted {
+            mut groups,
+            followed,
+        }: Readmitted,
+    ) {
         if self.state.deletions_through() == GROUPS_UNKNOWN {
             self.state.advance_deletions(followed);
             self.vote_recovery.followed = Some(followed);
             // These groups were known only from the floors file.
-            for (group, _) in self.vote_recovery.groups.extract_if(.., |group, _| !groups.contains_key(group))
+            for (group, _) in self
+                .vote_recovery
+                .groups
+                .extract_if(.., |group, _| !groups.contains_key(group))
             {
                 self.state.remove(group, followed);
             }
             groups.retain(|group, _| self.state.get(*group).hard_state.term.get() == 0);
         } else {
-            groups.retain(|group, _| self.state.get(*group).hard_state == GroupState::VOTES_UNKNOWN);
+            groups
+                .retain(|group, _| self.state.get(*group).hard_state == GroupState::VOTES_UNKNOWN);
         }
-        for (group, GroupState { hard_state, floor, .. }) in groups {
+        for (
+            group,
+            GroupState {
+                hard_state, floor, ..
+            },
+        ) in groups
+        {
             self.vote_recovery.groups.entry(group).or_default();
             self.state.set_hard_state(group, hard_state);
             if self.state.get(group).floor.0 == 0 {
@@ -62,9 +83,17 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
     ) -> bool {
-        let Some(is_told) = self.vote_recovery.groups.get_mut(&group) else { return false };
+        let Some(is_told) = self.vote_recovery.groups.get_mut(&group) else {
+            return false;
+        };
         *is_told = true;
-        self.fail(group, FailureCause::Other, VOTES_LOST.to_owned(), outside, answers);
+        self.fail(
+            group,
+            FailureCause::Other,
+            VOTES_LOST.to_owned(),
+            outside,
+            answers,
+        );
         true
     }
 
@@ -80,11 +109,22 @@ impl<D: Disk> Executor<D> {
         let is_known = |group: &GroupId, _: &mut bool| {
             state.get(*group).hard_state != GroupState::VOTES_UNKNOWN && !state.is_due_for(*group)
         };
-        for (group, _) in self.vote_recovery.groups.extract_if(.., is_known).filter(|(_, is_told)| *is_told) {
+        for (group, _) in self
+            .vote_recovery
+            .groups
+            .extract_if(.., is_known)
+            .filter(|(_, is_told)| *is_told)
+        {
             outside.group_readmitted(group);
-            answers.push(Event::Repaired { group, outcome: RepairOutcome::Done });
+            answers.push(Event::Repaired {
+                group,
+                outcome: RepairOutcome::Done,
+            });
         }
-        let followed = self.vote_recovery.followed.take_if(|_| !state.is_due(LazyWrites::Hold));
+        let followed = self
+            .vote_recovery
+            .followed
+            .take_if(|_| !state.is_due(LazyWrites::Hold));
         answers.extend(followed.map(|followed| Event::GroupsKnown { followed }));
     }
 }

@@ -49,7 +49,10 @@ pub fn release_some(directory: &Path) -> io::Result<bool> {
     if free.f_bavail.saturating_mul(free.f_frsize) >= RELEASE_STEP_BYTES / 2 {
         return Ok(false);
     }
-    let file = match std::fs::OpenOptions::new().write(true).open(directory.join(NAME)) {
+    let file = match std::fs::OpenOptions::new()
+        .write(true)
+        .open(directory.join(NAME))
+    {
         Ok(file) => file,
         Err(error) => return ignore_not_found(error).map(|()| false),
     };
@@ -67,9 +70,16 @@ pub fn release_some(directory: &Path) -> io::Result<bool> {
 /// Fails if almost no space is free.
 pub fn reserve(directory: &Path) -> io::Result<()> {
     let free = rustix::fs::statvfs(directory)?;
-    let kept = reserve_bytes(directory, (free.f_bavail.saturating_mul(free.f_frsize) / 2).min(BALLAST_BYTES));
+    let kept = reserve_bytes(
+        directory,
+        (free.f_bavail.saturating_mul(free.f_frsize) / 2).min(BALLAST_BYTES),
+    );
     // If the file system reserves no blocks for root, the remaining space is left for votes.
-    if kept.is_err() && free.f_bfree > free.f_bavail { reserve_from_root_blocks(directory) } else { kept }
+    if kept.is_err() && free.f_bfree > free.f_bavail {
+        reserve_from_root_blocks(directory)
+    } else {
+        kept
+    }
 }
 
 /// Creates the ballast file (the disk space reserved for startup) when the file system reports no free space. A broker
@@ -83,7 +93,10 @@ fn reserve_from_root_blocks(directory: &Path) -> io::Result<()> {
             return Err(error);
         }
     }
-    std::fs::OpenOptions::new().write(true).open(directory.join(NAME))?.set_len(bytes)
+    std::fs::OpenOptions::new()
+        .write(true)
+        .open(directory.join(NAME))?
+        .set_len(bytes)
 }
 
 fn reserve_bytes(directory: &Path, bytes: u64) -> io::Result<()> {
@@ -106,7 +119,11 @@ fn reserve_bytes(directory: &Path, bytes: u64) -> io::Result<()> {
 }
 
 fn ignore_not_found(error: io::Error) -> io::Result<()> {
-    if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) }
+    if error.kind() == io::ErrorKind::NotFound {
+        Ok(())
+    } else {
+        Err(error)
+    }
 }
 
 #[cfg(test)]
@@ -119,9 +136,15 @@ mod tests {
         let file = directory.path().join(NAME);
         reserve(directory.path()).expect("there is room");
         reserve(directory.path()).expect("it is there");
-        assert_eq!(std::fs::metadata(&file).expect("it is there").len(), BALLAST_BYTES);
+        assert_eq!(
+            std::fs::metadata(&file).expect("it is there").len(),
+            BALLAST_BYTES
+        );
         remove_if_disk_full(directory.path()).expect("nothing to do");
         assert!(file.exists(), "this disk has room");
-        assert!(!release_some(directory.path()).expect("nothing to do"), "there is room without it");
+        assert!(
+            !release_some(directory.path()).expect("nothing to do"),
+            "there is room without it"
+        );
     }
 }

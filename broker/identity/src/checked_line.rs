@@ -4,7 +4,10 @@
 
 /// Returns the file content for `line`.
 pub fn encode(line: &str) -> String {
-    format!("{line}{SEPARATOR}{:08x}\n", crc32fast::hash(line.as_bytes()))
+    format!(
+        "{line}{SEPARATOR}{:08x}\n",
+        crc32fast::hash(line.as_bytes())
+    )
 }
 
 /// Returns the line without its checksum, or `None` if the file is corrupt. Lines of earlier versions have no checksum and are returned whole.
@@ -29,7 +32,11 @@ mod tests {
         for bit in 0..text.len() * 8 {
             let mut bytes = text.clone().into_bytes();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(std::str::from_utf8(&bytes).ok().and_then(decode), None, "bit {bit}");
+            assert_eq!(
+                std::str::from_utf8(&bytes).ok().and_then(decode),
+                None,
+                "bit {bit}"
+            );
         }
     }
 }

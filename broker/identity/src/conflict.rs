@@ -13,9 +13,10 @@ use std::path::Path;
 pub(crate) fn check(directory: &Path) -> Result<(), IdentityError> {
     let file = directory.join(NAME);
     match std::fs::read(&file) {
-        Ok(reason) => {
-            Err(IdentityError::SecondCluster { file, reason: String::from_utf8_lossy(&reason).into_owned() })
-        }
+        Ok(reason) => Err(IdentityError::SecondCluster {
+            file,
+            reason: String::from_utf8_lossy(&reason).into_owned(),
+        }),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(io_error("read", &file, error)),
     }
@@ -26,8 +27,11 @@ impl Identity {
     /// process and later ones stop. Blocks on the disk.
     pub fn mark_as_second_cluster(&self, reason: String) -> IdentityError {
         let file = self.directory.join(NAME);
-        let written = std::fs::File::create(&file)
-            .and_then(|mut marker| marker.write_all(reason.as_bytes()).and_then(|()| marker.sync_all()));
+        let written = std::fs::File::create(&file).and_then(|mut marker| {
+            marker
+                .write_all(reason.as_bytes())
+                .and_then(|()| marker.sync_all())
+        });
         if let Err(error) = written {
             tracing::warn!(file = %file.display(), %error, "do not restart the broker on this data \
                 directory: the broker created a new cluster in it by mistake, so clients would write to \

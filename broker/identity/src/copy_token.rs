@@ -17,8 +17,10 @@ pub fn copy_token(directory: &Path) -> String {
     let mut hasher = crc32fast::Hasher::new();
     for name in floors.chain([rollback_marker::NAME.to_owned()]) {
         let mut content = Vec::new();
-        let birth = File::open(directory.join(name))
-            .and_then(|mut file| file.read_to_end(&mut content).and_then(|_| FileId::of(&file)));
+        let birth = File::open(directory.join(name)).and_then(|mut file| {
+            file.read_to_end(&mut content)
+                .and_then(|_| FileId::of(&file))
+        });
         // A missing file is part of what identifies the copy.
         if let Ok(FileId { inode, born }) = birth {
             hasher.update(format!("{inode} {born} ").as_bytes());

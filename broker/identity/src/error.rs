@@ -33,14 +33,22 @@ pub enum IdentityError {
          {configured}: give each broker its own directory (--data-dir), or correct --node-id",
         directory.display()
     )]
-    OtherNode { directory: PathBuf, found: NodeId, configured: NodeId },
+    OtherNode {
+        directory: PathBuf,
+        found: NodeId,
+        configured: NodeId,
+    },
     /// The directory belongs to a cluster with another name.
     #[error(
         "the data directory {} belongs to cluster `{found}`, but this broker is configured for cluster \
          `{configured}`: correct --cluster, or give this cluster a --data-dir of its own",
         directory.display()
     )]
-    OtherClusterName { directory: PathBuf, found: String, configured: String },
+    OtherClusterName {
+        directory: PathBuf,
+        found: String,
+        configured: String,
+    },
     /// The metadata belongs to a different cluster with the same name.
     #[error(
         "the data directory (--data-dir) mixes files of two clusters. Restore the whole directory from one \
@@ -187,7 +195,9 @@ pub enum IdentityError {
 
 /// Removes the prefix "broker 1 refuses connections from broker 2: " from a saved rejection.
 fn without_refusing_broker(message: &str) -> &str {
-    let parts = message.split_once(": ").filter(|(prefix, _)| prefix.contains("refuses connections from"));
+    let parts = message
+        .split_once(": ")
+        .filter(|(prefix, _)| prefix.contains("refuses connections from"));
     parts.map_or(message, |(_, reason)| reason)
 }
 
@@ -203,5 +213,9 @@ fn io_advice(error: &io::Error) -> &'static str {
 }
 
 fn listed(nodes: &BTreeSet<NodeId>) -> String {
-    nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
+    nodes
+        .iter()
+        .map(NodeId::to_string)
+        .collect::<Vec<_>>()
+        .join(", ")
 }

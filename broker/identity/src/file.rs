@@ -95,9 +95,15 @@ pub(crate) struct FileId {
 impl FileId {
     pub(crate) fn of(file: &File) -> io::Result<Self> {
         let facts = file.metadata()?;
-        let since = facts.created().ok().and_then(|born| born.duration_since(UNIX_EPOCH).ok());
+        let since = facts
+            .created()
+            .ok()
+            .and_then(|born| born.duration_since(UNIX_EPOCH).ok());
         let born = since.map(|since| format!("{}.{:09}", since.as_secs(), since.subsec_nanos()));
-        Ok(Self { inode: facts.ino().to_string(), born: born.unwrap_or_default() })
+        Ok(Self {
+            inode: facts.ino().to_string(),
+            born: born.unwrap_or_default(),
+        })
     }
 
     /// Returns whether both identify the same file. The creation time counts only if both have one.
@@ -162,7 +168,11 @@ pub(crate) fn read(directory: &Path) -> Result<Option<LoadedIdentity>, IdentityE
             let is_copy = recorded.is_some_and(|recorded| !recorded.is(&birth));
             Ok(Some(LoadedIdentity { facts, is_copy }))
         }
-        Err(DecodeError::Newer(found)) => Err(IdentityError::Newer { path, found, known: FORMAT }),
+        Err(DecodeError::Newer(found)) => Err(IdentityError::Newer {
+            path,
+            found,
+            known: FORMAT,
+        }),
         Err(DecodeError::Damaged(reason)) => Err(IdentityError::Damaged { path, reason }),
     }
 }
@@ -195,7 +205,11 @@ fn correct_one_bit(mut bytes: Vec<u8>) -> Option<(IdentityRecord, Option<FileId>
 pub(crate) fn write(directory: &Path, facts: &IdentityRecord) -> Result<(), IdentityError> {
     let path = directory.join(NAME);
     let other = directory.join(format!("{NAME}.tmp"));
-    let opened = OpenOptions::new().write(true).create(true).truncate(false).open(&other);
+    let opened = OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .open(&other);
     let written = opened.and_then(|mut file| {
         // The inode and the creation time survive the rename.
         let birth = FileId::of(&file)?;
@@ -262,11 +276,29 @@ enum DecodeError {
 }
 
 fn encode(facts: &IdentityRecord, birth: &FileId) -> Vec<u8> {
-    let peer_starts = facts.peer_starts.iter().map(|(node, StartStamp { number, boot, recorded })| {
-        (node.to_string(), format!("{number} {:016x} {recorded}", boot.0))
-    });
-    let peers = facts.peers.iter().map(|(node, incarnation)| (node.to_string(), incarnation.to_string()));
-    let addresses = facts.addresses.iter().map(|(node, address)| (node.to_string(), address.clone()));
+    let peer_starts = facts.peer_starts.iter().map(
+        |(
+            node,
+            StartStamp {
+                number,
+                boot,
+                recorded,
+            },
+        )| {
+            (
+                node.to_string(),
+                format!("{number} {:016x} {recorded}", boot.0),
+            )
+        },
+    );
+    let peers = facts
+        .peers
+        .iter()
+        .map(|(node, incarnation)| (node.to_string(), incarnation.to_string()));
+    let addresses = facts
+        .addresses
+        .iter()
+        .map(|(node, address)| (node.to_string(), address.clone()));
     let layout = Layout {
         node: facts.node.0,
         incarnation: facts.incarnation.to_string(),
@@ -290,14 +322,25 @@ fn encode(facts: &IdentityRecord, birth: &FileId) -> Vec<u8> {
     };
     let body = toml::to_string(&layout).expect("texts and numbers are always TOML");
     let format = match facts {
-        IdentityRecord { joined: Some(_), .. } => FORMAT,
-        IdentityRecord { disks_through, addresses, .. } if disks_through.0 > 0 || !addresses.is_empty() => {
-            FORMAT
-        }
-        IdentityRecord { feature_level: 0..=1, .. } => FORMAT_OF_LEVEL_1,
+        IdentityRecord {
+            joined: Some(_), ..
+        } => FORMAT,
+        IdentityRecord {
+            disks_through,
+            addresses,
+            ..
+        } if disks_through.0 > 0 || !addresses.is_empty() => FORMAT,
+        IdentityRecord {
+            feature_level: 0..=1,
+            ..
+        } => FORMAT_OF_LEVEL_1,
         _ => FORMAT_OF_FOUNDERS,
     };
-    format!("{MAGIC}{format}, crc {:08x}\n{body}", checksum(format, &body)).into_bytes()
+    format!(
+        "{MAGIC}{format}, crc {:08x}\n{body}",
+        checksum(format, &body)
+    )
+    .into_bytes()
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "as serde calls it")]
@@ -319,52 +362,78 @@ fn checksum(format: u32, body: &str) -> u32 {
 /// written to. Format 1 stores neither.
 fn decode(bytes: &[u8]) -> Result<(IdentityRecord, Option<FileId>), DecodeError> {
     let text = std::str::from_utf8(bytes).map_err(|_| damaged("it is not UTF-8 text"))?;
-    let (head, body) = text.split_once('\n').ok_or_else(|| damaged("it is truncated"))?;
-    let rest =
-        head.strip_prefix(MAGIC).ok_or_else(|| damaged("its first line is not the expected header"))?;
-    let (format, crc) = rest.split_once(", crc ").ok_or_else(|| damaged("its header has no checksum"))?;
-    let format: u32 = format.parse().map_err(|_| damaged("its header has no format number"))?;
+    let (head, body) = text
+        .split_once('\n')
+        .ok_or_else(|| damaged("it is truncated"))?;
+    let rest = head
+        .strip_prefix(MAGIC)
+        .ok_or_else(|| damaged("its first line is not the expected header"))?;
+    let (format, crc) = rest
+        .split_once(", crc ")
+        .ok_or_else(|| damaged("its header has no checksum"))?;
+    let format: u32 = format
+        .parse()
+        .map_err(|_| damaged("its header has no format number"))?;
     if format > FORMAT {
         return Err(DecodeError::Newer(format));
     }
     let computed = format!("{:08x}", checksum(format, body));
     if format == 0 || crc != computed {
-        return Err(DecodeError::Damaged(format!("checksum mismatch: {crc} stored, {computed} computed")));
+        return Err(DecodeError::Damaged(format!(
+            "checksum mismatch: {crc} stored, {computed} computed"
+        )));
     }
-    let layout: Layout = toml::from_str(body).map_err(|error| DecodeError::Damaged(error.to_string()))?;
+    let layout: Layout =
+        toml::from_str(body).map_err(|error| DecodeError::Damaged(error.to_string()))?;
     let peers = layout.peers.iter().map(|(node, incarnation)| {
-        let node: u32 =
-            node.parse().map_err(|_| damaged("its list of the cluster's brokers has an invalid id"))?;
+        let node: u32 = node
+            .parse()
+            .map_err(|_| damaged("its list of the cluster's brokers has an invalid id"))?;
         Ok((NodeId(node), hexadecimal(incarnation)?))
     });
     let addresses = layout.addresses.into_iter().map(|(node, address)| {
-        let node: u32 =
-            node.parse().map_err(|_| damaged("its list of the cluster's brokers has an invalid id"))?;
+        let node: u32 = node
+            .parse()
+            .map_err(|_| damaged("its list of the cluster's brokers has an invalid id"))?;
         Ok((NodeId(node), address))
     });
     let peer_starts = layout.peer_starts.iter().map(|(node, last)| {
-        let node: u32 =
-            node.parse().map_err(|_| damaged("its list of the cluster's brokers has an invalid id"))?;
+        let node: u32 = node
+            .parse()
+            .map_err(|_| damaged("its list of the cluster's brokers has an invalid id"))?;
         let mut parts = last.split(' ');
         let number = parts.next().and_then(|part| part.parse().ok());
-        let number =
-            number.ok_or_else(|| damaged("its list of the cluster's brokers has an invalid entry"))?;
-        let boot = parts.next().and_then(|part| u64::from_str_radix(part, 16).ok());
+        let number = number
+            .ok_or_else(|| damaged("its list of the cluster's brokers has an invalid entry"))?;
+        let boot = parts
+            .next()
+            .and_then(|part| u64::from_str_radix(part, 16).ok());
         let boot = boot
             .map(BootId)
             .ok_or_else(|| damaged("its list of the cluster's brokers has an invalid entry"))?;
         let recorded = parts.next().map_or(Ok(0), str::parse);
-        let recorded =
-            recorded.map_err(|_| damaged("its list of the cluster's brokers has an invalid entry"))?;
-        Ok((NodeId(node), StartStamp { number, boot, recorded }))
+        let recorded = recorded
+            .map_err(|_| damaged("its list of the cluster's brokers has an invalid entry"))?;
+        Ok((
+            NodeId(node),
+            StartStamp {
+                number,
+                boot,
+                recorded,
+            },
+        ))
     });
     let cluster_id = match layout.cluster_id {
         Some(text) => Some(ClusterId(
-            u128::from_str_radix(&text, 16).map_err(|_| damaged("the cluster id is not hexadecimal"))?,
+            u128::from_str_radix(&text, 16)
+                .map_err(|_| damaged("the cluster id is not hexadecimal"))?,
         )),
         None => None,
     };
-    let birth = layout.inode.map(|inode| FileId { inode, born: layout.born });
+    let birth = layout.inode.map(|inode| FileId {
+        inode,
+        born: layout.born,
+    });
     let facts = IdentityRecord {
         node: NodeId(layout.node),
         incarnation: hexadecimal(&layout.incarnation)?,
@@ -375,7 +444,10 @@ fn decode(bytes: &[u8]) -> Result<(IdentityRecord, Option<FileId>), DecodeError>
         gone: layout.gone.into_iter().map(NodeId).collect(),
         addresses: addresses.collect::<Result<_, DecodeError>>()?,
         disks_through: Index(layout.disks_through),
-        joined: layout.joined.map(|[term, applied]| Joined { term: Term(term), applied: Index(applied) }),
+        joined: layout.joined.map(|[term, applied]| Joined {
+            term: Term(term),
+            applied: Index(applied),
+        }),
         starts: layout.starts,
         refused: layout.refused,
         shards: layout.shards,

@@ -111,12 +111,20 @@ impl Identity {
             Some(found) => (found.facts, found.is_copy, false),
             None => {
                 refuse_foreign_data(directory)?;
-                (IdentityRecord::new(node, drawn, cluster_name.to_owned()), false, true)
+                (
+                    IdentityRecord::new(node, drawn, cluster_name.to_owned()),
+                    false,
+                    true,
+                )
             }
         };
         if facts.node != node {
             let directory = directory.to_owned();
-            return Err(IdentityError::OtherNode { directory, found: facts.node, configured: node });
+            return Err(IdentityError::OtherNode {
+                directory,
+                found: facts.node,
+                configured: node,
+            });
         }
         if facts.cluster_name != cluster_name {
             return Err(IdentityError::OtherClusterName {
@@ -127,26 +135,41 @@ impl Identity {
         }
         if facts.feature_level > FEATURE_LEVEL_MAX {
             let (directory, found) = (directory.to_owned(), facts.feature_level);
-            return Err(IdentityError::NewerLevel { directory, found, known: FEATURE_LEVEL_MAX });
+            return Err(IdentityError::NewerLevel {
+                directory,
+                found,
+                known: FEATURE_LEVEL_MAX,
+            });
         }
         if is_copy && copies == CopyPolicy::Refused {
-            return Err(IdentityError::Copied { directory: directory.to_owned() });
+            return Err(IdentityError::Copied {
+                directory: directory.to_owned(),
+            });
         }
         if let Some(message) = facts.refused {
-            return Err(IdentityError::OldCopy { directory: directory.to_owned(), message });
+            return Err(IdentityError::OldCopy {
+                directory: directory.to_owned(),
+                message,
+            });
         }
         let noted = match rollback_marker::read(directory, facts.has_rollback_marker)? {
-            RollbackMarker::Missing if facts.has_rollback_marker && copies == CopyPolicy::Refused => {
+            RollbackMarker::Missing
+                if facts.has_rollback_marker && copies == CopyPolicy::Refused =>
+            {
                 Err("missing")
             }
-            RollbackMarker::Copied(_) if facts.has_rollback_marker && copies == CopyPolicy::Refused => {
+            RollbackMarker::Copied(_)
+                if facts.has_rollback_marker && copies == CopyPolicy::Refused =>
+            {
                 Err("a copy")
             }
             RollbackMarker::Missing | RollbackMarker::Unreadable => Ok(0),
             RollbackMarker::Own(recorded) | RollbackMarker::Copied(recorded) => Ok(recorded),
         };
-        let noted =
-            noted.map_err(|what| IdentityError::Overwritten { directory: directory.to_owned(), what })?;
+        let noted = noted.map_err(|what| IdentityError::Overwritten {
+            directory: directory.to_owned(),
+            what,
+        })?;
         // Save the new count before sending any message, so that no two processes share a start number.
         facts.starts += 1;
         file::write(directory, &facts)?;
@@ -214,7 +237,11 @@ impl Identity {
     pub fn start(&self, boot: BootId) -> StartStamp {
         let facts = self.facts.lock();
         let recorded = facts.alone_with.unwrap_or_else(|| self.recorded.sum());
-        StartStamp { number: facts.starts, boot, recorded }
+        StartStamp {
+            number: facts.starts,
+            boot,
+            recorded,
+        }
     }
 
     /// Durably records that a peer has accepted this broker's handshake, so that later handshakes report the current
@@ -242,7 +269,9 @@ impl Identity {
     /// # Errors
     /// Fails if the file is corrupt, unreadable, or in a newer format.
     pub fn shards_of(directory: &Path) -> Result<Vec<u64>, IdentityError> {
-        Ok(file::read(directory)?.map(|found| found.facts.shards).unwrap_or_default())
+        Ok(file::read(directory)?
+            .map(|found| found.facts.shards)
+            .unwrap_or_default())
     }
 
     /// Reads a data directory's random id without locking it. Returns `None` if there is no readable identity file.
@@ -253,8 +282,12 @@ impl Identity {
 
     /// Reads a directory's node id and cluster id without locking it.
     pub fn owner(directory: &Path) -> Result<(NodeId, Option<ClusterId>), IdentityError> {
-        let missing = || IdentityError::NotDataDirectory { directory: directory.to_owned() };
-        file::read(directory)?.map(|found| (found.facts.node, found.facts.cluster_id)).ok_or_else(missing)
+        let missing = || IdentityError::NotDataDirectory {
+            directory: directory.to_owned(),
+        };
+        file::read(directory)?
+            .map(|found| (found.facts.node, found.facts.cluster_id))
+            .ok_or_else(missing)
     }
 
     /// Durably saves how often each shard's file of Raft terms and votes has been opened, and the total number of
@@ -262,10 +295,18 @@ impl Identity {
     ///
     /// # Errors
     /// [`IdentityError::RolledBack`] if the total is lower than the previous process saved, or an I/O error.
-    pub fn save_shard_generations(&self, generations: Vec<u64>, recorded: u64) -> Result<(), IdentityError> {
+    pub fn save_shard_generations(
+        &self,
+        generations: Vec<u64>,
+        recorded: u64,
+    ) -> Result<(), IdentityError> {
         if recorded < self.saved_count {
             let directory = self.directory.clone();
-            return Err(IdentityError::RolledBack { directory, known: self.saved_count, found: recorded });
+            return Err(IdentityError::RolledBack {
+                directory,
+                known: self.saved_count,
+                found: recorded,
+            });
         }
         // A full disk must not prevent the start.
         let is_witnessed = rollback_marker::write(&self.directory, recorded, true).is_ok();
@@ -281,7 +322,9 @@ impl Identity {
     /// # Errors
     /// Fails if the identity file cannot be written.
     pub fn mark_refused(&self, message: &str) -> Result<(), IdentityError> {
-        self.update(&self.lock.lock(), |facts| facts.refused = Some(message.to_owned()))
+        self.update(&self.lock.lock(), |facts| {
+            facts.refused = Some(message.to_owned())
+        })
     }
 
     #[must_use]
@@ -340,11 +383,19 @@ impl Identity {
             let facts = self.facts.lock();
             (facts.members.clone(), facts.gone.clone())
         };
-        if known.difference(&configured).any(|node| !gone.contains(node)) {
+        if known
+            .difference(&configured)
+            .any(|node| !gone.contains(node))
+        {
             let directory = self.directory.clone();
-            return Err(IdentityError::OtherMembers { directory, known, configured });
+            return Err(IdentityError::OtherMembers {
+                directory,
+                known,
+                configured,
+            });
         }
-        self.members.get_or_init(|| if known.is_empty() { configured } else { known });
+        self.members
+            .get_or_init(|| if known.is_empty() { configured } else { known });
         Ok(())
     }
 
@@ -360,7 +411,11 @@ impl Identity {
     ///
     /// # Errors
     /// Fails if the identity file cannot be written.
-    pub fn join(&self, founders: BTreeSet<NodeId>, joined: Option<Joined>) -> Result<(), IdentityError> {
+    pub fn join(
+        &self,
+        founders: BTreeSet<NodeId>,
+        joined: Option<Joined>,
+    ) -> Result<(), IdentityError> {
         if joined.is_some() {
             self.update(&self.lock.lock(), |facts| facts.joined = joined)?;
         }
@@ -388,10 +443,18 @@ impl Identity {
         let lock = self.lock.lock();
         let (known, is_gone, disks_through) = {
             let facts = self.facts.lock();
-            (facts.peers.get(&node).copied(), facts.gone.contains(&node), facts.disks_through)
+            (
+                facts.peers.get(&node).copied(),
+                facts.gone.contains(&node),
+                facts.disks_through,
+            )
         };
         // An unknown peer needs no update: its first handshake records its disk.
-        let is_news = if disk.is_some() { is_gone || known.is_some() && known != disk } else { !is_gone };
+        let is_news = if disk.is_some() {
+            is_gone || known.is_some() && known != disk
+        } else {
+            !is_gone
+        };
         if !is_news || through < disks_through {
             return Ok(false);
         }
@@ -455,7 +518,9 @@ impl Identity {
             return Ok(());
         }
         let members = self.members.get().cloned().unwrap_or_default();
-        self.update(&self.lock.lock(), |facts| (facts.feature_level, facts.members) = (level, members))
+        self.update(&self.lock.lock(), |facts| {
+            (facts.feature_level, facts.members) = (level, members)
+        })
     }
 
     /// Compares a peer's data directory id and startup counters with those on record, to detect a replaced or
@@ -473,13 +538,19 @@ impl Identity {
         let lock = self.lock.lock();
         let (known, last) = {
             let facts = self.facts.lock();
-            (facts.peers.get(&peer).copied(), facts.peer_starts.get(&peer).copied())
+            (
+                facts.peers.get(&peer).copied(),
+                facts.peer_starts.get(&peer).copied(),
+            )
         };
         if let Some(known) = known.filter(|known| *known != incarnation) {
             return Ok(PeerDiskStatus::Other { known });
         }
         let heard = self.heard.lock().get(&peer).copied().unwrap_or(0);
-        let last = last.map(|last| StartStamp { recorded: last.recorded.max(heard), ..last });
+        let last = last.map(|last| StartStamp {
+            recorded: last.recorded.max(heard),
+            ..last
+        });
         if let Some(last) = last
             && let Err(outdated) = start.follows(&last)
         {
@@ -492,7 +563,11 @@ impl Identity {
             })?;
         }
         self.heard(peer, incarnation, start.recorded);
-        Ok(if known.is_none() { PeerDiskStatus::First } else { PeerDiskStatus::Known })
+        Ok(if known.is_none() {
+            PeerDiskStatus::First
+        } else {
+            PeerDiskStatus::Known
+        })
     }
 
     /// Notes how many Raft state records a peer reports as fsynced, so that a later rollback of its disk can be
@@ -565,13 +640,21 @@ fn lock(directory: &Path) -> Result<File, IdentityError> {
                 "" => "another process".to_owned(),
                 process => format!("process {process}"),
             };
-            return Err(IdentityError::Locked { directory: directory.to_owned(), holder });
+            return Err(IdentityError::Locked {
+                directory: directory.to_owned(),
+                holder,
+            });
         }
         Err(error) => return Err(io_error("lock", &path, error.into())),
     }
-    match file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id())) {
+    match file
+        .set_len(0)
+        .and_then(|()| writeln!(file, "{}", std::process::id()))
+    {
         // The lock also holds on a full disk, without the process id.
-        Err(error) if error.kind() != std::io::ErrorKind::StorageFull => Err(io_error("write", &path, error)),
+        Err(error) if error.kind() != std::io::ErrorKind::StorageFull => {
+            Err(io_error("write", &path, error))
+        }
         Ok(()) | Err(_) => Ok(file),
     }
 }
@@ -579,19 +662,27 @@ fn lock(directory: &Path) -> Result<File, IdentityError> {
 /// Rejects a directory that has broker data but no identity file. Formatting would assign a new directory id to the
 /// existing replicas.
 fn refuse_foreign_data(directory: &Path) -> Result<(), IdentityError> {
-    let entries = std::fs::read_dir(directory).map_err(|error| io_error("list", directory, error))?;
+    let entries =
+        std::fs::read_dir(directory).map_err(|error| io_error("list", directory, error))?;
     for entry in entries {
         let entry = entry.map_err(|error| io_error("list", directory, error))?;
         let name = entry.file_name().to_string_lossy().into_owned();
         if name == "groups" || name.starts_with("shard-") {
-            return Err(IdentityError::Missing { directory: directory.to_owned(), entry: name });
+            return Err(IdentityError::Missing {
+                directory: directory.to_owned(),
+                entry: name,
+            });
         }
     }
     Ok(())
 }
 
 fn io_error(action: &'static str, path: &Path, error: io::Error) -> IdentityError {
-    IdentityError::Io { action, path: path.to_owned(), error }
+    IdentityError::Io {
+        action,
+        path: path.to_owned(),
+        error,
+    }
 }
 
 const LOCK: &str = "lock";

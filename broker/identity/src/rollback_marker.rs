@@ -31,26 +31,40 @@ pub(crate) enum RollbackMarker {
 /// directory. `is_certain` is true if that process is known to have used the file's current format.
 pub(crate) fn read(directory: &Path, is_certain: bool) -> Result<RollbackMarker, IdentityError> {
     let path = directory.join(NAME);
-    let read = File::open(&path).and_then(|file| Ok((FileId::of(&file)?, io::read_to_string(file)?)));
+    let read =
+        File::open(&path).and_then(|file| Ok((FileId::of(&file)?, io::read_to_string(file)?)));
     let (birth, text) = match read {
         Ok(read) => read,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(RollbackMarker::Missing),
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(RollbackMarker::Unreadable),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return Ok(RollbackMarker::Missing);
+        }
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            return Ok(RollbackMarker::Unreadable);
+        }
         Err(error) => return Err(io_error("read", &path, error)),
     };
-    let mut words = checked_line::decode(&text).unwrap_or_default().split_whitespace();
+    let mut words = checked_line::decode(&text)
+        .unwrap_or_default()
+        .split_whitespace();
     let Some(recorded) = words.next().and_then(|number| number.parse().ok()) else {
         return Ok(RollbackMarker::Unreadable);
     };
     let is_own = match words.next() {
         Some(inode) => {
             let born = words.next().unwrap_or_default().to_owned();
-            birth.is(&FileId { inode: inode.to_owned(), born })
+            birth.is(&FileId {
+                inode: inode.to_owned(),
+                born,
+            })
         }
         // Earlier versions wrote only the count.
         None => !is_certain,
     };
-    Ok(if is_own { RollbackMarker::Own(recorded) } else { RollbackMarker::Copied(recorded) })
+    Ok(if is_own {
+        RollbackMarker::Own(recorded)
+    } else {
+        RollbackMarker::Copied(recorded)
+    })
 }
 
 /// Writes `recorded` to a new file that replaces the rollback marker, the file that detects a rollback of the data

@@ -51,10 +51,16 @@ impl StartStamp {
             return Ok(());
         }
         if self.number <= last.number {
-            return Err(Rollback::Started { known: last.number, found: self.number });
+            return Err(Rollback::Started {
+                known: last.number,
+                found: self.number,
+            });
         }
         if self.recorded < last.recorded {
-            return Err(Rollback::Recorded { known: last.recorded, found: self.recorded });
+            return Err(Rollback::Recorded {
+                known: last.recorded,
+                found: self.recorded,
+            });
         }
         Ok(())
     }
@@ -84,15 +90,30 @@ mod tests {
 
     #[test]
     fn a_start_is_accepted_unless_a_count_went_back() {
-        let start = |number, boot, recorded| StartStamp { number, boot: BootId(boot), recorded };
+        let start = |number, boot, recorded| StartStamp {
+            number,
+            boot: BootId(boot),
+            recorded,
+        };
         let last = start(5, 0xb5, 800);
         assert_eq!(start(6, 0xb6, 800).follows(&last), Ok(()));
         assert_eq!(start(9, 0xb6, 900).follows(&last), Ok(()));
-        assert_eq!(start(5, 0xb5, 700).follows(&last), Ok(()), "the same process, heard late");
+        assert_eq!(
+            start(5, 0xb5, 700).follows(&last),
+            Ok(()),
+            "the same process, heard late"
+        );
         let started = |found| Err(Rollback::Started { known: 5, found });
-        assert_eq!(start(5, 0xb6, 900).follows(&last), started(5), "two processes, one start");
+        assert_eq!(
+            start(5, 0xb6, 900).follows(&last),
+            started(5),
+            "two processes, one start"
+        );
         assert_eq!(start(4, 0xb4, 900).follows(&last), started(4));
-        let recorded = Err(Rollback::Recorded { known: 800, found: 799 });
+        let recorded = Err(Rollback::Recorded {
+            known: 800,
+            found: 799,
+        });
         assert_eq!(start(6, 0xb6, 799).follows(&last), recorded);
     }
 }

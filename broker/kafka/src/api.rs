@@ -160,7 +160,15 @@ const fn row(
     advised: i16,
     flexible_from: Option<i16>,
 ) -> Row {
-    Row { api, key, advertised_min, first, last, recommended: advised, flexible_from }
+    Row {
+        api,
+        key,
+        advertised_min,
+        first,
+        last,
+        recommended: advised,
+        flexible_from,
+    }
 }
 
 impl Api {
@@ -172,7 +180,10 @@ impl Api {
     /// Returns the API with this key, or `None` if it is unsupported.
     #[must_use]
     pub fn from_key(key: i16) -> Option<Self> {
-        TABLE.binary_search_by_key(&key, |row| row.key).ok().map(|at| TABLE[at].api)
+        TABLE
+            .binary_search_by_key(&key, |row| row.key)
+            .ok()
+            .map(|at| TABLE[at].api)
     }
 
     /// Returns the number that identifies the API on the wire.
@@ -197,7 +208,10 @@ impl Api {
     /// advertise.
     #[must_use]
     pub const fn recommended(self) -> ServedApi {
-        ServedApi { api: self, last: self.row().recommended }
+        ServedApi {
+            api: self,
+            last: self.row().recommended,
+        }
     }
 
     /// Returns an entry for a listener's API list that serves this API up to and including version `last`.
@@ -207,7 +221,10 @@ impl Api {
     #[must_use]
     pub const fn up_to(self, last: i16) -> ServedApi {
         let row = self.row();
-        assert!(row.first <= last && last <= row.last, "a served version must be one that can be decoded");
+        assert!(
+            row.first <= last && last <= row.last,
+            "a served version must be one that can be decoded"
+        );
         ServedApi { api: self, last }
     }
 
@@ -271,7 +288,10 @@ impl ServedApis {
             handshake |= matches!(list[at].api, Api::ApiVersions);
             at += 1;
         }
-        assert!(handshake, "ApiVersions must be served: every client sends it first");
+        assert!(
+            handshake,
+            "ApiVersions must be served: every client sends it first"
+        );
         Self { list }
     }
 
@@ -295,7 +315,12 @@ impl ServedApis {
         if first <= version && version <= last {
             Ok(api)
         } else {
-            Err(NotServed::Version { api, version, first, last })
+            Err(NotServed::Version {
+                api,
+                version,
+                first,
+                last,
+            })
         }
     }
 }
@@ -334,15 +359,22 @@ impl fmt::Display for NotServed {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Api { key, version } => {
-                let name = kafka_protocol::messages::ApiKey::try_from(*key)
-                    .map_or_else(|()| "an unknown request".to_owned(), |known| format!("{known:?}"));
+                let name = kafka_protocol::messages::ApiKey::try_from(*key).map_or_else(
+                    |()| "an unknown request".to_owned(),
+                    |known| format!("{known:?}"),
+                );
                 write!(
                     formatter,
                     "the client sent {name} (API {key}, version {version}), which this broker does not \
                      support. Turn off the client feature or tool that sends it"
                 )
             }
-            Self::Version { api, version, first, last } => {
+            Self::Version {
+                api,
+                version,
+                first,
+                last,
+            } => {
                 write!(
                     formatter,
                     "{api} version {version} is not supported: use a version from {first} to {last}"
@@ -366,7 +398,10 @@ mod tests {
     #[test]
     fn table_is_sorted_and_uses_kafkas_api_names() {
         for (at, row) in TABLE.iter().enumerate() {
-            assert_eq!(row.api as usize, at, "the enum and the table have the same order");
+            assert_eq!(
+                row.api as usize, at,
+                "the enum and the table have the same order"
+            );
             assert_eq!(Api::from_key(row.key), Some(row.api));
             assert_eq!(row.api.to_string(), format!("{:?}", theirs(row.api)));
             assert!(
@@ -375,8 +410,15 @@ mod tests {
                     && row.recommended <= row.last
             );
         }
-        assert!(TABLE.is_sorted_by_key(|row| row.key), "lookups use binary search");
-        assert_eq!(Api::from_key(4), None, "inter-broker APIs are not supported");
+        assert!(
+            TABLE.is_sorted_by_key(|row| row.key),
+            "lookups use binary search"
+        );
+        assert_eq!(
+            Api::from_key(4),
+            None,
+            "inter-broker APIs are not supported"
+        );
     }
 
     #[test]
@@ -386,15 +428,28 @@ mod tests {
             // These are decoded by hand, so they may be ahead of the crate.
             let may_be_ahead = matches!(
                 api,
-                Api::ApiVersions | Api::ShareFetch | Api::ShareAcknowledge | Api::DescribeShareGroupOffsets
+                Api::ApiVersions
+                    | Api::ShareFetch
+                    | Api::ShareAcknowledge
+                    | Api::DescribeShareGroupOffsets
             );
             let is_covered = may_be_ahead || api.last_version() <= range.max;
-            assert!(range.min <= api.first_version() && is_covered, "{api}: {range}");
+            assert!(
+                range.min <= api.first_version() && is_covered,
+                "{api}: {range}"
+            );
             for version in api.first_version()..=api.last_version() {
                 let request = theirs(api).request_header_version(version);
                 let answer = theirs(api).response_header_version(version);
-                assert_eq!(api.encoding(version) == Encoding::Flexible, request == 2, "{api} {version}");
-                assert_eq!(api.response_header_encoding(version) == Encoding::Flexible, answer == 1);
+                assert_eq!(
+                    api.encoding(version) == Encoding::Flexible,
+                    request == 2,
+                    "{api} {version}"
+                );
+                assert_eq!(
+                    api.response_header_encoding(version) == Encoding::Flexible,
+                    answer == 1
+                );
             }
         }
     }
@@ -424,10 +479,21 @@ mod tests {
             Api::ApiVersions.recommended(),
         ]);
         assert_eq!(SERVED.find(1, 11), Ok(Api::Fetch));
-        let refused = NotServed::Version { api: Api::Fetch, version: 12, first: 4, last: 11 };
+        let refused = NotServed::Version {
+            api: Api::Fetch,
+            version: 12,
+            first: 4,
+            last: 11,
+        };
         assert_eq!(SERVED.find(1, 12), Err(refused));
-        assert_eq!(SERVED.find(3, 1), Err(NotServed::Api { key: 3, version: 1 }));
-        let shown: Vec<_> = SERVED.advertised().map(|line| (line.key, line.min, line.max)).collect();
+        assert_eq!(
+            SERVED.find(3, 1),
+            Err(NotServed::Api { key: 3, version: 1 })
+        );
+        let shown: Vec<_> = SERVED
+            .advertised()
+            .map(|line| (line.key, line.min, line.max))
+            .collect();
         assert_eq!(shown, [(0, 0, 13), (1, 4, 11), (18, 0, 5)]);
         assert!(SERVED.find(0, 2).is_err(), "advertised and refused");
     }

@@ -11,8 +11,11 @@ pub const KAFKA_VERSION: &str = "4.1-IV1";
 
 /// The Kafka features that ApiVersions reports, and their levels. `metadata.version` 27 corresponds to
 /// [`KAFKA_VERSION`].
-const FEATURES: [(&str, i16); 3] =
-    [("group.version", 1), ("metadata.version", 27), ("transaction.version", 2)];
+const FEATURES: [(&str, i16); 3] = [
+    ("group.version", 1),
+    ("metadata.version", 27),
+    ("transaction.version", 2),
+];
 
 /// The part of the reported features that depends on the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,7 +43,10 @@ impl ApiVersionsRequest {
     /// [`WireError`] if the body is malformed. The caller must close the connection.
     pub fn decode(version: i16, body: &Bytes) -> Result<Self, WireError> {
         let mut input = Input::new(body, Api::ApiVersions.encoding(version), 0);
-        let mut request = Self { version, ..Self::default() };
+        let mut request = Self {
+            version,
+            ..Self::default()
+        };
         if version >= SOFTWARE_FROM {
             (request.software_name, request.software_version) = (input.text()?, input.text()?);
         }
@@ -57,8 +63,9 @@ impl ApiVersionsRequest {
     /// Returns `REBOOTSTRAP_REQUIRED` if the client meant another broker or cluster.
     #[must_use]
     pub fn check(&self, cluster_id: &str, node_id: i32) -> ErrorCode {
-        let is_named =
-            [&self.software_name, &self.software_version].iter().all(|name| is_software_name(name));
+        let is_named = [&self.software_name, &self.software_version]
+            .iter()
+            .all(|name| is_software_name(name));
         if self.version >= SOFTWARE_FROM && !is_named {
             return ErrorCode::InvalidRequest;
         }
@@ -107,8 +114,17 @@ impl ApiVersionsRequest {
 /// and lists only the versions of ApiVersions itself, so that the client can retry.
 #[must_use]
 pub fn unsupported(correlation_id: i32, served: ServedApis) -> Bytes {
-    let own = served.advertised().find(|line| line.key == Api::ApiVersions.key());
-    encode(0, correlation_id, ErrorCode::UnsupportedVersion, 0, own.into_iter()).finish(0)
+    let own = served
+        .advertised()
+        .find(|line| line.key == Api::ApiVersions.key());
+    encode(
+        0,
+        correlation_id,
+        ErrorCode::UnsupportedVersion,
+        0,
+        own.into_iter(),
+    )
+    .finish(0)
 }
 
 /// Writes the tagged fields with the supported and the finalized features.
@@ -127,7 +143,11 @@ fn encode_features(output: &mut FrameWriter, Features { has_transactions }: Feat
         })
     };
     let epoch = FrameWriter::tag(|field| field.i64(has_transactions.into()));
-    output.tags(&[Some((0, features())), Some((1, epoch)), Some((2, features()))]);
+    output.tags(&[
+        Some((0, features())),
+        Some((1, epoch)),
+        Some((2, features())),
+    ]);
 }
 
 /// Writes the header and body of an ApiVersions response, except for the body's tagged fields. The header never has
@@ -159,8 +179,11 @@ fn encode(
 /// Checks Kafka's pattern: letters, digits, `-` and `.`, with a letter or digit at both ends.
 fn is_software_name(name: &str) -> bool {
     let ends = [name.bytes().next(), name.bytes().next_back()];
-    ends.iter().all(|end| end.is_some_and(|byte| byte.is_ascii_alphanumeric()))
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'.')
+    ends.iter()
+        .all(|end| end.is_some_and(|byte| byte.is_ascii_alphanumeric()))
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'.')
 }
 
 const THROTTLE_FROM: i16 = 1;
@@ -176,35 +199,55 @@ mod tests {
     use kafka_protocol::messages::{ApiVersionsResponse, ResponseHeader};
     use kafka_protocol::protocol::Decodable;
 
-    const SERVED: ServedApis =
-        ServedApis::new(&[Api::Produce.recommended(), Api::Fetch.up_to(11), Api::ApiVersions.recommended()]);
+    const SERVED: ServedApis = ServedApis::new(&[
+        Api::Produce.recommended(),
+        Api::Fetch.up_to(11),
+        Api::ApiVersions.recommended(),
+    ]);
 
     /// Decodes the response to correlation id 7, as a client would.
     fn read(mut answer: Bytes, version: i16) -> ApiVersionsResponse {
         let size = answer.get_i32();
         assert_eq!(size, i32::try_from(answer.len()).expect("small"));
-        assert_eq!(ResponseHeader::decode(&mut answer, 0).expect("header 0").correlation_id, 7);
+        assert_eq!(
+            ResponseHeader::decode(&mut answer, 0)
+                .expect("header 0")
+                .correlation_id,
+            7
+        );
         let response = ApiVersionsResponse::decode(&mut answer, version).expect("a body");
         assert!(answer.is_empty());
         response
     }
 
-    const ALL: Features = Features { has_transactions: true };
+    const ALL: Features = Features {
+        has_transactions: true,
+    };
 
     #[test]
     fn transaction_version_appears_with_a_higher_features_epoch() {
-        let of =
-            |features| read(request(4, "kgo").encode_response(7, ErrorCode::None, 0, SERVED, features), 4);
+        let of = |features| {
+            read(
+                request(4, "kgo").encode_response(7, ErrorCode::None, 0, SERVED, features),
+                4,
+            )
+        };
         let (before, after) = (of(Features::default()), of(ALL));
         let has = |it: &ApiVersionsResponse| {
-            it.finalized_features.iter().any(|it| &*it.name == "transaction.version")
+            it.finalized_features
+                .iter()
+                .any(|it| &*it.name == "transaction.version")
         };
         assert!(!has(&before) && has(&after));
         assert!(before.finalized_features_epoch < after.finalized_features_epoch);
     }
 
     fn lines(response: &ApiVersionsResponse) -> Vec<(i16, i16, i16)> {
-        response.api_keys.iter().map(|line| (line.api_key, line.min_version, line.max_version)).collect()
+        response
+            .api_keys
+            .iter()
+            .map(|line| (line.api_key, line.min_version, line.max_version))
+            .collect()
     }
 
     #[test]
@@ -234,22 +277,38 @@ mod tests {
     fn java_clients_receive_the_metadata_version() {
         for version in [3, 4] {
             let response = read(
-                request(version, "apache-kafka-java").encode_response(7, ErrorCode::None, 0, SERVED, ALL),
+                request(version, "apache-kafka-java").encode_response(
+                    7,
+                    ErrorCode::None,
+                    0,
+                    SERVED,
+                    ALL,
+                ),
                 version,
             );
-            let finalized =
-                response.finalized_features.iter().map(|feature| (&*feature.name, feature.max_version_level));
-            assert!(finalized.eq(FEATURES) && response.finalized_features_epoch >= 0, "{response:?}");
+            let finalized = response
+                .finalized_features
+                .iter()
+                .map(|feature| (&*feature.name, feature.max_version_level));
+            assert!(
+                finalized.eq(FEATURES) && response.finalized_features_epoch >= 0,
+                "{response:?}"
+            );
         }
     }
 
     #[test]
     fn unsupported_version_gets_a_version_0_response() {
         let response = read(unsupported(7, SERVED), 0);
-        assert_eq!((response.error_code, lines(&response)), (35, vec![(18, 0, 5)]));
+        assert_eq!(
+            (response.error_code, lines(&response)),
+            (35, vec![(18, 0, 5)])
+        );
         assert_eq!(
             unsupported(7, SERVED)[..],
-            [0, 0, 0, 16, 0, 0, 0, 7, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 5]
+            [
+                0, 0, 0, 16, 0, 0, 0, 7, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 5
+            ]
         );
     }
 
@@ -259,10 +318,17 @@ mod tests {
             assert_eq!(request(3, name).check("", 1), ErrorCode::None, "{name}");
         }
         for name in ["", "-x", "x.", "a b", "ö"] {
-            assert_eq!(request(3, name).check("", 1), ErrorCode::InvalidRequest, "{name}");
+            assert_eq!(
+                request(3, name).check("", 1),
+                ErrorCode::InvalidRequest,
+                "{name}"
+            );
             assert_eq!(request(2, name).check("", 1), ErrorCode::None, "{name}");
         }
-        let refused = read(request(3, "").encode_response(7, ErrorCode::InvalidRequest, 0, SERVED, ALL), 3);
+        let refused = read(
+            request(3, "").encode_response(7, ErrorCode::InvalidRequest, 0, SERVED, ALL),
+            3,
+        );
         assert_eq!((refused.error_code, lines(&refused).len()), (42, 0));
     }
 }

@@ -13,12 +13,15 @@ pub const fn error_code(error: &BatchError) -> ErrorCode {
         BatchError::Truncated { .. } | BatchError::Length { .. } | BatchError::Crc { .. } => {
             ErrorCode::CorruptMessage
         }
-        BatchError::TooLarge { .. } | BatchError::UnpackedTooLarge { .. } => ErrorCode::MessageTooLarge,
+        BatchError::TooLarge { .. } | BatchError::UnpackedTooLarge { .. } => {
+            ErrorCode::MessageTooLarge
+        }
         BatchError::Codec { .. } => ErrorCode::UnsupportedCompressionType,
         BatchError::Transactional | BatchError::Marker => ErrorCode::InvalidRecord,
-        BatchError::Record { reason: RecordError::TimestampRefused { .. }, .. } => {
-            ErrorCode::InvalidTimestamp
-        }
+        BatchError::Record {
+            reason: RecordError::TimestampRefused { .. },
+            ..
+        } => ErrorCode::InvalidTimestamp,
         // The client built the batch this way (a second batch, an old record format), so a retry cannot help.
         BatchError::Trailing { .. }
         | BatchError::Magic { .. }
@@ -52,7 +55,9 @@ mod tests {
 
     fn batch() -> Vec<u8> {
         let mut builder = Builder::new(Codec::None);
-        builder.push(Timestamp(1), None, Some(b"value"), &[]).expect("small");
+        builder
+            .push(Timestamp(1), None, Some(b"value"), &[])
+            .expect("small");
         builder.build().to_vec()
     }
 
@@ -65,19 +70,33 @@ mod tests {
 
     #[test]
     fn zstd_requires_produce_version_7() {
-        assert_eq!(check_codec(6, Codec::Zstd), ErrorCode::UnsupportedCompressionType);
+        assert_eq!(
+            check_codec(6, Codec::Zstd),
+            ErrorCode::UnsupportedCompressionType
+        );
         assert_eq!(check_codec(7, Codec::Zstd), ErrorCode::None);
         assert_eq!(check_codec(3, Codec::Lz4), ErrorCode::None);
     }
 
     #[test]
     fn corruption_is_retriable_and_invalid_batches_are_not() {
-        assert_eq!(answer(61, 99), ErrorCode::CorruptMessage, "the bytes under the checksum");
+        assert_eq!(
+            answer(61, 99),
+            ErrorCode::CorruptMessage,
+            "the bytes under the checksum"
+        );
         assert_eq!(answer(16, 1), ErrorCode::InvalidRecord, "magic 1");
-        assert_eq!(answer(7, 1), ErrorCode::InvalidRecord, "a base offset from a client");
+        assert_eq!(
+            answer(7, 1),
+            ErrorCode::InvalidRecord,
+            "a base offset from a client"
+        );
         assert_eq!(answer(22, 7), ErrorCode::UnsupportedCompressionType);
         assert_eq!(answer(8, 0x7f), ErrorCode::MessageTooLarge);
         let twice = [batch(), batch()].concat();
-        assert_eq!(error_code(&validate(&twice).expect_err("two batches")), ErrorCode::InvalidRecord);
+        assert_eq!(
+            error_code(&validate(&twice).expect_err("two batches")),
+            ErrorCode::InvalidRecord
+        );
     }
 }

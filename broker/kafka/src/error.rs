@@ -254,7 +254,10 @@ impl ErrorCode {
     /// Returns the error with this number, or `None` if the broker never uses it.
     #[must_use]
     pub fn from_code(code: i16) -> Option<Self> {
-        Self::ALL.binary_search_by_key(&code, |error| error.code()).ok().map(|at| Self::ALL[at])
+        Self::ALL
+            .binary_search_by_key(&code, |error| error.code())
+            .ok()
+            .map(|at| Self::ALL[at])
     }
 
     /// Returns whether a partition in a Fetch response may carry this error. The Java consumer throws an
@@ -308,7 +311,10 @@ mod tests {
 
     #[test]
     fn codes_names_and_retriability_match_kafka() {
-        for error in ErrorCode::ALL.iter().filter(|error| **error != ErrorCode::None) {
+        for error in ErrorCode::ALL
+            .iter()
+            .filter(|error| **error != ErrorCode::None)
+        {
             let theirs = ResponseError::try_from_code(error.code()).expect("a code of Kafka's");
             // All clients retry this error, although the crate's table marks it as not retriable.
             let retriable = theirs.is_retriable() || *error == ErrorCode::ConcurrentTransactions;
@@ -324,7 +330,13 @@ mod tests {
         assert!(ErrorCode::ALL.is_sorted(), "lookups use binary search");
         for code in i16::MIN..=i16::MAX {
             let found = ErrorCode::from_code(code);
-            assert_eq!(found, ErrorCode::ALL.iter().copied().find(|error| error.code() == code));
+            assert_eq!(
+                found,
+                ErrorCode::ALL
+                    .iter()
+                    .copied()
+                    .find(|error| error.code() == code)
+            );
         }
     }
 

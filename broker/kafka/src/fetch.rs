@@ -15,7 +15,9 @@ use uuid::Uuid;
 mod response;
 
 pub use raftline_proto::transactions::Isolation;
-pub use response::{AbortedTransaction, EpochEnd, FetchPartitionResponse, FetchResponse, FetchTopicResponse};
+pub use response::{
+    AbortedTransaction, EpochEnd, FetchPartitionResponse, FetchResponse, FetchTopicResponse,
+};
 
 /// A decoded Fetch request. Fields for follower fetches are skipped, because replication uses Raft instead.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,15 +94,26 @@ impl FetchRequest {
         let bytes_min = input.i32()?;
         let bytes_max = input.i32()?;
         let isolation = decode_isolation(input.i8()?)?;
-        let (session_id, session_epoch) =
-            if version >= SESSIONS_FROM { (input.i32()?, input.i32()?) } else { (0, -1) };
-        let topics = decode_all(&mut input, topic_bytes_min(encoding), |input| decode_topic(input, version))?;
+        let (session_id, session_epoch) = if version >= SESSIONS_FROM {
+            (input.i32()?, input.i32()?)
+        } else {
+            (0, -1)
+        };
+        let topics = decode_all(&mut input, topic_bytes_min(encoding), |input| {
+            decode_topic(input, version)
+        })?;
         let forgotten = if version >= SESSIONS_FROM {
-            decode_all(&mut input, topic_bytes_min(encoding), |input| decode_forgotten(input, version))?
+            decode_all(&mut input, topic_bytes_min(encoding), |input| {
+                decode_forgotten(input, version)
+            })?
         } else {
             Vec::new()
         };
-        let rack_id = if version >= RACK_FROM { input.text()? } else { StrBytes::new() };
+        let rack_id = if version >= RACK_FROM {
+            input.text()?
+        } else {
+            StrBytes::new()
+        };
         input.skip_tags()?;
         input.finish()?;
         Ok(Self {
@@ -121,36 +134,62 @@ const fn decode_isolation(isolation: i8) -> Result<Isolation, WireError> {
     match isolation {
         0 => Ok(Isolation::ReadUncommitted),
         1 => Ok(Isolation::ReadCommitted),
-        found => Err(WireError::Value { found: found as i64 }),
+        found => Err(WireError::Value {
+            found: found as i64,
+        }),
     }
 }
 
 fn decode_topic(input: &mut Input<'_>, version: i16) -> Result<FetchTopic, WireError> {
     let (name, id) = input.topic(version, TOPIC_IDS_FROM)?;
-    let partitions = decode_all(input, PARTITION_BYTES_MIN, |input| decode_partition(input, version))?;
+    let partitions = decode_all(input, PARTITION_BYTES_MIN, |input| {
+        decode_partition(input, version)
+    })?;
     input.skip_tags()?;
-    Ok(FetchTopic { name, id, partitions })
+    Ok(FetchTopic {
+        name,
+        id,
+        partitions,
+    })
 }
 
 fn decode_partition(input: &mut Input<'_>, version: i16) -> Result<FetchPartition, WireError> {
     let index = input.i32()?;
-    let current_leader_epoch = if version >= LEADER_EPOCH_FROM { input.epoch()? } else { None };
+    let current_leader_epoch = if version >= LEADER_EPOCH_FROM {
+        input.epoch()?
+    } else {
+        None
+    };
     let fetch_offset = u64::try_from(input.i64()?).ok().map(Offset);
-    let last_fetched_epoch = if version >= DIVERGENCE_FROM { input.epoch()? } else { None };
+    let last_fetched_epoch = if version >= DIVERGENCE_FROM {
+        input.epoch()?
+    } else {
+        None
+    };
     if version >= LOG_START_FROM {
         // Skips the follower's log start offset, which consumers do not set.
         input.i64()?;
     }
     let bytes_max = input.i32()?;
     input.skip_tags()?;
-    Ok(FetchPartition { index, current_leader_epoch, fetch_offset, last_fetched_epoch, bytes_max })
+    Ok(FetchPartition {
+        index,
+        current_leader_epoch,
+        fetch_offset,
+        last_fetched_epoch,
+        bytes_max,
+    })
 }
 
 fn decode_forgotten(input: &mut Input<'_>, version: i16) -> Result<ForgottenTopic, WireError> {
     let (name, id) = input.topic(version, TOPIC_IDS_FROM)?;
     let partitions = decode_all(input, size_of::<i32>(), Input::i32)?;
     input.skip_tags()?;
-    Ok(ForgottenTopic { name, id, partitions })
+    Ok(ForgottenTopic {
+        name,
+        id,
+        partitions,
+    })
 }
 
 fn decode_all<'a, T>(

@@ -35,8 +35,13 @@ impl Splitter {
             return Ok(None);
         };
         let found = i32::from_be_bytes(*size);
-        let size = u32::try_from(found).ok().filter(|size| *size <= self.bytes_max);
-        let size = size.ok_or(FrameError { found, max: self.bytes_max })? as usize;
+        let size = u32::try_from(found)
+            .ok()
+            .filter(|size| *size <= self.bytes_max);
+        let size = size.ok_or(FrameError {
+            found,
+            max: self.bytes_max,
+        })? as usize;
         let arrived = received.len() - SIZE_BYTES;
         if arrived < size {
             received.reserve((size - arrived).min(arrived.max(FRAME_RESERVE_BYTES_MIN)));
@@ -79,11 +84,18 @@ mod tests {
             let mut frames = Vec::new();
             for piece in sent.chunks(piece_bytes) {
                 received.extend_from_slice(piece);
-                while let Some(frame) = Splitter::new(3).next(&mut received).expect("sizes are right") {
+                while let Some(frame) = Splitter::new(3)
+                    .next(&mut received)
+                    .expect("sizes are right")
+                {
                     frames.push(frame);
                 }
             }
-            assert_eq!(frames, [&b"abc"[..], b"", b"d"], "in pieces of {piece_bytes}");
+            assert_eq!(
+                frames,
+                [&b"abc"[..], b"", b"d"],
+                "in pieces of {piece_bytes}"
+            );
             assert!(received.is_empty());
         }
     }
@@ -92,7 +104,10 @@ mod tests {
     fn invalid_size_is_rejected_with_the_size_and_the_limit() {
         for found in [-1, i32::MIN, 101, i32::MAX] {
             let mut received = BytesMut::from(&found.to_be_bytes()[..]);
-            assert_eq!(Splitter::new(100).next(&mut received), Err(FrameError { found, max: 100 }));
+            assert_eq!(
+                Splitter::new(100).next(&mut received),
+                Err(FrameError { found, max: 100 })
+            );
         }
     }
 
@@ -104,7 +119,11 @@ mod tests {
             assert_eq!(Splitter::new(100 << 20).next(&mut received), Ok(None));
             // `BytesMut` doubles its capacity when it grows.
             let bound = 2 * (2 * arrived.max(FRAME_RESERVE_BYTES_MIN) + SIZE_BYTES);
-            assert!(received.capacity() <= bound, "{} for {arrived}", received.capacity());
+            assert!(
+                received.capacity() <= bound,
+                "{} for {arrived}",
+                received.capacity()
+            );
             assert!(received.capacity() > received.len());
         }
     }

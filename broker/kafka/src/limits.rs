@@ -33,7 +33,10 @@ pub const TAG_DECODED_BYTES: usize = 512;
 /// The deepest nesting of structures in a request.
 pub const NESTING_MAX: usize = 6;
 
-const _: () = assert!(BATCH_BYTES_MAX < FRAME_BYTES_MAX, "the largest batch must fit in a request");
+const _: () = assert!(
+    BATCH_BYTES_MAX < FRAME_BYTES_MAX,
+    "the largest batch must fit in a request"
+);
 const _: () = assert!(BODY_BYTES_MAX < FRAME_BYTES_MAX as usize);
 const _: () = assert!(
     REQUEST_TAGS_MAX * TAG_DECODED_BYTES < DECODED_BYTES_MAX,

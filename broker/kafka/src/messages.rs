@@ -244,16 +244,22 @@ pub trait Response: Encodable + MayFail {
 /// # Errors
 /// [`EncodeError`] if the response sets a field that `version` lacks and that cannot be omitted. This is a bug in the
 /// caller.
-pub fn encode<A: Response>(version: i16, correlation_id: i32, answer: &A) -> Result<Bytes, EncodeError> {
+pub fn encode<A: Response>(
+    version: i16,
+    correlation_id: i32,
+    answer: &A,
+) -> Result<Bytes, EncodeError> {
     let api = A::API;
     let mut output = FrameWriter::frame(api.response_header_encoding(version), BYTES_HINT);
     output.i32(correlation_id);
     output.no_tags();
-    answer.encode(output.buffer(), version).map_err(|error| EncodeError {
-        api,
-        version,
-        reason: error.to_string(),
-    })?;
+    answer
+        .encode(output.buffer(), version)
+        .map_err(|error| EncodeError {
+            api,
+            version,
+            reason: error.to_string(),
+        })?;
     Ok(output.finish(0))
 }
 
@@ -270,13 +276,25 @@ pub fn cost(api: Api, version: i16, body: &Bytes) -> Result<Cost, DecodeError> {
     }
 }
 
-fn decode<M: Decodable>(api: Api, shape: &Shape, version: i16, body: &Bytes) -> Result<M, DecodeError> {
+fn decode<M: Decodable>(
+    api: Api,
+    shape: &Shape,
+    version: i16,
+    body: &Bytes,
+) -> Result<M, DecodeError> {
     let cost = precheck(shape, version, api.encoding(version), body)?;
-    let refused = |reason| DecodeError::Refused { api, version, reason };
+    let refused = |reason| DecodeError::Refused {
+        api,
+        version,
+        reason,
+    };
     let mut rest = body.slice(..cost.body_bytes);
     let message = M::decode(&mut rest, version).map_err(|error| refused(error.to_string()))?;
     if !rest.is_empty() {
-        return Err(refused(format!("{} unexpected bytes follow the request's last field", rest.len())));
+        return Err(refused(format!(
+            "{} unexpected bytes follow the request's last field",
+            rest.len()
+        )));
     }
     Ok(message)
 }
@@ -314,7 +332,10 @@ impl From<WireError> for DecodeError {
 impl fmt::Display for DecodeError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let summary = match self {
-            Self::Precheck(PrecheckError { reason: WireError::TooMany { .. }, .. })
+            Self::Precheck(PrecheckError {
+                reason: WireError::TooMany { .. },
+                ..
+            })
             | Self::Malformed(WireError::TooMany { .. }) => {
                 "the request exceeds a fixed size limit. Make the client send smaller requests"
             }
@@ -322,7 +343,11 @@ impl fmt::Display for DecodeError {
         };
         match self {
             Self::Precheck(error) => write!(formatter, "{summary}. Detail: {error}"),
-            Self::Refused { api, version, reason } => {
+            Self::Refused {
+                api,
+                version,
+                reason,
+            } => {
                 write!(
                     formatter,
                     "internal error: the broker failed to decode a {api} request (version {version}). \
@@ -348,7 +373,11 @@ pub struct EncodeError {
 
 impl fmt::Display for EncodeError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { api, version, reason } = self;
+        let Self {
+            api,
+            version,
+            reason,
+        } = self;
         write!(
             formatter,
             "internal error: the broker failed to encode its response to {api} version {version}. Please \

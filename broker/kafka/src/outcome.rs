@@ -84,8 +84,10 @@ codes! {
 
 impl MayFail for m::AddPartitionsToTxnResponse {
     fn has_error(&self) -> bool {
-        let mut partitions =
-            self.results_by_topic_v3_and_below.iter().flat_map(|it| &it.results_by_partition);
+        let mut partitions = self
+            .results_by_topic_v3_and_below
+            .iter()
+            .flat_map(|it| &it.results_by_partition);
         partitions.any(|partition| partition.partition_error_code != 0)
     }
 }

@@ -40,13 +40,34 @@ pub struct Cost {
 ///
 /// # Errors
 /// [`PrecheckError`] for the first invalid field. The caller must close the connection.
-pub fn precheck(shape: &Shape, version: i16, encoding: Encoding, body: &[u8]) -> Result<Cost, PrecheckError> {
-    let mut walk = Walk { reader: Reader::new(body), version, encoding, cost: Cost::default() };
-    let whole = |reason| PrecheckError { structure: shape.name(), field: "", at: 0, reason };
+pub fn precheck(
+    shape: &Shape,
+    version: i16,
+    encoding: Encoding,
+    body: &[u8],
+) -> Result<Cost, PrecheckError> {
+    let mut walk = Walk {
+        reader: Reader::new(body),
+        version,
+        encoding,
+        cost: Cost::default(),
+    };
+    let whole = |reason| PrecheckError {
+        structure: shape.name(),
+        field: "",
+        at: 0,
+        reason,
+    };
     bound(body.len(), BODY_BYTES_MAX).map_err(whole)?;
-    let from_start = |error: PrecheckError| PrecheckError { at: body.len() - error.at, ..error };
+    let from_start = |error: PrecheckError| PrecheckError {
+        at: body.len() - error.at,
+        ..error
+    };
     walk.structure(shape).map_err(from_start)?;
-    Ok(Cost { body_bytes: body.len() - walk.reader.remaining(), ..walk.cost })
+    Ok(Cost {
+        body_bytes: body.len() - walk.reader.remaining(),
+        ..walk.cost
+    })
 }
 
 struct Walk<'a> {
@@ -61,25 +82,41 @@ impl Walk<'_> {
     /// only how many bytes remain.
     fn structure(&mut self, shape: &Shape) -> Result<(), PrecheckError> {
         for field in shape.fields(self.version) {
-            let structure = self.field(field).map_err(|reason| self.error(shape, field.name(), reason))?;
+            let structure = self
+                .field(field)
+                .map_err(|reason| self.error(shape, field.name(), reason))?;
             if let Some((element, count)) = structure {
                 for _ in 0..count {
                     self.structure(element)?;
                 }
             }
         }
-        self.tags().map_err(|reason| self.error(shape, "tagged fields", reason))
+        self.tags()
+            .map_err(|reason| self.error(shape, "tagged fields", reason))
     }
 
     fn error(&self, shape: &Shape, field: &'static str, reason: WireError) -> PrecheckError {
-        PrecheckError { structure: shape.name(), field, at: self.reader.remaining(), reason }
+        PrecheckError {
+            structure: shape.name(),
+            field,
+            at: self.reader.remaining(),
+            reason,
+        }
     }
 
     /// Skips a field. If the field contains structures, returns their shape and count for the caller to walk.
     fn field(&mut self, field: &Field) -> Result<Option<(&'static Shape, usize)>, WireError> {
         let size = match field.kind() {
-            Kind::Fixed(bytes) => return self.reader.bytes(bytes).map(|_| None).map_err(WireError::from),
-            Kind::Optional(shape) => return Ok((self.reader.bytes(1)? == [1]).then_some((shape, 1))),
+            Kind::Fixed(bytes) => {
+                return self
+                    .reader
+                    .bytes(bytes)
+                    .map(|_| None)
+                    .map_err(WireError::from);
+            }
+            Kind::Optional(shape) => {
+                return Ok((self.reader.bytes(1)? == [1]).then_some((shape, 1)));
+            }
             Kind::Text => wire::text_size(&mut self.reader, self.encoding)?,
             Kind::Bytes | Kind::Array(_) => wire::long_size(&mut self.reader, self.encoding)?,
         };
@@ -99,7 +136,9 @@ impl Walk<'_> {
 
     fn text(&mut self, size: usize) -> Result<(), WireError> {
         let bytes = self.reader.bytes(size)?;
-        core::str::from_utf8(bytes).map(drop).map_err(|_| WireError::Text)
+        core::str::from_utf8(bytes)
+            .map(drop)
+            .map_err(|_| WireError::Text)
     }
 
     fn array(
@@ -107,7 +146,11 @@ impl Walk<'_> {
         element: Element,
         count: usize,
     ) -> Result<Option<(&'static Shape, usize)>, WireError> {
-        wire::check_count(count, element.bytes_min(self.version, self.encoding), self.reader.remaining())?;
+        wire::check_count(
+            count,
+            element.bytes_min(self.version, self.encoding),
+            self.reader.remaining(),
+        )?;
         self.cost.elements += count;
         bound(self.cost.elements, REQUEST_ELEMENTS_MAX)?;
         self.charge(count.saturating_mul(element.decoded_bytes()))?;
@@ -143,7 +186,14 @@ impl Walk<'_> {
 }
 
 const fn bound(found: usize, max: usize) -> Result<(), WireError> {
-    if found <= max { Ok(()) } else { Err(WireError::TooMany { found: found as u64, max: max as u64 }) }
+    if found <= max {
+        Ok(())
+    } else {
+        Err(WireError::TooMany {
+            found: found as u64,
+            max: max as u64,
+        })
+    }
 }
 
 /// The location and cause of a failed precheck.
@@ -160,10 +210,18 @@ pub struct PrecheckError {
 
 impl fmt::Display for PrecheckError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { structure, field, at, reason } = self;
+        let Self {
+            structure,
+            field,
+            at,
+            reason,
+        } = self;
         match *field {
             "" => write!(formatter, "{reason} (in {structure}, at byte {at})"),
-            field => write!(formatter, "{reason} (in field `{field}` of {structure}, at byte {at})"),
+            field => write!(
+                formatter,
+                "{reason} (in field `{field}` of {structure}, at byte {at})"
+            ),
         }
     }
 }

@@ -76,7 +76,12 @@ impl ProduceRequest {
         }
         input.skip_tags()?;
         input.finish()?;
-        Ok(Self { transactional_id, acks, timeout_ms, topics })
+        Ok(Self {
+            transactional_id,
+            acks,
+            timeout_ms,
+            topics,
+        })
     }
 }
 
@@ -102,7 +107,11 @@ fn decode_topic(input: &mut Input<'_>, version: i16) -> Result<ProduceTopic, Wir
         partitions.push(ProducePartition { index, records });
     }
     input.skip_tags()?;
-    Ok(ProduceTopic { name, id, partitions })
+    Ok(ProduceTopic {
+        name,
+        id,
+        partitions,
+    })
 }
 
 /// The response to a Produce request. None is sent for `acks=0`.
@@ -193,7 +202,10 @@ impl ProduceResponse {
         }
         output.i32(self.throttle_ms);
         if version >= LEADER_FROM && !self.node_endpoints.is_empty() {
-            output.tags(&[Some((NODE_ENDPOINTS_TAG, NodeEndpoint::encode_all(&self.node_endpoints)))]);
+            output.tags(&[Some((
+                NODE_ENDPOINTS_TAG,
+                NodeEndpoint::encode_all(&self.node_endpoints),
+            ))]);
         } else {
             output.no_tags();
         }
@@ -219,7 +231,9 @@ fn encode_partition(output: &mut FrameWriter, version: i16, partition: &ProduceP
         output.optional_text(partition.message.as_deref());
     }
     match partition.current_leader {
-        Some(leader) if version >= LEADER_FROM => output.tags(&[Some((CURRENT_LEADER_TAG, leader.encode()))]),
+        Some(leader) if version >= LEADER_FROM => {
+            output.tags(&[Some((CURRENT_LEADER_TAG, leader.encode()))])
+        }
         Some(_) | None => output.no_tags(),
     }
 }

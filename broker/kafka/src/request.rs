@@ -38,8 +38,15 @@ pub fn open(frame: &Bytes, served: ServedApis) -> Result<Request, HeaderError> {
     let correlation_id = input.i32()?;
     let api = match served.find(key, version) {
         Ok(api) => api,
-        Err(NotServed::Version { api: Api::ApiVersions, version, .. }) => {
-            return Err(HeaderError::ApiVersions { version, correlation_id });
+        Err(NotServed::Version {
+            api: Api::ApiVersions,
+            version,
+            ..
+        }) => {
+            return Err(HeaderError::ApiVersions {
+                version,
+                correlation_id,
+            });
         }
         Err(refused) => return Err(HeaderError::NotServed(refused)),
     };
@@ -47,7 +54,15 @@ pub fn open(frame: &Bytes, served: ServedApis) -> Result<Request, HeaderError> {
     let client_id = input.optional_text()?;
     input.set_encoding(api.encoding(version));
     input.skip_tags()?;
-    Ok(Request { header: Header { api, version, correlation_id, client_id }, body: input.rest() })
+    Ok(Request {
+        header: Header {
+            api,
+            version,
+            correlation_id,
+            client_id,
+        },
+        body: input.rest(),
+    })
 }
 
 /// The reason why a request header was rejected.
@@ -109,10 +124,13 @@ mod tests {
     #[test]
     fn header_versions_1_and_2_are_parsed() {
         let old = open(&frame(3, 8, &[0, 2, b'm', b'e', 1, 2]), SERVED).expect("version 1");
-        let new =
-            open(&frame(3, 9, &[0, 2, b'm', b'e', 1, 9, 1, 0, 1, 2]), SERVED).expect("version 2 and a tag");
+        let new = open(&frame(3, 9, &[0, 2, b'm', b'e', 1, 9, 1, 0, 1, 2]), SERVED)
+            .expect("version 2 and a tag");
         for request in [&old, &new] {
-            assert_eq!((request.header.api, request.header.correlation_id), (Api::Metadata, 7));
+            assert_eq!(
+                (request.header.api, request.header.correlation_id),
+                (Api::Metadata, 7)
+            );
             assert_eq!(request.header.client_id.as_deref(), Some("me"));
             assert_eq!(request.body, [1, 2][..]);
         }
@@ -126,7 +144,10 @@ mod tests {
         for bytes in 0..whole.len() {
             let cut = open(&whole.slice(..bytes), SERVED);
             assert!(
-                matches!(cut, Err(HeaderError::Malformed(WireError::Truncated { .. }))),
+                matches!(
+                    cut,
+                    Err(HeaderError::Malformed(WireError::Truncated { .. }))
+                ),
                 "{bytes}: {cut:?}"
             );
         }
@@ -137,21 +158,40 @@ mod tests {
     fn tagged_fields_in_a_header_are_limited() {
         let header = |tags: u8| {
             // A null client id, a two-byte varint count, then empty tagged fields.
-            let rest = [&[0xff, 0xff, tags | 0x80, 2][..], &[9, 0].repeat(256 + usize::from(tags))].concat();
+            let rest = [
+                &[0xff, 0xff, tags | 0x80, 2][..],
+                &[9, 0].repeat(256 + usize::from(tags)),
+            ]
+            .concat();
             open(&frame(3, 9, &rest), SERVED)
         };
         assert!(header(0).is_ok());
-        let too_many = WireError::TooMany { found: 257, max: 256 };
+        let too_many = WireError::TooMany {
+            found: 257,
+            max: 256,
+        };
         assert_eq!(header(1), Err(HeaderError::Malformed(too_many)));
     }
 
     #[test]
     fn unsupported_requests_are_rejected_and_api_versions_keeps_its_correlation_id() {
         let unknown = open(&frame(999, 0, &[]), SERVED);
-        assert_eq!(unknown, Err(HeaderError::NotServed(NotServed::Api { key: 999, version: 0 })));
-        assert!(matches!(open(&frame(3, 14, &[]), SERVED), Err(HeaderError::NotServed(_))));
+        assert_eq!(
+            unknown,
+            Err(HeaderError::NotServed(NotServed::Api {
+                key: 999,
+                version: 0
+            }))
+        );
+        assert!(matches!(
+            open(&frame(3, 14, &[]), SERVED),
+            Err(HeaderError::NotServed(_))
+        ));
         for version in [-1, 6, 99] {
-            let refused = HeaderError::ApiVersions { version, correlation_id: 7 };
+            let refused = HeaderError::ApiVersions {
+                version,
+                correlation_id: 7,
+            };
             assert_eq!(open(&frame(18, version, &[]), SERVED), Err(refused));
         }
         let malformed = open(&frame(3, 0, &[0, 1, 0xff]), SERVED);

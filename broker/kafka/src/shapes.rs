@@ -6,7 +6,8 @@ mod shares;
 mod transactions;
 
 pub(crate) use shares::{
-    ALTER_SHARE_GROUP_OFFSETS, DELETE_SHARE_GROUP_OFFSETS, SHARE_GROUP_DESCRIBE, SHARE_GROUP_HEARTBEAT,
+    ALTER_SHARE_GROUP_OFFSETS, DELETE_SHARE_GROUP_OFFSETS, SHARE_GROUP_DESCRIBE,
+    SHARE_GROUP_HEARTBEAT,
 };
 pub(crate) use transactions::{
     ADD_OFFSETS_TO_TXN, ADD_PARTITIONS_TO_TXN, DESCRIBE_PRODUCERS, DESCRIBE_TRANSACTIONS, END_TXN,
@@ -27,11 +28,18 @@ pub(crate) const LIST_OFFSETS: Shape = Shape::of::<m::ListOffsetsRequest>(
 );
 const LIST_OFFSETS_TOPIC: Shape = Shape::of::<m::list_offsets_request::ListOffsetsTopic>(
     "ListOffsetsTopic",
-    &[Field::text("name"), Field::array("partitions", &LIST_OFFSETS_PARTITION)],
+    &[
+        Field::text("name"),
+        Field::array("partitions", &LIST_OFFSETS_PARTITION),
+    ],
 );
 const LIST_OFFSETS_PARTITION: Shape = Shape::of::<m::list_offsets_request::ListOffsetsPartition>(
     "ListOffsetsPartition",
-    &[Field::i32("partition_index"), Field::i32("current_leader_epoch").since(4), Field::i64("timestamp")],
+    &[
+        Field::i32("partition_index"),
+        Field::i32("current_leader_epoch").since(4),
+        Field::i64("timestamp"),
+    ],
 );
 
 pub(crate) const METADATA: Shape = Shape::of::<m::MetadataRequest>(
@@ -39,13 +47,18 @@ pub(crate) const METADATA: Shape = Shape::of::<m::MetadataRequest>(
     &[
         Field::array("topics", &METADATA_TOPIC).or_null(),
         Field::i8("allow_auto_topic_creation").since(4),
-        Field::i8("include_cluster_authorized_operations").since(8).through(10),
+        Field::i8("include_cluster_authorized_operations")
+            .since(8)
+            .through(10),
         Field::i8("include_topic_authorized_operations").since(8),
     ],
 );
 const METADATA_TOPIC: Shape = Shape::of::<m::metadata_request::MetadataRequestTopic>(
     "MetadataTopic",
-    &[Field::uuid("topic_id").since(10), Field::text("name").or_null()],
+    &[
+        Field::uuid("topic_id").since(10),
+        Field::text("name").or_null(),
+    ],
 );
 
 pub(crate) const OFFSET_COMMIT: Shape = Shape::of::<m::OffsetCommitRequest>(
@@ -61,30 +74,39 @@ pub(crate) const OFFSET_COMMIT: Shape = Shape::of::<m::OffsetCommitRequest>(
 );
 const OFFSET_COMMIT_TOPIC: Shape = Shape::of::<m::offset_commit_request::OffsetCommitRequestTopic>(
     "OffsetCommitTopic",
-    &[Field::text("name"), Field::array("partitions", &OFFSET_COMMIT_PARTITION)],
-);
-const OFFSET_COMMIT_PARTITION: Shape = Shape::of::<m::offset_commit_request::OffsetCommitRequestPartition>(
-    "OffsetCommitPartition",
     &[
-        Field::i32("partition_index"),
-        Field::i64("committed_offset"),
-        Field::i32("committed_leader_epoch").since(6),
-        Field::text("committed_metadata").or_null(),
+        Field::text("name"),
+        Field::array("partitions", &OFFSET_COMMIT_PARTITION),
     ],
 );
+const OFFSET_COMMIT_PARTITION: Shape =
+    Shape::of::<m::offset_commit_request::OffsetCommitRequestPartition>(
+        "OffsetCommitPartition",
+        &[
+            Field::i32("partition_index"),
+            Field::i64("committed_offset"),
+            Field::i32("committed_leader_epoch").since(6),
+            Field::text("committed_metadata").or_null(),
+        ],
+    );
 
 pub(crate) const OFFSET_FETCH: Shape = Shape::of::<m::OffsetFetchRequest>(
     "OffsetFetch",
     &[
         Field::text("group_id").through(7),
-        Field::array("topics", &OFFSET_FETCH_TOPIC).through(7).or_null(),
+        Field::array("topics", &OFFSET_FETCH_TOPIC)
+            .through(7)
+            .or_null(),
         Field::array("groups", &OFFSET_FETCH_GROUP).since(8),
         Field::i8("require_stable").since(7),
     ],
 );
 const OFFSET_FETCH_TOPIC: Shape = Shape::of::<m::offset_fetch_request::OffsetFetchRequestTopic>(
     "OffsetFetchTopic",
-    &[Field::text("name").through(7), Field::i32s("partition_indexes").through(7)],
+    &[
+        Field::text("name").through(7),
+        Field::i32s("partition_indexes").through(7),
+    ],
 );
 const OFFSET_FETCH_GROUP: Shape = Shape::of::<m::offset_fetch_request::OffsetFetchRequestGroup>(
     "OffsetFetchGroup",
@@ -92,12 +114,17 @@ const OFFSET_FETCH_GROUP: Shape = Shape::of::<m::offset_fetch_request::OffsetFet
         Field::text("group_id").since(8),
         Field::text("member_id").since(9).or_null(),
         Field::i32("member_epoch").since(9),
-        Field::array("topics", &OFFSET_FETCH_TOPICS).since(8).or_null(),
+        Field::array("topics", &OFFSET_FETCH_TOPICS)
+            .since(8)
+            .or_null(),
     ],
 );
 const OFFSET_FETCH_TOPICS: Shape = Shape::of::<m::offset_fetch_request::OffsetFetchRequestTopics>(
     "OffsetFetchTopics",
-    &[Field::text("name").since(8), Field::i32s("partition_indexes").since(8)],
+    &[
+        Field::text("name").since(8),
+        Field::i32s("partition_indexes").since(8),
+    ],
 );
 
 pub(crate) const FIND_COORDINATOR: Shape = Shape::of::<m::FindCoordinatorRequest>(
@@ -173,12 +200,18 @@ const SYNC_GROUP_ASSIGNMENT: Shape = Shape::of::<m::sync_group_request::SyncGrou
 
 pub(crate) const DESCRIBE_GROUPS: Shape = Shape::of::<m::DescribeGroupsRequest>(
     "DescribeGroups",
-    &[Field::texts("groups"), Field::i8("include_authorized_operations").since(3)],
+    &[
+        Field::texts("groups"),
+        Field::i8("include_authorized_operations").since(3),
+    ],
 );
 
 pub(crate) const LIST_GROUPS: Shape = Shape::of::<m::ListGroupsRequest>(
     "ListGroups",
-    &[Field::texts("states_filter").since(4), Field::texts("types_filter").since(5)],
+    &[
+        Field::texts("states_filter").since(4),
+        Field::texts("types_filter").since(5),
+    ],
 );
 
 pub(crate) const SASL_HANDSHAKE: Shape =
@@ -186,7 +219,11 @@ pub(crate) const SASL_HANDSHAKE: Shape =
 
 pub(crate) const CREATE_TOPICS: Shape = Shape::of::<m::CreateTopicsRequest>(
     "CreateTopics",
-    &[Field::array("topics", &CREATABLE_TOPIC), Field::i32("timeout_ms"), Field::i8("validate_only")],
+    &[
+        Field::array("topics", &CREATABLE_TOPIC),
+        Field::i32("timeout_ms"),
+        Field::i8("validate_only"),
+    ],
 );
 const CREATABLE_TOPIC: Shape = Shape::of::<m::create_topics_request::CreatableTopic>(
     "CreatableTopic",
@@ -198,10 +235,11 @@ const CREATABLE_TOPIC: Shape = Shape::of::<m::create_topics_request::CreatableTo
         Field::array("configs", &CREATABLE_TOPIC_CONFIG),
     ],
 );
-const CREATABLE_REPLICA_ASSIGNMENT: Shape = Shape::of::<m::create_topics_request::CreatableReplicaAssignment>(
-    "CreatableReplicaAssignment",
-    &[Field::i32("partition_index"), Field::i32s("broker_ids")],
-);
+const CREATABLE_REPLICA_ASSIGNMENT: Shape =
+    Shape::of::<m::create_topics_request::CreatableReplicaAssignment>(
+        "CreatableReplicaAssignment",
+        &[Field::i32("partition_index"), Field::i32s("broker_ids")],
+    );
 const CREATABLE_TOPIC_CONFIG: Shape = Shape::of::<m::create_topics_request::CreatableTopicConfig>(
     "CreatableTopicConfig",
     &[Field::text("name"), Field::text("value").or_null()],
@@ -217,21 +255,31 @@ pub(crate) const DELETE_TOPICS: Shape = Shape::of::<m::DeleteTopicsRequest>(
 );
 const DELETE_TOPIC_STATE: Shape = Shape::of::<m::delete_topics_request::DeleteTopicState>(
     "DeleteTopicState",
-    &[Field::text("name").since(6).or_null(), Field::uuid("topic_id").since(6)],
+    &[
+        Field::text("name").since(6).or_null(),
+        Field::uuid("topic_id").since(6),
+    ],
 );
 
 pub(crate) const DELETE_RECORDS: Shape = Shape::of::<m::DeleteRecordsRequest>(
     "DeleteRecords",
-    &[Field::array("topics", &DELETE_RECORDS_TOPIC), Field::i32("timeout_ms")],
+    &[
+        Field::array("topics", &DELETE_RECORDS_TOPIC),
+        Field::i32("timeout_ms"),
+    ],
 );
 const DELETE_RECORDS_TOPIC: Shape = Shape::of::<m::delete_records_request::DeleteRecordsTopic>(
     "DeleteRecordsTopic",
-    &[Field::text("name"), Field::array("partitions", &DELETE_RECORDS_PARTITION)],
+    &[
+        Field::text("name"),
+        Field::array("partitions", &DELETE_RECORDS_PARTITION),
+    ],
 );
-const DELETE_RECORDS_PARTITION: Shape = Shape::of::<m::delete_records_request::DeleteRecordsPartition>(
-    "DeleteRecordsPartition",
-    &[Field::i32("partition_index"), Field::i64("offset")],
-);
+const DELETE_RECORDS_PARTITION: Shape =
+    Shape::of::<m::delete_records_request::DeleteRecordsPartition>(
+        "DeleteRecordsPartition",
+        &[Field::i32("partition_index"), Field::i64("offset")],
+    );
 
 pub(crate) const INIT_PRODUCER_ID: Shape = Shape::of::<m::InitProducerIdRequest>(
     "InitProducerId",
@@ -245,19 +293,31 @@ pub(crate) const INIT_PRODUCER_ID: Shape = Shape::of::<m::InitProducerIdRequest>
 
 pub(crate) const OFFSET_FOR_LEADER_EPOCH: Shape = Shape::of::<m::OffsetForLeaderEpochRequest>(
     "OffsetForLeaderEpoch",
-    &[Field::i32("replica_id").since(3), Field::array("topics", &OFFSET_FOR_LEADER_TOPIC)],
+    &[
+        Field::i32("replica_id").since(3),
+        Field::array("topics", &OFFSET_FOR_LEADER_TOPIC),
+    ],
 );
-const OFFSET_FOR_LEADER_TOPIC: Shape = Shape::of::<m::offset_for_leader_epoch_request::OffsetForLeaderTopic>(
-    "OffsetForLeaderTopic",
-    &[Field::text("topic"), Field::array("partitions", &OFFSET_FOR_LEADER_PARTITION)],
-);
+const OFFSET_FOR_LEADER_TOPIC: Shape =
+    Shape::of::<m::offset_for_leader_epoch_request::OffsetForLeaderTopic>(
+        "OffsetForLeaderTopic",
+        &[
+            Field::text("topic"),
+            Field::array("partitions", &OFFSET_FOR_LEADER_PARTITION),
+        ],
+    );
 const OFFSET_FOR_LEADER_PARTITION: Shape =
     Shape::of::<m::offset_for_leader_epoch_request::OffsetForLeaderPartition>(
         "OffsetForLeaderPartition",
-        &[Field::i32("partition"), Field::i32("current_leader_epoch"), Field::i32("leader_epoch")],
+        &[
+            Field::i32("partition"),
+            Field::i32("current_leader_epoch"),
+            Field::i32("leader_epoch"),
+        ],
     );
 
-pub(crate) const DESCRIBE_ACLS: Shape = Shape::of::<m::DescribeAclsRequest>("DescribeAcls", ACL_FILTER);
+pub(crate) const DESCRIBE_ACLS: Shape =
+    Shape::of::<m::DescribeAclsRequest>("DescribeAcls", ACL_FILTER);
 const ACL_FILTER: &[Field] = &[
     Field::i8("resource_type_filter"),
     Field::text("resource_name_filter").or_null(),
@@ -283,8 +343,10 @@ const ACL_CREATION: Shape = Shape::of::<m::create_acls_request::AclCreation>(
     ],
 );
 
-pub(crate) const DELETE_ACLS: Shape =
-    Shape::of::<m::DeleteAclsRequest>("DeleteAcls", &[Field::array("filters", &DELETE_ACLS_FILTER)]);
+pub(crate) const DELETE_ACLS: Shape = Shape::of::<m::DeleteAclsRequest>(
+    "DeleteAcls",
+    &[Field::array("filters", &DELETE_ACLS_FILTER)],
+);
 const DELETE_ACLS_FILTER: Shape =
     Shape::of::<m::delete_acls_request::DeleteAclsFilter>("DeleteAclsFilter", ACL_FILTER);
 
@@ -296,18 +358,30 @@ pub(crate) const DESCRIBE_CONFIGS: Shape = Shape::of::<m::DescribeConfigsRequest
         Field::i8("include_documentation").since(3),
     ],
 );
-const DESCRIBE_CONFIGS_RESOURCE: Shape = Shape::of::<m::describe_configs_request::DescribeConfigsResource>(
-    "DescribeConfigsResource",
-    &[Field::i8("resource_type"), Field::text("resource_name"), Field::texts("configuration_keys").or_null()],
-);
+const DESCRIBE_CONFIGS_RESOURCE: Shape =
+    Shape::of::<m::describe_configs_request::DescribeConfigsResource>(
+        "DescribeConfigsResource",
+        &[
+            Field::i8("resource_type"),
+            Field::text("resource_name"),
+            Field::texts("configuration_keys").or_null(),
+        ],
+    );
 
 pub(crate) const ALTER_CONFIGS: Shape = Shape::of::<m::AlterConfigsRequest>(
     "AlterConfigs",
-    &[Field::array("resources", &ALTER_CONFIGS_RESOURCE), Field::i8("validate_only")],
+    &[
+        Field::array("resources", &ALTER_CONFIGS_RESOURCE),
+        Field::i8("validate_only"),
+    ],
 );
 const ALTER_CONFIGS_RESOURCE: Shape = Shape::of::<m::alter_configs_request::AlterConfigsResource>(
     "AlterConfigsResource",
-    &[Field::i8("resource_type"), Field::text("resource_name"), Field::array("configs", &ALTERABLE_CONFIG)],
+    &[
+        Field::i8("resource_type"),
+        Field::text("resource_name"),
+        Field::array("configs", &ALTERABLE_CONFIG),
+    ],
 );
 const ALTERABLE_CONFIG: Shape = Shape::of::<m::alter_configs_request::AlterableConfig>(
     "AlterableConfig",
@@ -318,29 +392,37 @@ pub(crate) const DESCRIBE_LOG_DIRS: Shape = Shape::of::<m::DescribeLogDirsReques
     "DescribeLogDirs",
     &[Field::array("topics", &DESCRIBABLE_LOG_DIR_TOPIC).or_null()],
 );
-const DESCRIBABLE_LOG_DIR_TOPIC: Shape = Shape::of::<m::describe_log_dirs_request::DescribableLogDirTopic>(
-    "DescribableLogDirTopic",
-    &[Field::text("topic"), Field::i32s("partitions")],
-);
+const DESCRIBABLE_LOG_DIR_TOPIC: Shape =
+    Shape::of::<m::describe_log_dirs_request::DescribableLogDirTopic>(
+        "DescribableLogDirTopic",
+        &[Field::text("topic"), Field::i32s("partitions")],
+    );
 
 pub(crate) const SASL_AUTHENTICATE: Shape =
     Shape::of::<m::SaslAuthenticateRequest>("SaslAuthenticate", &[Field::bytes("auth_bytes")]);
 
 pub(crate) const CREATE_PARTITIONS: Shape = Shape::of::<m::CreatePartitionsRequest>(
     "CreatePartitions",
-    &[Field::array("topics", &CREATE_PARTITIONS_TOPIC), Field::i32("timeout_ms"), Field::i8("validate_only")],
-);
-const CREATE_PARTITIONS_TOPIC: Shape = Shape::of::<m::create_partitions_request::CreatePartitionsTopic>(
-    "CreatePartitionsTopic",
     &[
-        Field::text("name"),
-        Field::i32("count"),
-        Field::array("assignments", &CREATE_PARTITIONS_ASSIGNMENT).or_null(),
+        Field::array("topics", &CREATE_PARTITIONS_TOPIC),
+        Field::i32("timeout_ms"),
+        Field::i8("validate_only"),
     ],
 );
-const CREATE_PARTITIONS_ASSIGNMENT: Shape = Shape::of::<
-    m::create_partitions_request::CreatePartitionsAssignment,
->("CreatePartitionsAssignment", &[Field::i32s("broker_ids")]);
+const CREATE_PARTITIONS_TOPIC: Shape =
+    Shape::of::<m::create_partitions_request::CreatePartitionsTopic>(
+        "CreatePartitionsTopic",
+        &[
+            Field::text("name"),
+            Field::i32("count"),
+            Field::array("assignments", &CREATE_PARTITIONS_ASSIGNMENT).or_null(),
+        ],
+    );
+const CREATE_PARTITIONS_ASSIGNMENT: Shape =
+    Shape::of::<m::create_partitions_request::CreatePartitionsAssignment>(
+        "CreatePartitionsAssignment",
+        &[Field::i32s("broker_ids")],
+    );
 
 pub(crate) const DELETE_GROUPS: Shape =
     Shape::of::<m::DeleteGroupsRequest>("DeleteGroups", &[Field::texts("groups_names")]);
@@ -363,7 +445,10 @@ const ELECT_LEADERS_TOPIC: Shape = Shape::of::<m::elect_leaders_request::TopicPa
 
 pub(crate) const INCREMENTAL_ALTER_CONFIGS: Shape = Shape::of::<m::IncrementalAlterConfigsRequest>(
     "IncrementalAlterConfigs",
-    &[Field::array("resources", &INCREMENTAL_ALTER_CONFIGS_RESOURCE), Field::i8("validate_only")],
+    &[
+        Field::array("resources", &INCREMENTAL_ALTER_CONFIGS_RESOURCE),
+        Field::i8("validate_only"),
+    ],
 );
 const INCREMENTAL_ALTER_CONFIGS_RESOURCE: Shape =
     Shape::of::<m::incremental_alter_configs_request::AlterConfigsResource>(
@@ -374,33 +459,50 @@ const INCREMENTAL_ALTER_CONFIGS_RESOURCE: Shape =
             Field::array("configs", &INCREMENTAL_ALTERABLE_CONFIG),
         ],
     );
-const INCREMENTAL_ALTERABLE_CONFIG: Shape = Shape::of::<m::incremental_alter_configs_request::AlterableConfig>(
-    "IncrementalAlterableConfig",
-    &[Field::text("name"), Field::i8("config_operation"), Field::text("value").or_null()],
-);
+const INCREMENTAL_ALTERABLE_CONFIG: Shape =
+    Shape::of::<m::incremental_alter_configs_request::AlterableConfig>(
+        "IncrementalAlterableConfig",
+        &[
+            Field::text("name"),
+            Field::i8("config_operation"),
+            Field::text("value").or_null(),
+        ],
+    );
 
-pub(crate) const ALTER_PARTITION_REASSIGNMENTS: Shape = Shape::of::<m::AlterPartitionReassignmentsRequest>(
-    "AlterPartitionReassignments",
-    &[
-        Field::i32("timeout_ms"),
-        Field::i8("allow_replication_factor_change").since(1),
-        Field::array("topics", &REASSIGNABLE_TOPIC),
-    ],
-);
-const REASSIGNABLE_TOPIC: Shape = Shape::of::<m::alter_partition_reassignments_request::ReassignableTopic>(
-    "ReassignableTopic",
-    &[Field::text("name"), Field::array("partitions", &REASSIGNABLE_PARTITION)],
-);
+pub(crate) const ALTER_PARTITION_REASSIGNMENTS: Shape =
+    Shape::of::<m::AlterPartitionReassignmentsRequest>(
+        "AlterPartitionReassignments",
+        &[
+            Field::i32("timeout_ms"),
+            Field::i8("allow_replication_factor_change").since(1),
+            Field::array("topics", &REASSIGNABLE_TOPIC),
+        ],
+    );
+const REASSIGNABLE_TOPIC: Shape =
+    Shape::of::<m::alter_partition_reassignments_request::ReassignableTopic>(
+        "ReassignableTopic",
+        &[
+            Field::text("name"),
+            Field::array("partitions", &REASSIGNABLE_PARTITION),
+        ],
+    );
 const REASSIGNABLE_PARTITION: Shape =
     Shape::of::<m::alter_partition_reassignments_request::ReassignablePartition>(
         "ReassignablePartition",
-        &[Field::i32("partition_index"), Field::i32s("replicas").or_null()],
+        &[
+            Field::i32("partition_index"),
+            Field::i32s("replicas").or_null(),
+        ],
     );
 
-pub(crate) const LIST_PARTITION_REASSIGNMENTS: Shape = Shape::of::<m::ListPartitionReassignmentsRequest>(
-    "ListPartitionReassignments",
-    &[Field::i32("timeout_ms"), Field::array("topics", &LIST_PARTITION_REASSIGNMENTS_TOPICS).or_null()],
-);
+pub(crate) const LIST_PARTITION_REASSIGNMENTS: Shape =
+    Shape::of::<m::ListPartitionReassignmentsRequest>(
+        "ListPartitionReassignments",
+        &[
+            Field::i32("timeout_ms"),
+            Field::array("topics", &LIST_PARTITION_REASSIGNMENTS_TOPICS).or_null(),
+        ],
+    );
 const LIST_PARTITION_REASSIGNMENTS_TOPICS: Shape =
     Shape::of::<m::list_partition_reassignments_request::ListPartitionReassignmentsTopics>(
         "ListPartitionReassignmentsTopics",
@@ -409,54 +511,82 @@ const LIST_PARTITION_REASSIGNMENTS_TOPICS: Shape =
 
 pub(crate) const OFFSET_DELETE: Shape = Shape::of::<m::OffsetDeleteRequest>(
     "OffsetDelete",
-    &[Field::text("group_id"), Field::array("topics", &OFFSET_DELETE_TOPIC)],
+    &[
+        Field::text("group_id"),
+        Field::array("topics", &OFFSET_DELETE_TOPIC),
+    ],
 );
 const OFFSET_DELETE_TOPIC: Shape = Shape::of::<m::offset_delete_request::OffsetDeleteRequestTopic>(
     "OffsetDeleteTopic",
-    &[Field::text("name"), Field::array("partitions", &OFFSET_DELETE_PARTITION)],
+    &[
+        Field::text("name"),
+        Field::array("partitions", &OFFSET_DELETE_PARTITION),
+    ],
 );
-const OFFSET_DELETE_PARTITION: Shape = Shape::of::<m::offset_delete_request::OffsetDeleteRequestPartition>(
-    "OffsetDeletePartition",
-    &[Field::i32("partition_index")],
-);
+const OFFSET_DELETE_PARTITION: Shape = Shape::of::<
+    m::offset_delete_request::OffsetDeleteRequestPartition,
+>("OffsetDeletePartition", &[Field::i32("partition_index")]);
 
 pub(crate) const DESCRIBE_CLIENT_QUOTAS: Shape = Shape::of::<m::DescribeClientQuotasRequest>(
     "DescribeClientQuotas",
-    &[Field::array("components", &QUOTA_COMPONENT), Field::i8("strict")],
+    &[
+        Field::array("components", &QUOTA_COMPONENT),
+        Field::i8("strict"),
+    ],
 );
 const QUOTA_COMPONENT: Shape = Shape::of::<m::describe_client_quotas_request::ComponentData>(
     "ComponentData",
-    &[Field::text("entity_type"), Field::i8("match_type"), Field::text("match").or_null()],
+    &[
+        Field::text("entity_type"),
+        Field::i8("match_type"),
+        Field::text("match").or_null(),
+    ],
 );
 
 pub(crate) const ALTER_CLIENT_QUOTAS: Shape = Shape::of::<m::AlterClientQuotasRequest>(
     "AlterClientQuotas",
-    &[Field::array("entries", &QUOTA_ENTRY), Field::i8("validate_only")],
+    &[
+        Field::array("entries", &QUOTA_ENTRY),
+        Field::i8("validate_only"),
+    ],
 );
 const QUOTA_ENTRY: Shape = Shape::of::<m::alter_client_quotas_request::EntryData>(
     "EntryData",
-    &[Field::array("entity", &QUOTA_ENTITY), Field::array("ops", &QUOTA_OPERATION)],
+    &[
+        Field::array("entity", &QUOTA_ENTITY),
+        Field::array("ops", &QUOTA_OPERATION),
+    ],
 );
 const QUOTA_ENTITY: Shape = Shape::of::<m::alter_client_quotas_request::EntityData>(
     "EntityData",
-    &[Field::text("entity_type"), Field::text("entity_name").or_null()],
+    &[
+        Field::text("entity_type"),
+        Field::text("entity_name").or_null(),
+    ],
 );
 const QUOTA_OPERATION: Shape = Shape::of::<m::alter_client_quotas_request::OpData>(
     "OpData",
     &[Field::text("key"), Field::i64("value"), Field::i8("remove")],
 );
 
-pub(crate) const DESCRIBE_USER_SCRAM_CREDENTIALS: Shape = Shape::of::<m::DescribeUserScramCredentialsRequest>(
-    "DescribeUserScramCredentials",
-    &[Field::array("users", &USER_NAME).or_null()],
+pub(crate) const DESCRIBE_USER_SCRAM_CREDENTIALS: Shape =
+    Shape::of::<m::DescribeUserScramCredentialsRequest>(
+        "DescribeUserScramCredentials",
+        &[Field::array("users", &USER_NAME).or_null()],
+    );
+const USER_NAME: Shape = Shape::of::<m::describe_user_scram_credentials_request::UserName>(
+    "UserName",
+    &[Field::text("name")],
 );
-const USER_NAME: Shape =
-    Shape::of::<m::describe_user_scram_credentials_request::UserName>("UserName", &[Field::text("name")]);
 
-pub(crate) const ALTER_USER_SCRAM_CREDENTIALS: Shape = Shape::of::<m::AlterUserScramCredentialsRequest>(
-    "AlterUserScramCredentials",
-    &[Field::array("deletions", &CREDENTIAL_DELETION), Field::array("upsertions", &CREDENTIAL_UPSERTION)],
-);
+pub(crate) const ALTER_USER_SCRAM_CREDENTIALS: Shape =
+    Shape::of::<m::AlterUserScramCredentialsRequest>(
+        "AlterUserScramCredentials",
+        &[
+            Field::array("deletions", &CREDENTIAL_DELETION),
+            Field::array("upsertions", &CREDENTIAL_UPSERTION),
+        ],
+    );
 const CREDENTIAL_DELETION: Shape =
     Shape::of::<m::alter_user_scram_credentials_request::ScramCredentialDeletion>(
         "ScramCredentialDeletion",
@@ -474,14 +604,21 @@ const CREDENTIAL_UPSERTION: Shape =
         ],
     );
 
-pub(crate) const DESCRIBE_QUORUM: Shape =
-    Shape::of::<m::DescribeQuorumRequest>("DescribeQuorum", &[Field::array("topics", &QUORUM_TOPIC)]);
+pub(crate) const DESCRIBE_QUORUM: Shape = Shape::of::<m::DescribeQuorumRequest>(
+    "DescribeQuorum",
+    &[Field::array("topics", &QUORUM_TOPIC)],
+);
 const QUORUM_TOPIC: Shape = Shape::of::<m::describe_quorum_request::TopicData>(
     "TopicData",
-    &[Field::text("topic_name"), Field::array("partitions", &QUORUM_PARTITION)],
+    &[
+        Field::text("topic_name"),
+        Field::array("partitions", &QUORUM_PARTITION),
+    ],
 );
-const QUORUM_PARTITION: Shape =
-    Shape::of::<m::describe_quorum_request::PartitionData>("PartitionData", &[Field::i32("partition_index")]);
+const QUORUM_PARTITION: Shape = Shape::of::<m::describe_quorum_request::PartitionData>(
+    "PartitionData",
+    &[Field::i32("partition_index")],
+);
 
 pub(crate) const DESCRIBE_CLUSTER: Shape = Shape::of::<m::DescribeClusterRequest>(
     "DescribeCluster",
@@ -514,7 +651,10 @@ const TOPIC_PARTITIONS: Shape = Shape::of::<m::consumer_group_heartbeat_request:
 
 pub(crate) const CONSUMER_GROUP_DESCRIBE: Shape = Shape::of::<m::ConsumerGroupDescribeRequest>(
     "ConsumerGroupDescribe",
-    &[Field::texts("group_ids"), Field::i8("include_authorized_operations")],
+    &[
+        Field::texts("group_ids"),
+        Field::i8("include_authorized_operations"),
+    ],
 );
 
 pub(crate) const LIST_CONFIG_RESOURCES: Shape = Shape::of::<m::ListConfigResourcesRequest>(
@@ -530,9 +670,11 @@ pub(crate) const DESCRIBE_TOPIC_PARTITIONS: Shape = Shape::of::<m::DescribeTopic
         Field::optional("cursor", &DESCRIBE_TOPIC_PARTITIONS_CURSOR),
     ],
 );
-const DESCRIBE_TOPIC_PARTITIONS_TOPICS: Shape =
-    Shape::of::<m::describe_topic_partitions_request::TopicRequest>("TopicRequest", &[Field::text("name")]);
-const DESCRIBE_TOPIC_PARTITIONS_CURSOR: Shape = Shape::of::<m::describe_topic_partitions_request::Cursor>(
-    "Cursor",
-    &[Field::text("topic_name"), Field::i32("partition_index")],
-);
+const DESCRIBE_TOPIC_PARTITIONS_TOPICS: Shape = Shape::of::<
+    m::describe_topic_partitions_request::TopicRequest,
+>("TopicRequest", &[Field::text("name")]);
+const DESCRIBE_TOPIC_PARTITIONS_CURSOR: Shape =
+    Shape::of::<m::describe_topic_partitions_request::Cursor>(
+        "Cursor",
+        &[Field::text("topic_name"), Field::i32("partition_index")],
+    );

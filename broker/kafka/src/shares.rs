@@ -77,9 +77,14 @@ impl ShareRequest {
         }
         request.is_renewal = version >= RENEWAL_FROM && input.i8()? != 0;
         for_each_partition(input, |input, topic_id, index| {
-            let acknowledgements =
-                (0..input.count(BATCH_BYTES_MIN)?).map(|_| decode_batch(input)).collect::<Result<_, _>>()?;
-            request.partitions.push(SharePartition { topic_id, index, acknowledgements });
+            let acknowledgements = (0..input.count(BATCH_BYTES_MIN)?)
+                .map(|_| decode_batch(input))
+                .collect::<Result<_, _>>()?;
+            request.partitions.push(SharePartition {
+                topic_id,
+                index,
+                acknowledgements,
+            });
             input.skip_tags()
         })?;
         if api == Api::ShareFetch {
@@ -104,7 +109,10 @@ fn for_each_partition<'a>(
         let (topic_id, count) = (input.uuid()?, input.count(size_of::<i32>())?);
         total += count;
         if total > REQUEST_ELEMENTS_MAX {
-            return Err(WireError::TooMany { found: total as u64, max: REQUEST_ELEMENTS_MAX as u64 });
+            return Err(WireError::TooMany {
+                found: total as u64,
+                max: REQUEST_ELEMENTS_MAX as u64,
+            });
         }
         for _ in 0..count {
             let index = input.i32()?;
@@ -117,9 +125,15 @@ fn for_each_partition<'a>(
 
 fn decode_batch(input: &mut Input<'_>) -> Result<AcknowledgementBatch, WireError> {
     let (first_offset, last_offset) = (input.i64()?, input.i64()?);
-    let types = input.optional_bytes()?.ok_or(WireError::Size { found: -1 })?;
+    let types = input
+        .optional_bytes()?
+        .ok_or(WireError::Size { found: -1 })?;
     input.skip_tags()?;
-    Ok(AcknowledgementBatch { first_offset, last_offset, types })
+    Ok(AcknowledgementBatch {
+        first_offset,
+        last_offset,
+        types,
+    })
 }
 
 /// The first version with lock renewal.

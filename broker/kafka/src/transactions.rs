@@ -27,11 +27,13 @@ pub fn committed_offsets(
     request: &m::TxnOffsetCommitRequest,
     mut code: impl FnMut(&TopicName) -> i16,
 ) -> m::TxnOffsetCommitResponse {
-    use m::txn_offset_commit_response::{TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic};
+    use m::txn_offset_commit_response::{
+        TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+    };
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
-            let result =
-                TxnOffsetCommitResponsePartition::default().with_partition_index(partition.partition_index);
+            let result = TxnOffsetCommitResponsePartition::default()
+                .with_partition_index(partition.partition_index);
             result.with_error_code(code(&topic.name))
         });
         TxnOffsetCommitResponseTopic::default()
@@ -60,7 +62,9 @@ pub fn written_markers(
                 .with_name(topic.name.clone())
                 .with_partitions(partitions.collect())
         });
-        WritableTxnMarkerResult::default().with_producer_id(marker.producer_id).with_topics(topics.collect())
+        WritableTxnMarkerResult::default()
+            .with_producer_id(marker.producer_id)
+            .with_topics(topics.collect())
     });
     m::WriteTxnMarkersResponse::default().with_markers(markers.collect())
 }
@@ -71,8 +75,12 @@ pub fn described_producers(
     mut describe: impl FnMut() -> m::describe_producers_response::PartitionResponse,
 ) -> m::DescribeProducersResponse {
     let topics = request.topics.iter().map(|topic| {
-        let partitions = topic.partition_indexes.iter().map(|&index| describe().with_partition_index(index));
-        let result = m::describe_producers_response::TopicResponse::default().with_name(topic.name.clone());
+        let partitions = topic
+            .partition_indexes
+            .iter()
+            .map(|&index| describe().with_partition_index(index));
+        let result =
+            m::describe_producers_response::TopicResponse::default().with_name(topic.name.clone());
         result.with_partitions(partitions.collect())
     });
     m::DescribeProducersResponse::default().with_topics(topics.collect())

@@ -71,17 +71,31 @@ impl fmt::Display for WireError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Truncated { needed, available } => {
-                write!(formatter, "the message is truncated: {needed} bytes needed, {available} available")
+                write!(
+                    formatter,
+                    "the message is truncated: {needed} bytes needed, {available} available"
+                )
             }
             Self::Size { found: -1 } => write!(formatter, "a field that is not nullable is null"),
             Self::Size { found } => write!(formatter, "a length has the invalid value {found}"),
             Self::TooMany { found, max } => {
-                write!(formatter, "a size or item count of {found} exceeds the limit of {max}")
+                write!(
+                    formatter,
+                    "a size or item count of {found} exceeds the limit of {max}"
+                )
             }
-            Self::Varint => write!(formatter, "a variable-length integer does not fit in 32 bits"),
+            Self::Varint => write!(
+                formatter,
+                "a variable-length integer does not fit in 32 bits"
+            ),
             Self::Text => write!(formatter, "a string is not valid UTF-8"),
-            Self::Value { found } => write!(formatter, "the isolation level is {found}, but must be 0 or 1"),
-            Self::Trailing { bytes } => write!(formatter, "{bytes} unexpected bytes follow the message"),
+            Self::Value { found } => write!(
+                formatter,
+                "the isolation level is {found}, but must be 0 or 1"
+            ),
+            Self::Trailing { bytes } => {
+                write!(formatter, "{bytes} unexpected bytes follow the message")
+            }
         }
     }
 }
@@ -102,7 +116,13 @@ pub(crate) struct Input<'a> {
 impl<'a> Input<'a> {
     /// Creates a reader that accepts at most `elements_max` array elements in total.
     pub(crate) fn new(whole: &'a Bytes, encoding: Encoding, elements_max: usize) -> Self {
-        Self { whole, reader: Reader::new(whole), encoding, elements_left: elements_max, elements_max }
+        Self {
+            whole,
+            reader: Reader::new(whole),
+            encoding,
+            elements_left: elements_max,
+            elements_max,
+        }
     }
 
     /// Switches the encoding, which may differ between a header and its body.
@@ -136,20 +156,30 @@ impl<'a> Input<'a> {
     }
 
     pub(crate) fn optional_text(&mut self) -> Result<Option<StrBytes>, WireError> {
-        let Some(size) = text_size(&mut self.reader, self.encoding)? else { return Ok(None) };
+        let Some(size) = text_size(&mut self.reader, self.encoding)? else {
+            return Ok(None);
+        };
         let bytes = self.reader.bytes(size)?;
-        StrBytes::from_utf8(self.whole.slice_ref(bytes)).map(Some).map_err(|_| WireError::Text)
+        StrBytes::from_utf8(self.whole.slice_ref(bytes))
+            .map(Some)
+            .map_err(|_| WireError::Text)
     }
 
     pub(crate) fn optional_bytes(&mut self) -> Result<Option<Bytes>, WireError> {
-        let Some(size) = long_size(&mut self.reader, self.encoding)? else { return Ok(None) };
+        let Some(size) = long_size(&mut self.reader, self.encoding)? else {
+            return Ok(None);
+        };
         let bytes = self.reader.bytes(size)?;
         Ok(Some(self.whole.slice_ref(bytes)))
     }
 
     /// Reads a topic's name or, in version `ids_from` and later, its id. Returns both, with an empty name or a nil id
     /// for the one that was not read.
-    pub(crate) fn topic(&mut self, version: i16, ids_from: i16) -> Result<(StrBytes, Uuid), WireError> {
+    pub(crate) fn topic(
+        &mut self,
+        version: i16,
+        ids_from: i16,
+    ) -> Result<(StrBytes, Uuid), WireError> {
         if version >= ids_from {
             Ok((StrBytes::new(), self.uuid()?))
         } else {
@@ -164,18 +194,27 @@ impl<'a> Input<'a> {
 
     /// Reads an array's length, and checks it against the element limit and the remaining bytes.
     pub(crate) fn count(&mut self, element_bytes_min: usize) -> Result<usize, WireError> {
-        self.optional_count(element_bytes_min)?.ok_or(WireError::Size { found: -1 })
+        self.optional_count(element_bytes_min)?
+            .ok_or(WireError::Size { found: -1 })
     }
 
     /// Reads the length of a nullable array, like [`Input::count`].
-    pub(crate) fn optional_count(&mut self, element_bytes_min: usize) -> Result<Option<usize>, WireError> {
-        let Some(count) = long_size(&mut self.reader, self.encoding)? else { return Ok(None) };
+    pub(crate) fn optional_count(
+        &mut self,
+        element_bytes_min: usize,
+    ) -> Result<Option<usize>, WireError> {
+        let Some(count) = long_size(&mut self.reader, self.encoding)? else {
+            return Ok(None);
+        };
         check_count(count, element_bytes_min, self.reader.remaining())?;
         match self.elements_left.checked_sub(count) {
             Some(left) => self.elements_left = left,
             None => {
                 let found = self.elements_max - self.elements_left + count;
-                return Err(WireError::TooMany { found: found as u64, max: self.elements_max as u64 });
+                return Err(WireError::TooMany {
+                    found: found as u64,
+                    max: self.elements_max as u64,
+                });
             }
         }
         Ok(Some(count))
@@ -201,10 +240,17 @@ impl<'a> Input<'a> {
 }
 
 /// Checks that `count` elements of at least `element_bytes_min` bytes fit in `available` bytes.
-pub(crate) fn check_count(count: usize, element_bytes_min: usize, available: usize) -> Result<(), WireError> {
+pub(crate) fn check_count(
+    count: usize,
+    element_bytes_min: usize,
+    available: usize,
+) -> Result<(), WireError> {
     let needed = count.saturating_mul(element_bytes_min);
     if needed > available {
-        return Err(WireError::Truncated { needed: needed as u64, available: available as u64 });
+        return Err(WireError::Truncated {
+            needed: needed as u64,
+            available: available as u64,
+        });
     }
     Ok(())
 }
@@ -228,21 +274,28 @@ pub(crate) fn varint(reader: &mut Reader<'_>) -> Result<u32, WireError> {
 }
 
 /// Reads the size of a string. Returns `None` for null.
-pub(crate) fn text_size(reader: &mut Reader<'_>, encoding: Encoding) -> Result<Option<usize>, WireError> {
+pub(crate) fn text_size(
+    reader: &mut Reader<'_>,
+    encoding: Encoding,
+) -> Result<Option<usize>, WireError> {
     let size = match encoding {
         Encoding::Fixed => signed_size(i16::from_be_bytes(reader.array()?).into())?,
         Encoding::Flexible => compact_size(reader)?,
     };
     match size {
-        Some(found) if found > TEXT_BYTES_MAX => {
-            Err(WireError::TooMany { found: found as u64, max: TEXT_BYTES_MAX as u64 })
-        }
+        Some(found) if found > TEXT_BYTES_MAX => Err(WireError::TooMany {
+            found: found as u64,
+            max: TEXT_BYTES_MAX as u64,
+        }),
         size => Ok(size),
     }
 }
 
 /// Reads the size of a byte field or an array. Returns `None` for null.
-pub(crate) fn long_size(reader: &mut Reader<'_>, encoding: Encoding) -> Result<Option<usize>, WireError> {
+pub(crate) fn long_size(
+    reader: &mut Reader<'_>,
+    encoding: Encoding,
+) -> Result<Option<usize>, WireError> {
     match encoding {
         Encoding::Fixed => signed_size(i32::from_be_bytes(reader.array()?).into()),
         Encoding::Flexible => compact_size(reader),
@@ -253,7 +306,10 @@ pub(crate) fn long_size(reader: &mut Reader<'_>, encoding: Encoding) -> Result<O
 pub(crate) fn skip_tags(reader: &mut Reader<'_>) -> Result<usize, WireError> {
     let count = varint(reader)? as usize;
     if count > REQUEST_TAGS_MAX {
-        return Err(WireError::TooMany { found: count as u64, max: REQUEST_TAGS_MAX as u64 });
+        return Err(WireError::TooMany {
+            found: count as u64,
+            max: REQUEST_TAGS_MAX as u64,
+        });
     }
     check_count(count, TAG_BYTES_MIN, reader.remaining())?;
     for _ in 0..count {
@@ -267,7 +323,9 @@ pub(crate) fn skip_tags(reader: &mut Reader<'_>) -> Result<usize, WireError> {
 fn signed_size(found: i64) -> Result<Option<usize>, WireError> {
     match found {
         -1 => Ok(None),
-        _ => usize::try_from(found).map(Some).map_err(|_| WireError::Size { found }),
+        _ => usize::try_from(found)
+            .map(Some)
+            .map_err(|_| WireError::Size { found }),
     }
 }
 

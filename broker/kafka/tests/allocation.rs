@@ -48,7 +48,9 @@ fn body(api: Api, version: i16, rng: &mut Random) -> Bytes {
 }
 
 fn every_version() -> impl Iterator<Item = (Api, i16)> {
-    Api::all().flat_map(|api| (api.first_version()..=api.last_version()).map(move |version| (api, version)))
+    Api::all().flat_map(|api| {
+        (api.first_version()..=api.last_version()).map(move |version| (api, version))
+    })
 }
 
 /// Runs all checks in one test, so that no other thread allocates concurrently.
@@ -67,8 +69,13 @@ fn decoding_allocates_in_proportion_to_the_request_size() {
                     Ok(_) => DECODED_FACTOR_MAX * body.len(),
                     Err(_) => 0,
                 };
-                let promised = DECODED_FACTOR_MAX * body.len() + REQUEST_TAGS_MAX * TAG_DECODED_BYTES;
-                assert!(bound <= promised, "seed {seed}: {api} {version}: {bound} for {} bytes", body.len());
+                let promised =
+                    DECODED_FACTOR_MAX * body.len() + REQUEST_TAGS_MAX * TAG_DECODED_BYTES;
+                assert!(
+                    bound <= promised,
+                    "seed {seed}: {api} {version}: {bound} for {} bytes",
+                    body.len()
+                );
                 let (peak, is_decoded) = peak(&frame(api, version, &body));
                 assert!(
                     peak <= bound + SLACK_BYTES,
@@ -90,12 +97,18 @@ fn check_huge_counts() {
     for (api, version) in every_version() {
         let whole = body(api, version, &mut rng);
         for at in 0..=whole.len() {
-            for count in [&[0x7f, 0xff, 0xff, 0xff][..], &[0x00, 0xff, 0xff, 0xff], &[0xff, 0xff, 0xff, 0x7f]]
-            {
+            for count in [
+                &[0x7f, 0xff, 0xff, 0xff][..],
+                &[0x00, 0xff, 0xff, 0xff],
+                &[0xff, 0xff, 0xff, 0x7f],
+            ] {
                 let body = Bytes::from([&whole[..at], count, &[0; 8]].concat());
                 let bound = DECODED_FACTOR_MAX * body.len() + REQUEST_TAGS_MAX * TAG_DECODED_BYTES;
                 let (peak, _) = peak(&frame(api, version, &body));
-                assert!(peak <= bound + SLACK_BYTES, "{api} {version} at {at}: {peak} bytes");
+                assert!(
+                    peak <= bound + SLACK_BYTES,
+                    "{api} {version} at {at}: {peak} bytes"
+                );
             }
         }
     }
@@ -107,7 +120,10 @@ fn check_random_frames() {
         let mut rng = Random(seed);
         let noise = Bytes::from(rng.blob());
         let (peak, _) = peak(&noise);
-        assert!(peak <= DECODED_FACTOR_MAX * noise.len() + SLACK_BYTES, "seed {seed}: {peak} bytes");
+        assert!(
+            peak <= DECODED_FACTOR_MAX * noise.len() + SLACK_BYTES,
+            "seed {seed}: {peak} bytes"
+        );
     }
 }
 
@@ -116,7 +132,12 @@ fn check_densest_requests() {
     let elements: u32 = 130_000;
     // A three-byte varint of the count plus one.
     let count = elements + 1;
-    let [one, two, three, _] = [count & 0x7f | 0x80, count >> 7 & 0x7f | 0x80, count >> 14, 0];
+    let [one, two, three, _] = [
+        count & 0x7f | 0x80,
+        count >> 7 & 0x7f | 0x80,
+        count >> 14,
+        0,
+    ];
     let count = [one, two, three].map(|byte| u8::try_from(byte).expect("a byte"));
     let dense: [(Api, i16, &[u8], &[u8]); 3] = [
         (Api::LeaveGroup, 4, &[1], &[1, 0, 0]),
@@ -127,10 +148,18 @@ fn check_densest_requests() {
         let mut body = BytesMut::from(before);
         body.put_slice(&count);
         (0..elements).for_each(|_| body.put_slice(element));
-        body.put_slice(if api == Api::ConsumerGroupDescribe { &[0, 0] } else { &[0] });
+        body.put_slice(if api == Api::ConsumerGroupDescribe {
+            &[0, 0]
+        } else {
+            &[0]
+        });
         let body = body.freeze();
         let (peak, is_decoded) = peak(&frame(api, version, &body));
         assert!(is_decoded, "{api}");
-        assert!(peak <= DECODED_FACTOR_MAX * body.len() + SLACK_BYTES, "{api}: {peak} for {}", body.len());
+        assert!(
+            peak <= DECODED_FACTOR_MAX * body.len() + SLACK_BYTES,
+            "{api}: {peak} for {}",
+            body.len()
+        );
     }
 }

@@ -37,7 +37,11 @@ pub struct Incoming {
 impl Incoming {
     /// Wraps a listener. Its connections count against the connection limit `places`, which other listeners may share.
     #[must_use]
-    pub fn new(listener: TcpListener, places: Arc<ConnectionSlots>, policy: ListenerSecurity) -> Self {
+    pub fn new(
+        listener: TcpListener,
+        places: Arc<ConnectionSlots>,
+        policy: ListenerSecurity,
+    ) -> Self {
         let starts_pending = starts_unauthenticated(policy);
         Self {
             listener,
@@ -53,16 +57,26 @@ impl Incoming {
     /// Closes connections that do not start with the HTTP/2 preface, and logs which protocol they spoke.
     #[must_use]
     pub fn for_grpc_only(self, signposts: Arc<ListenerHints>) -> Self {
-        Self { grpc_only: Some(signposts), ..self }
+        Self {
+            grpc_only: Some(signposts),
+            ..self
+        }
     }
 
     /// Counts a connection against the connection limit. A connection over the limit is closed at once, so that the
     /// client notices instead of waiting. A later connection may still be accepted by evicting an idle one.
     fn admit(&mut self, stream: TcpStream) -> Option<Connection> {
-        let place = if self.starts_pending { self.slots.take_pending() } else { self.slots.take() };
+        let place = if self.starts_pending {
+            self.slots.take_pending()
+        } else {
+            self.slots.take()
+        };
         let Some(place) = place else {
             if self.refused.is_multiple_of(LOG_EVERY) {
-                let from = stream.peer_addr().map(|address| address.to_string()).unwrap_or_default();
+                let from = stream
+                    .peer_addr()
+                    .map(|address| address.to_string())
+                    .unwrap_or_default();
                 tracing::warn!(
                     from,
                     refused = self.refused + 1,
@@ -79,8 +93,16 @@ impl Incoming {
             tracing::debug!(%error, "TCP_NODELAY could not be set, so this connection may be slower. No \
                 action is needed.");
         }
-        let preface = self.grpc_only.clone().map(|signposts| Preface { hints: signposts, seen: 0 });
-        Some(Connection { stream, slot: place, preface, probation: None })
+        let preface = self.grpc_only.clone().map(|signposts| Preface {
+            hints: signposts,
+            seen: 0,
+        });
+        Some(Connection {
+            stream,
+            slot: place,
+            preface,
+            probation: None,
+        })
     }
 }
 
@@ -154,11 +176,17 @@ impl Preface {
     /// Checks newly arrived bytes. Returns true once the preface is complete.
     fn check(&mut self, arrived: &[u8], stream: &TcpStream) -> io::Result<bool> {
         let rest = &HTTP2_PREFACE[self.seen..];
-        let (expected, found) =
-            (&rest[..rest.len().min(arrived.len())], &arrived[..rest.len().min(arrived.len())]);
+        let (expected, found) = (
+            &rest[..rest.len().min(arrived.len())],
+            &arrived[..rest.len().min(arrived.len())],
+        );
         if expected != found {
             // No other known protocol starts like the preface, so only the first bytes can identify the client.
-            let caller = if self.seen == 0 { ClientProtocol::of(arrived) } else { ClientProtocol::Unknown };
+            let caller = if self.seen == 0 {
+                ClientProtocol::of(arrived)
+            } else {
+                ClientProtocol::Unknown
+            };
             let why = self.hints.at_grpc(caller);
             self.hints.warn_at_grpc(stream.peer_addr().ok(), &why);
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
@@ -207,7 +235,10 @@ impl Connection {
         if has_slot {
             polled
         } else {
-            Poll::Ready(Err(io::Error::new(io::ErrorKind::QuotaExceeded, "too many connections")))
+            Poll::Ready(Err(io::Error::new(
+                io::ErrorKind::QuotaExceeded,
+                "too many connections",
+            )))
         }
     }
 
@@ -243,7 +274,12 @@ impl AsyncRead for Connection {
             Poll::Pending => return Poll::Pending,
         }
         self.slot.mark_active();
-        let Connection { stream, preface, probation, .. } = &mut *self;
+        let Connection {
+            stream,
+            preface,
+            probation,
+            ..
+        } = &mut *self;
         if let Some(Probation { bytes_left, .. }) = probation {
             *bytes_left = bytes_left.saturating_sub(into.filled().len() - before);
         }
@@ -303,7 +339,8 @@ mod tests {
     async fn connection_over_the_limit_is_closed_and_a_freed_slot_is_reused() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let mut incoming = Incoming::new(listener, Arc::new(ConnectionSlots::new(1)), <_>::default());
+        let mut incoming =
+            Incoming::new(listener, Arc::new(ConnectionSlots::new(1)), <_>::default());
         let _first = TcpStream::connect(address).await.unwrap();
         let taken = incoming.next().await.unwrap().unwrap();
         let mut second = TcpStream::connect(address).await.unwrap();

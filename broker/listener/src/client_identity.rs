@@ -56,7 +56,9 @@ impl ClientIdentity {
     /// Records the user that a client certificate maps to. Rejects the connection if that is not a valid user.
     pub(crate) fn certify(&mut self, user: Option<String>) {
         match user.filter(|user| !user.is_empty() && !user.contains(char::is_control)) {
-            Some(user) => (self.client.principal, self.is_certified) = (format!("User:{user}").into(), true),
+            Some(user) => {
+                (self.client.principal, self.is_certified) = (format!("User:{user}").into(), true)
+            }
             None => {
                 self.refusal = Some(
                     "no user name can be derived from the client certificate's \
@@ -103,8 +105,14 @@ impl ClientIdentity {
     pub fn as_broker(&self) -> RequestContext {
         let stranger = RequestContext::anonymous(BROKERS.into(), self.client.address);
         match self.peer {
-            PeerProof::Node(node) => RequestContext { principal: format!("Node:{node}").into(), ..stranger },
-            PeerProof::AnyNode => RequestContext { principal: "Node:any".into(), ..stranger },
+            PeerProof::Node(node) => RequestContext {
+                principal: format!("Node:{node}").into(),
+                ..stranger
+            },
+            PeerProof::AnyNode => RequestContext {
+                principal: "Node:any".into(),
+                ..stranger
+            },
             PeerProof::NotNeeded | PeerProof::Missing => stranger,
         }
     }
@@ -117,11 +125,17 @@ impl ClientIdentity {
         right: RequiredPermission,
         header: Option<&[u8]>,
     ) -> Result<(), LoginError> {
-        let (header, is_of_brokers) = (header.filter(|_| self.policy.sasl), &*request.listener == BROKERS);
-        let lacks_login = header.is_none() && self.needs_login() && right != RequiredPermission::Public;
+        let (header, is_of_brokers) = (
+            header.filter(|_| self.policy.sasl),
+            &*request.listener == BROKERS,
+        );
+        let lacks_login =
+            header.is_none() && self.needs_login() && right != RequiredPermission::Public;
         let refusal = match is_of_brokers {
             true => (self.peer == PeerProof::Missing).then_some(PeerProof::MISSING),
-            false => self.refusal.or(lacks_login.then_some("this listener needs a login")),
+            false => self
+                .refusal
+                .or(lacks_login.then_some("this listener needs a login")),
         };
         if let Some(why) = refusal {
             broker.admission.reject_unauthenticated(request, why);
@@ -132,7 +146,8 @@ impl ClientIdentity {
         } else if let Some(header) = header {
             let login = self.log_in(broker, request, header).await?;
             (request.principal, request.expires) = (login.principal, login.expires);
-        } else if broker.security.config.acls != AclMode::Off && right != RequiredPermission::Public {
+        } else if broker.security.config.acls != AclMode::Off && right != RequiredPermission::Public
+        {
             // Wait, so that the request is not checked against ACLs that changed while this broker was down.
             broker.view.current().await;
         }
@@ -155,12 +170,19 @@ impl ClientIdentity {
             // Any other header clears the cached one. Otherwise, comparing with it would bypass the delay between
             // password guesses.
             let mut last = self.last.lock();
-            last.take_if(|(known, login)| !known.is(header) || !broker.admission.is_login_valid(login));
+            last.take_if(|(known, login)| {
+                !known.is(header) || !broker.admission.is_login_valid(login)
+            });
             if let Some((_, login)) = &*last {
                 return Ok(login.clone());
             }
         }
-        let login = Box::pin(broker.admission.log_in(request, Evidence::of_header(header))).await?;
+        let login = Box::pin(
+            broker
+                .admission
+                .log_in(request, Evidence::of_header(header)),
+        )
+        .await?;
         *self.last.lock() = Some((Secret::new(String::from_utf8_lossy(header)), login.clone()));
         self.trusted.cancel();
         Ok(login)

@@ -5,7 +5,9 @@ use super::acceptor::Connection;
 use super::client_identity::ClientIdentity;
 use super::read_ahead::ReadAhead;
 use crate::limits::UNPROVEN_BYTES_MAX;
-use raftline_config::security::{CertifiedPeer, ClientCertificate, ListenerSecurity, PeerProtocol, TlsMode};
+use raftline_config::security::{
+    CertifiedPeer, ClientCertificate, ListenerSecurity, PeerProtocol, TlsMode,
+};
 use raftline_peer::{FIRST_BYTE, PeerProof};
 use raftline_security::certificate::Holder;
 use raftline_security::rustls::server::Acceptor;
@@ -53,13 +55,24 @@ pub(crate) struct Probation {
 impl Probation {
     /// Returns `Ready` when more may be read from an unauthenticated connection, and an error at its login deadline.
     /// Sets `probation` to `None` once the client has authenticated.
-    pub(crate) fn poll(probation: &mut Option<Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Some(Self { trusted, bytes_left, .. }) = probation else { return Poll::Ready(Ok(())) };
+    pub(crate) fn poll(
+        probation: &mut Option<Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        let Some(Self {
+            trusted,
+            bytes_left,
+            ..
+        }) = probation
+        else {
+            return Poll::Ready(Ok(()));
+        };
         match trusted.as_mut().poll(context) {
             Poll::Pending if *bytes_left > 0 => {}
             trusted => {
-                ready!(trusted)
-                    .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the client's login timed out"))?;
+                ready!(trusted).map_err(|_| {
+                    io::Error::new(io::ErrorKind::TimedOut, "the client's login timed out")
+                })?;
                 *probation = None;
             }
         }
@@ -75,7 +88,10 @@ pub async fn secure(
     policy: ListenerSecurity,
     mut connection: Connection,
 ) -> Option<SecuredConnection> {
-    ConnectionSetup::begin(broker, listener, policy, &mut connection).await?.finish(connection).await
+    ConnectionSetup::begin(broker, listener, policy, &mut connection)
+        .await?
+        .finish(connection)
+        .await
 }
 
 /// The setup of a new connection in two steps: first the connection limits, then the TLS handshake. Unlike [`secure`],
@@ -94,9 +110,17 @@ impl<'a> ConnectionSetup<'a> {
         policy: ListenerSecurity,
         connection: &mut Connection,
     ) -> Option<Self> {
-        let visitor = ClientIdentity::new(RequestContext::anonymous(listener, connection.peer()), policy);
-        let mut reception = Self { broker, identity: visitor, permit: None };
-        let is_counted_late = reception.has_peers() && broker.security.config.connections != <_>::default();
+        let visitor = ClientIdentity::new(
+            RequestContext::anonymous(listener, connection.peer()),
+            policy,
+        );
+        let mut reception = Self {
+            broker,
+            identity: visitor,
+            permit: None,
+        };
+        let is_counted_late =
+            reception.has_peers() && broker.security.config.connections != <_>::default();
         if starts_unauthenticated(policy) || is_counted_late {
             reception.put_on_probation(connection).ok()?;
         }
@@ -109,20 +133,36 @@ impl<'a> ConnectionSetup<'a> {
 
     pub async fn finish(mut self, connection: Connection) -> Option<SecuredConnection> {
         let broker = self.broker;
-        let opened = broker.stop.run_until_cancelled(Box::pin(self.open(connection))).await?;
+        let opened = broker
+            .stop
+            .run_until_cancelled(Box::pin(self.open(connection)))
+            .await?;
         if let Err(error) = &opened
             && error.kind() == io::ErrorKind::InvalidData
         {
-            broker.admission.reject_unauthenticated(&self.identity.client, &format!("TLS: {error}"));
+            broker
+                .admission
+                .reject_unauthenticated(&self.identity.client, &format!("TLS: {error}"));
         }
         let stream = opened.ok()?;
         self.identity.decide_trust(&broker.security.config);
-        let is_grpc = speaks_grpc(&self.identity.client.listener) && self.identity.peer_protocol.is_none();
+        let is_grpc =
+            speaks_grpc(&self.identity.client.listener) && self.identity.peer_protocol.is_none();
         let read_ahead = is_grpc.then(|| ReadAhead::new(Arc::clone(&broker.budgets.read_ahead)));
         let identity = Arc::new(self.identity);
-        let list = || broker.admission.list_client(&identity.client, identity.has_tls, &identity.activity);
+        let list = || {
+            broker
+                .admission
+                .list_client(&identity.client, identity.has_tls, &identity.activity)
+        };
         let _listing = identity.peer_protocol.is_none().then(list);
-        Some(SecuredConnection { identity, stream, permit: self.permit, read_ahead, _listing })
+        Some(SecuredConnection {
+            identity,
+            stream,
+            permit: self.permit,
+            read_ahead,
+            _listing,
+        })
     }
 
     fn has_peers(&self) -> bool {
@@ -131,12 +171,15 @@ impl<'a> ConnectionSetup<'a> {
 
     async fn open(&mut self, mut connection: Connection) -> io::Result<Box<dyn Duplex>> {
         let (policy, has_peers) = (self.identity.policy, self.has_peers());
-        let may_be_tls =
-            policy.tls != TlsMode::Off || (has_peers && self.broker.security.certificates.is_some());
+        let may_be_tls = policy.tls != TlsMode::Off
+            || (has_peers && self.broker.security.certificates.is_some());
         if may_be_tls && connection.begins_with(TLS_HANDSHAKE).await? {
             self.put_on_probation(&mut connection)?;
-            return timeout(self.broker.security.config.login_timeout, self.tls_handshake(connection))
-                .await?;
+            return timeout(
+                self.broker.security.config.login_timeout,
+                self.tls_handshake(connection),
+            )
+            .await?;
         }
         if has_peers && connection.begins_with(FIRST_BYTE).await? {
             self.identity.peer_protocol = Some(PeerProtocol::Frames);
@@ -193,8 +236,14 @@ impl<'a> ConnectionSetup<'a> {
             )
         })?;
         let begun = LazyConfigAcceptor::new(Acceptor::default(), read_ahead(connection)).await?;
-        let (policy, listener) = (self.identity.policy, Arc::clone(&self.identity.client.listener));
-        let named = begun.client_hello().alpn().and_then(|mut names| names.find_map(PeerProtocol::named));
+        let (policy, listener) = (
+            self.identity.policy,
+            Arc::clone(&self.identity.client.listener),
+        );
+        let named = begun
+            .client_hello()
+            .alpn()
+            .and_then(|mut names| names.find_map(PeerProtocol::named));
         self.identity.peer_protocol = named.filter(|_| self.has_peers());
         let config = match self.identity.peer_protocol {
             Some(protocol) => certificates.for_peer(protocol).ok_or_else(|| {
@@ -235,16 +284,19 @@ impl<'a> ConnectionSetup<'a> {
     fn adopt_certificate(&mut self, holder: &Holder) {
         if self.identity.peer_protocol.is_some() {
             let name = self.broker.security.config.peer_name.as_ref();
-            self.identity.peer = match CertifiedPeer::of(holder, &self.broker.identity.cluster_name(), name) {
-                Some(CertifiedPeer::Node(node)) => PeerProof::Node(node),
-                Some(CertifiedPeer::AnyNode) => PeerProof::AnyNode,
-                None => PeerProof::Missing,
-            };
+            self.identity.peer =
+                match CertifiedPeer::of(holder, &self.broker.identity.cluster_name(), name) {
+                    Some(CertifiedPeer::Node(node)) => PeerProof::Node(node),
+                    Some(CertifiedPeer::AnyNode) => PeerProof::AnyNode,
+                    None => PeerProof::Missing,
+                };
             return;
         }
         let rules = self.broker.security.config.principal_rules.as_ref();
-        self.identity
-            .certify(rules.map_or_else(|| Some(holder.subject.clone()), |rules| rules.user(&holder.subject)));
+        self.identity.certify(rules.map_or_else(
+            || Some(holder.subject.clone()),
+            |rules| rules.user(&holder.subject),
+        ));
     }
 }
 
@@ -262,7 +314,9 @@ fn client_certificate_policy(policy: ListenerSecurity, listener: &str) -> Client
         TlsMode::Mutual if !policy.is_optional => ClientCertificate::Required,
         TlsMode::Mutual => ClientCertificate::Asked,
         // A broker has only one listener for each API but Kafka's, so these accept a certificate instead of a login.
-        _ if policy.sasl && [GRPC, HTTP, ETCD, REDIS].contains(&listener) => ClientCertificate::Asked,
+        _ if policy.sasl && [GRPC, HTTP, ETCD, REDIS].contains(&listener) => {
+            ClientCertificate::Asked
+        }
         _ => ClientCertificate::NotAsked,
     }
 }
@@ -271,7 +325,10 @@ impl Connected for SecuredConnection {
     type ConnectInfo = ConnectionInfo;
 
     fn connect_info(&self) -> ConnectionInfo {
-        ConnectionInfo { identity: Arc::clone(&self.identity), read_ahead: self.read_ahead.clone() }
+        ConnectionInfo {
+            identity: Arc::clone(&self.identity),
+            read_ahead: self.read_ahead.clone(),
+        }
     }
 }
 
@@ -281,7 +338,13 @@ impl AsyncRead for SecuredConnection {
         context: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { identity: visitor, stream, permit, read_ahead, .. } = &mut *self;
+        let Self {
+            identity: visitor,
+            stream,
+            permit,
+            read_ahead,
+            ..
+        } = &mut *self;
         if let Some(permit) = permit
             && permit.is_deferred()
             && visitor.trusted.is_cancelled()
@@ -293,7 +356,9 @@ impl AsyncRead for SecuredConnection {
         }
         let before = into.filled().len();
         let read = ready!(Pin::new(stream).poll_read(context, into));
-        visitor.activity.count_received(into.filled().len() - before);
+        visitor
+            .activity
+            .count_received(into.filled().len() - before);
         if let Some(read_ahead) = read_ahead {
             read_ahead.received(into.filled().len() - before);
         }

@@ -61,11 +61,27 @@ impl ClientProtocol {
 impl ListenerHints {
     /// Records the addresses of a broker's listeners.
     #[must_use]
-    pub fn new(clock: Clock, grpc: String, kafka: &[(String, String)], http: Option<String>) -> Self {
-        let kafka: Vec<String> = kafka.iter().map(|(name, address)| format!("{address} ({name})")).collect();
+    pub fn new(
+        clock: Clock,
+        grpc: String,
+        kafka: &[(String, String)],
+        http: Option<String>,
+    ) -> Self {
+        let kafka: Vec<String> = kafka
+            .iter()
+            .map(|(name, address)| format!("{address} ({name})"))
+            .collect();
         let lines = || LogLimit::once_in(limits::PROTOCOL_MISMATCH_LOG_INTERVAL);
         let kafka = kafka.join(", ");
-        Self { clock, grpc, kafka, http, grpc_lines: lines(), kafka_lines: lines(), http_lines: lines() }
+        Self {
+            clock,
+            grpc,
+            kafka,
+            http,
+            grpc_lines: lines(),
+            kafka_lines: lines(),
+            http_lines: lines(),
+        }
     }
 
     /// Explains why `caller` cannot use the gRPC port.
@@ -77,7 +93,9 @@ impl ListenerHints {
                 "a Kafka client connected to the gRPC port {grpc}, but there is no Kafka listener: start the broker with --kafka"
             ),
             ClientProtocol::Kafka => {
-                format!("a Kafka client connected to the gRPC port {grpc}: use the Kafka port {kafka}")
+                format!(
+                    "a Kafka client connected to the gRPC port {grpc}: use the Kafka port {kafka}"
+                )
             }
             ClientProtocol::Tls => {
                 format!(
@@ -105,9 +123,9 @@ impl ListenerHints {
     pub fn at_kafka(&self, caller: ClientProtocol) -> Option<String> {
         let Self { grpc, kafka, .. } = self;
         match caller {
-            ClientProtocol::Grpc => {
-                Some(format!("{PROTOCOL_MISMATCH_PREFIX} {kafka}: use the gRPC port {grpc}"))
-            }
+            ClientProtocol::Grpc => Some(format!(
+                "{PROTOCOL_MISMATCH_PREFIX} {kafka}: use the gRPC port {grpc}"
+            )),
             ClientProtocol::Tls => Some(format!(
                 "a client requested TLS at Kafka's port {kafka}, which has no TLS: set the client's \
                  security.protocol to PLAINTEXT, or prefix the --kafka address with tls://"
@@ -128,14 +146,16 @@ impl ListenerHints {
         match caller {
             ClientProtocol::Grpc => {
                 // The Rust client recognises this text by its beginning.
-                Some(format!("a gRPC client connected to the HTTP port {http}: use the gRPC port {grpc}"))
+                Some(format!(
+                    "a gRPC client connected to the HTTP port {http}: use the gRPC port {grpc}"
+                ))
             }
             ClientProtocol::Kafka if kafka.is_empty() => Some(format!(
                 "a Kafka client connected to the HTTP port {http}, but there is no Kafka listener: start the broker with --kafka"
             )),
-            ClientProtocol::Kafka => {
-                Some(format!("a Kafka client connected to the HTTP port {http}: use the Kafka port {kafka}"))
-            }
+            ClientProtocol::Kafka => Some(format!(
+                "a Kafka client connected to the HTTP port {http}: use the Kafka port {kafka}"
+            )),
             ClientProtocol::Tls => Some(format!(
                 "a client requested TLS at the HTTP port {http}, which has no TLS: use an http:// URL, or \
                  prefix the --http address with tls://"
@@ -161,7 +181,10 @@ impl ListenerHints {
     /// Logs a rate-limited warning about a client at a Kafka port.
     pub fn warn_at_kafka(&self, from: Option<SocketAddr>, why: &str) {
         // Clients match on the prefix, so it is reworded only for the log.
-        let why = why.replace(PROTOCOL_MISMATCH_PREFIX, "a gRPC client connected to the Kafka port");
+        let why = why.replace(
+            PROTOCOL_MISMATCH_PREFIX,
+            "a gRPC client connected to the Kafka port",
+        );
         self.warn(&self.kafka_lines, from, &why);
     }
 
@@ -213,8 +236,14 @@ mod tests {
     #[test]
     fn protocol_is_detected_from_the_first_bytes() {
         assert_eq!(ClientProtocol::of(HTTP2_PREFACE), ClientProtocol::Grpc);
-        assert_eq!(ClientProtocol::of(&[0, 0, 0, 38, 0, 18]), ClientProtocol::Kafka);
-        assert_eq!(ClientProtocol::of(&[0x16, 0x03, 0x01, 0x02]), ClientProtocol::Tls);
+        assert_eq!(
+            ClientProtocol::of(&[0, 0, 0, 38, 0, 18]),
+            ClientProtocol::Kafka
+        );
+        assert_eq!(
+            ClientProtocol::of(&[0x16, 0x03, 0x01, 0x02]),
+            ClientProtocol::Tls
+        );
         assert_eq!(ClientProtocol::of(b"GET / HTTP/1.1"), ClientProtocol::Http);
         assert_eq!(ClientProtocol::of(b"SSH-2.0"), ClientProtocol::Unknown);
     }
@@ -225,9 +254,15 @@ mod tests {
         let http = Some("c:9292".to_owned());
         let posts = ListenerHints::new(Clock::start(), "a:9192".to_owned(), &kafka, http);
         for (text, ports) in [
-            (Some(posts.at_grpc(ClientProtocol::Kafka)), ["a:9192", "b:9092"]),
+            (
+                Some(posts.at_grpc(ClientProtocol::Kafka)),
+                ["a:9192", "b:9092"],
+            ),
             (posts.at_kafka(ClientProtocol::Grpc), ["a:9192", "b:9092"]),
-            (Some(posts.at_grpc(ClientProtocol::Http)), ["a:9192", "c:9292"]),
+            (
+                Some(posts.at_grpc(ClientProtocol::Http)),
+                ["a:9192", "c:9292"],
+            ),
             (posts.at_kafka(ClientProtocol::Http), ["b:9092", "c:9292"]),
             (posts.at_http(ClientProtocol::Grpc), ["c:9292", "a:9192"]),
             (posts.at_http(ClientProtocol::Kafka), ["c:9292", "b:9092"]),

@@ -34,7 +34,10 @@ struct Backlog {
 
 impl ReadAhead {
     pub(crate) fn new(budget: Arc<Semaphore>) -> Arc<Self> {
-        Arc::new(Self { budget, state: Mutex::default() })
+        Arc::new(Self {
+            budget,
+            state: Mutex::default(),
+        })
     }
 
     /// Returns `Ready` when the socket may be read.
@@ -59,7 +62,11 @@ impl ReadAhead {
     /// Wraps the body of a request on this connection, so that its consumption is counted.
     pub fn track<B>(self: Arc<Self>, body: B) -> TrackedBody<B> {
         self.state.lock().busy_bodies += 1;
-        TrackedBody { body, account: self, held_bytes: Some(0) }
+        TrackedBody {
+            body,
+            account: self,
+            held_bytes: Some(0),
+        }
     }
 }
 
@@ -78,9 +85,13 @@ impl<B> TrackedBody<B> {
             return;
         }
         let mut state = self.account.state.lock();
-        state.busy_bodies = state.busy_bodies + usize::from(bytes.is_some()) - usize::from(before.is_some());
-        state.bytes =
-            if state.busy_bodies == 0 { 0 } else { state.bytes.saturating_sub(before.unwrap_or(0)) };
+        state.busy_bodies =
+            state.busy_bodies + usize::from(bytes.is_some()) - usize::from(before.is_some());
+        state.bytes = if state.busy_bodies == 0 {
+            0
+        } else {
+            state.bytes.saturating_sub(before.unwrap_or(0))
+        };
         let needed = state.bytes / READ_AHEAD_STEP_BYTES;
         state.steps.truncate(needed);
         if let Some(reader) = state.paused.take() {
@@ -118,7 +129,9 @@ mod tests {
     use http_body_util::{BodyExt, Full};
 
     fn has_room(account: &ReadAhead) -> bool {
-        account.poll_capacity(&Context::from_waker(Waker::noop())).is_ready()
+        account
+            .poll_capacity(&Context::from_waker(Waker::noop()))
+            .is_ready()
     }
 
     #[tokio::test]
@@ -126,7 +139,10 @@ mod tests {
         let budget = Arc::new(Semaphore::new(2));
         let [first, second] = [(); 2].map(|()| ReadAhead::new(Arc::clone(&budget)));
         let data = || Full::new(Bytes::from(vec![0; 3 * READ_AHEAD_STEP_BYTES]));
-        let (mut body, _other) = (Arc::clone(&first).track(data()), Arc::clone(&second).track(data()));
+        let (mut body, _other) = (
+            Arc::clone(&first).track(data()),
+            Arc::clone(&second).track(data()),
+        );
         first.received(3 * READ_AHEAD_STEP_BYTES);
         second.received(READ_AHEAD_STEP_BYTES - 1);
         assert!(!has_room(&first));

@@ -63,7 +63,13 @@ pub trait Machine: State {
     fn resign(&mut self, abort: Abort, outputs: &mut Outputs<Self>);
 
     /// Handles a request. It must be answered exactly once, either immediately or by a deadline.
-    fn handle(&mut self, now: Now, id: RequestId, request: Self::Request, outputs: &mut Outputs<Self>);
+    fn handle(
+        &mut self,
+        now: Now,
+        id: RequestId,
+        request: Self::Request,
+        outputs: &mut Outputs<Self>,
+    );
 
     /// Converts a record to its form in the log.
     fn encode(&self, record: &Self::Record) -> EncodedRecord;
@@ -101,7 +107,11 @@ pub trait Machine: State {
     ///
     /// The state may change between parts. Restoring all parts, and then replaying the log from the position of the
     /// first part, must reproduce the state.
-    fn snapshot(&self, _after: Option<&Self::Cursor>, _bytes_max: usize) -> Option<StatePart<Self::Cursor>> {
+    fn snapshot(
+        &self,
+        _after: Option<&Self::Cursor>,
+        _bytes_max: usize,
+    ) -> Option<StatePart<Self::Cursor>> {
         None
     }
 
@@ -169,7 +179,11 @@ pub struct EncodedRecord {
 
 impl From<KeyValue> for EncodedRecord {
     fn from((key, value): KeyValue) -> Self {
-        Self { key, value, headers: Vec::new() }
+        Self {
+            key,
+            value,
+            headers: Vec::new(),
+        }
     }
 }
 

@@ -32,7 +32,9 @@ pub use following::OVERTAKEN_BY_COMPACTION;
 pub use log::{LoadedPart, LogReply, LogRequest, LogState, Ticket};
 
 use crate::limits::{CLOCK_JUMP_MS, CLOCK_JUMP_PAUSE};
-use crate::machine::{Abort, Call, Expiry, Freshness, Machine, Output, Outputs, RuntimeConfig, TopicSummary};
+use crate::machine::{
+    Abort, Call, Expiry, Freshness, Machine, Output, Outputs, RuntimeConfig, TopicSummary,
+};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -122,7 +124,10 @@ impl<M: Machine> Runtime<M> {
             feed: Feed::default(),
             leadership: None,
             reads: ReplicaReads::default(),
-            clock: ClockJumpDetector { distance: wall_distance(now), held_until: Monotonic::ZERO },
+            clock: ClockJumpDetector {
+                distance: wall_distance(now),
+                held_until: Monotonic::ZERO,
+            },
             tickets: 0,
         };
         runtime.describe(actions);
@@ -145,19 +150,35 @@ impl<M: Machine> Runtime<M> {
     }
 
     /// Reports that the partition's term or leader has changed. `elected` is the term if the local replica leads.
-    pub fn leadership_changed(&mut self, now: Now, elected: Option<Term>, actions: &mut Actions<M>) {
+    pub fn leadership_changed(
+        &mut self,
+        now: Now,
+        elected: Option<Term>,
+        actions: &mut Actions<M>,
+    ) {
         (self.elected, self.elected_at) = (elected, now.monotonic);
         match &self.leadership {
             // An append in flight is answered soon, and its outcome is worth waiting for.
-            Some(leadership) if Some(leadership.term) == elected || leadership.writer.is_busy() => {}
+            Some(leadership) if Some(leadership.term) == elected || leadership.writer.is_busy() => {
+            }
             Some(_) => self.step_down(now, Abort::Rejected, actions),
             None => self.describe_again(actions),
         }
     }
 
     /// Handles the result of a log request. The result of a request that the runtime has abandoned is ignored.
-    pub fn answered(&mut self, now: Now, ticket: Ticket, reply: LogReply<'_>, actions: &mut Actions<M>) {
-        let confirmed = if let LogReply::Confirmed(end) = reply { Some(end) } else { None };
+    pub fn answered(
+        &mut self,
+        now: Now,
+        ticket: Ticket,
+        reply: LogReply<'_>,
+        actions: &mut Actions<M>,
+    ) {
+        let confirmed = if let LogReply::Confirmed(end) = reply {
+            Some(end)
+        } else {
+            None
+        };
         let leadership = self.leadership.as_ref();
         if self.feed.awaits(ticket) {
             self.fed(now, reply, actions);
@@ -179,16 +200,23 @@ impl<M: Machine> Runtime<M> {
         freshness: Freshness,
         actions: &mut Actions<M>,
     ) {
-        let refuse = |answer| Action::Respond { request: id, answer };
+        let refuse = |answer| Action::Respond {
+            request: id,
+            answer,
+        };
         match freshness {
             Freshness::ReplicaLocal | Freshness::ReplicaLinearizable => {
                 self.read_at_replica(now, (id, request), freshness, actions);
             }
             _ if self.elected.is_none() => actions.push(refuse(M::not_leader_answer())),
             _ if self.leads_in() != self.elected => actions.push(refuse(M::loading_answer())),
-            Freshness::Linearizable => self.await_confirmation(id, Waiter::Request(request), actions),
+            Freshness::Linearizable => {
+                self.await_confirmation(id, Waiter::Request(request), actions)
+            }
             Freshness::Local => {
-                self.with_machine(now, actions, |machine, outputs| machine.handle(now, id, request, outputs));
+                self.with_machine(now, actions, |machine, outputs| {
+                    machine.handle(now, id, request, outputs)
+                });
             }
         }
     }
@@ -201,7 +229,9 @@ impl<M: Machine> Runtime<M> {
         changed: BTreeMap<String, Option<TopicSummary>>,
         actions: &mut Actions<M>,
     ) {
-        self.with_machine(now, actions, |machine, outputs| machine.topics_changed(now, changed, outputs));
+        self.with_machine(now, actions, |machine, outputs| {
+            machine.topics_changed(now, changed, outputs)
+        });
     }
 
     /// Reports the configs of the state machine's own topic.
@@ -224,21 +254,29 @@ impl<M: Machine> Runtime<M> {
         self.retry_calls(now, actions);
         let expiry = self.check_clock(now, clock_is_doubted);
         if is_due(self.machine.next_deadline()) {
-            self.with_machine(now, actions, |machine, outputs| machine.tick(now, expiry, outputs));
+            self.with_machine(now, actions, |machine, outputs| {
+                machine.tick(now, expiry, outputs)
+            });
         }
     }
 
     /// Decides whether data may expire now, and reports that to the state machine. Call it before handling requests.
     pub fn check_clock(&mut self, now: Now, clock_is_doubted: bool) -> Expiry {
-        let expiry =
-            if self.clock.jumped(now) || clock_is_doubted { Expiry::Paused } else { Expiry::Allowed };
+        let expiry = if self.clock.jumped(now) || clock_is_doubted {
+            Expiry::Paused
+        } else {
+            Expiry::Allowed
+        };
         self.machine.note_clock(now, expiry);
         expiry
     }
 
     /// Returns the time at which [`Runtime::tick`] must be called, or `None` if no deadline is pending.
     pub fn next_deadline(&self) -> Option<Monotonic> {
-        let calls = self.leadership.as_ref().and_then(|leadership| leadership.calls.deadline());
+        let calls = self
+            .leadership
+            .as_ref()
+            .and_then(|leadership| leadership.calls.deadline());
         [
             self.feed.deadline(),
             self.append_deadline(),
@@ -268,7 +306,9 @@ impl<M: Machine> Runtime<M> {
     fn perform(&mut self, now: Now, outputs: Outputs<M>, actions: &mut Actions<M>) {
         for output in outputs {
             match output {
-                Output::Respond { request, answer } => actions.push(Action::Respond { request, answer }),
+                Output::Respond { request, answer } => {
+                    actions.push(Action::Respond { request, answer })
+                }
                 Output::RespondIfLeader { request, answer } => {
                     self.await_confirmation(request, Waiter::Answer(answer), actions);
                 }

@@ -13,7 +13,8 @@ pub fn banner_printer(config: &Config) -> impl FnOnce(&Ready) + Send + 'static {
     move |ready| {
         if let Some(data_dir) = wanted {
             // A closed stdout is not an error.
-            let _ = std::io::stdout().write_all(text(&data_dir, ready, makes_topics, &security).as_bytes());
+            let _ = std::io::stdout()
+                .write_all(text(&data_dir, ready, makes_topics, &security).as_bytes());
         }
     }
 }
@@ -22,13 +23,23 @@ pub fn banner_printer(config: &Config) -> impl FnOnce(&Ready) + Send + 'static {
 const GRPC_DEFAULT: &str = "127.0.0.1:9192";
 
 fn text(data_dir: &str, ready: &Ready, makes_topics: bool, security: &SecurityConfig) -> String {
-    let Ready { grpc, kafka, http, etcd, redis } = ready;
+    let Ready {
+        grpc,
+        kafka,
+        http,
+        etcd,
+        redis,
+    } = ready;
     let mut text = format!(
         "\nraftlined {} is ready: one broker for development, data in {data_dir}\n\n",
         env!("CARGO_PKG_VERSION")
     );
     for (name, address) in kafka {
-        let name = if kafka.len() > 1 { format!(" ({name})") } else { String::new() };
+        let name = if kafka.len() > 1 {
+            format!(" ({name})")
+        } else {
+            String::new()
+        };
         let _ = writeln!(text, "  Kafka clients     {address}{name}");
     }
     let _ = writeln!(text, "  raftline (gRPC)   {grpc}");
@@ -39,11 +50,19 @@ fn text(data_dir: &str, ready: &Ready, makes_topics: bool, security: &SecurityCo
         let _ = writeln!(text, "  Redis clients     {redis}");
     }
     if let Some(http) = http {
-        let scheme = if security.http.needs_tls() { "https" } else { "http" };
+        let scheme = if security.http.needs_tls() {
+            "https"
+        } else {
+            "http"
+        };
         let _ = writeln!(text, "  Schema registry   {scheme}://{http}");
         let _ = writeln!(text, "  Console           {scheme}://{http}/console");
     }
-    let brokers = if grpc == GRPC_DEFAULT { String::new() } else { format!(" --brokers {grpc}") };
+    let brokers = if grpc == GRPC_DEFAULT {
+        String::new()
+    } else {
+        format!(" --brokers {grpc}")
+    };
     text.push_str(match security.insecure_listen {
         _ if security.tls.is_some() || security.grpc.sasl => {
             "\nAdd TLS and login options to the commands below, to match the schemes that you gave the \
@@ -58,7 +77,10 @@ fn text(data_dir: &str, ready: &Ready, makes_topics: bool, security: &SecurityCo
         let _ = writeln!(text, "  raftline topic create events{brokers}");
     }
     let _ = writeln!(text, "  seq 1000 | raftline produce events{brokers}");
-    let _ = writeln!(text, "  raftline consume events --until-end -f '%p/%o %s\\n'{brokers}");
+    let _ = writeln!(
+        text,
+        "  raftline consume events --until-end -f '%p/%o %s\\n'{brokers}"
+    );
     let _ = writeln!(text, "  raftline cluster status{brokers}");
     if let Some((_, address)) = kafka.first() {
         let _ = writeln!(text, "  kcat -b {address} -C -t events -e");
@@ -83,12 +105,24 @@ mod tests {
             redis: None,
         };
         let usual = text("d", &ready("127.0.0.1:9192"), true, &<_>::default());
-        assert!(usual.contains("kcat -b 127.0.0.1:9092") && !usual.contains("--brokers"), "{usual}");
+        assert!(
+            usual.contains("kcat -b 127.0.0.1:9092") && !usual.contains("--brokers"),
+            "{usual}"
+        );
         let other = text("d", &ready("127.0.0.1:7777"), true, &<_>::default());
-        assert!(other.contains("raftline produce events --brokers 127.0.0.1:7777\n"), "{other}");
+        assert!(
+            other.contains("raftline produce events --brokers 127.0.0.1:7777\n"),
+            "{other}"
+        );
         assert!(!other.contains("topic create"), "{other}");
         let without = text("d", &ready("127.0.0.1:7777"), false, &<_>::default());
-        let (made, used) = (without.find("topic create events --brokers"), without.find("produce events"));
-        assert!(made.is_some() && made < used, "the topic must be created before it is used: {without}");
+        let (made, used) = (
+            without.find("topic create events --brokers"),
+            without.find("produce events"),
+        );
+        assert!(
+            made.is_some() && made < used,
+            "the topic must be created before it is used: {without}"
+        );
     }
 }

@@ -14,7 +14,10 @@ use parking_lot::Mutex;
 /// Fails if fewer than `count` ports are free.
 pub fn free_addresses(count: usize) -> io::Result<Vec<String>> {
     let ports = free_ports(count)?;
-    Ok(ports.into_iter().map(|port| format!("{}:{port}", Ipv4Addr::LOCALHOST)).collect())
+    Ok(ports
+        .into_iter()
+        .map(|port| format!("{}:{port}", Ipv4Addr::LOCALHOST))
+        .collect())
 }
 
 /// Returns distinct unused loopback ports.
@@ -28,7 +31,11 @@ pub fn free_addresses(count: usize) -> io::Result<Vec<String>> {
 pub fn free_ports(count: usize) -> io::Result<Vec<u16>> {
     let rng = RandomState::new().hash_one(std::process::id()) % PORTS.len() as u64;
     let first = PORTS.start + u16::try_from(rng).unwrap_or_default();
-    let free: Vec<u16> = (first..PORTS.end).chain(PORTS.start..first).filter_map(take).take(count).collect();
+    let free: Vec<u16> = (first..PORTS.end)
+        .chain(PORTS.start..first)
+        .filter_map(take)
+        .take(count)
+        .collect();
     if free.len() < count {
         let text = format!(
             "only {} of {count} loopback ports could be opened. Check the limit on open files (ulimit -n)",

@@ -31,7 +31,11 @@ pub const VERSION: &str = env!("RAFTLINE_BUILD_VERSION");
 /// The exit code is 0 after a clean stop, 1 if the broker could not run or its cluster rejected it, and 2 if the
 /// configuration is invalid.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    Build { version: VERSION, commit: env!("RAFTLINE_BUILD_COMMIT") }.register();
+    Build {
+        version: VERSION,
+        commit: env!("RAFTLINE_BUILD_COMMIT"),
+    }
+    .register();
     let parsed = config::parse(args);
     let unread = config::unknown_variable_warnings();
     if !matches!(parsed, Ok(Invocation::Run(_))) {
@@ -50,9 +54,15 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Ok(Invocation::Print { listing, refused }) => {
             let printed = std::io::stdout().write_all(listing.as_bytes());
             if let Some(refused) = refused {
-                print_error(&format_args!("a broker would not start with this configuration: {refused}"));
+                print_error(&format_args!(
+                    "a broker would not start with this configuration: {refused}"
+                ));
             }
-            if printed.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+            if printed.is_ok() {
+                ExitCode::SUCCESS
+            } else {
+                ExitCode::FAILURE
+            }
         }
         Err(ConfigError::CommandLine(error)) => {
             drop(error.print());
@@ -71,9 +81,14 @@ fn print_error(what: &dyn std::fmt::Display) {
 }
 
 fn check(config: &Config) -> Result<(), Box<dyn std::error::Error>> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
     let security = runtime.block_on(server::prepare(config))?;
-    security.warnings(clock::Clock::start().now().wall).iter().for_each(|warning| print_error(warning));
+    security
+        .warnings(clock::Clock::start().now().wall)
+        .iter()
+        .for_each(|warning| print_error(warning));
     Ok(writeln!(
         std::io::stdout(),
         "the configuration of broker {} of cluster {} is valid; its ports and its data directory were not checked",
@@ -124,7 +139,10 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
         )]);
         let ready = |ready: &server::Ready| {
             greet(ready);
-            notify_systemd(&[NotifyState::Ready, NotifyState::Status(&format!("serving at {}", ready.grpc))]);
+            notify_systemd(&[
+                NotifyState::Ready,
+                NotifyState::Status(&format!("serving at {}", ready.grpc)),
+            ]);
         };
         server::serve_with(None, config, asked, ready).await
     });
@@ -134,9 +152,15 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!(reason = %error, "the broker stops");
-            let is_misconfigured =
-                matches!(error, server::ServeError::Exposed { .. } | server::ServeError::Security(_));
-            if is_misconfigured { ExitCode::from(2) } else { ExitCode::FAILURE }
+            let is_misconfigured = matches!(
+                error,
+                server::ServeError::Exposed { .. } | server::ServeError::Security(_)
+            );
+            if is_misconfigured {
+                ExitCode::from(2)
+            } else {
+                ExitCode::FAILURE
+            }
         }
     }
 }
@@ -146,7 +170,13 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
 fn raise_descriptor_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
-    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
+    if let Err(error) = setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: limit.maximum,
+            ..limit
+        },
+    ) {
         tracing::warn!(%error, soft = limit.current, hard = limit.maximum, "failed to raise the \
             file descriptor limit, so the broker can hold fewer partitions and connections. If it needs \
             more, raise the limit yourself (ulimit -n)");

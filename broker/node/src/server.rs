@@ -119,10 +119,18 @@ async fn open_and_run(
     let clock = Clock::start();
     let security = Arc::new(prepare(&config).await?);
     let _reloading = security.keep_current().map_err(ServeError::Signals)?;
-    security.warnings(clock.now().wall).iter().for_each(|warning| tracing::warn!("{warning}"));
+    security
+        .warnings(clock.now().wall)
+        .iter()
+        .for_each(|warning| tracing::warn!("{warning}"));
     let identity = Arc::new(rejoin::claim_or_replace(&mut config)?);
     let boot = BootId(rand::random());
-    let peers = Peers::with_connector(Arc::clone(&identity), boot, &config.peers, security.peer_connector());
+    let peers = Peers::with_connector(
+        Arc::clone(&identity),
+        boot,
+        &config.peers,
+        security.peer_connector(),
+    );
     let joins = tokio::select! {
         joins = join::learn_members(&config, &identity, &peers) => joins?,
         () = asked.graceful.cancelled() => return Ok(()),
@@ -178,7 +186,11 @@ async fn open_and_run(
 /// the same configuration.
 pub(crate) async fn prepare(config: &Config) -> Result<Security, ServeError> {
     listeners::check_exposure(config).await?;
-    Ok(Security::load(config.security.clone(), &config.cluster_name, config.node)?)
+    Ok(Security::load(
+        config.security.clone(),
+        &config.cluster_name,
+        config.node,
+    )?)
 }
 
 /// Locks the data directory for this process.
@@ -201,15 +213,27 @@ fn claim(config: &Config) -> Result<Identity, IdentityError> {
 /// number of shards.
 fn reshard(config: &Config, identity: &Identity, disk: &RealDisk) -> Result<u32, ServeError> {
     let (owner, promised) = (identity.incarnation(), &identity.shards());
-    Resharding { disk, data_dir: &config.data_dir, owner, promised, copies: config.copies }
-        .run(config.shards, |generations, recorded| {
-            Ok(identity.save_shard_generations(generations, recorded)?)
-        })
+    Resharding {
+        disk,
+        data_dir: &config.data_dir,
+        owner,
+        promised,
+        copies: config.copies,
+    }
+    .run(config.shards, |generations, recorded| {
+        Ok(identity.save_shard_generations(generations, recorded)?)
+    })
 }
 
 fn start_engine(
     config: &Config,
-    StartupContext { identity, disk, boot, clock, .. }: StartupContext<'_>,
+    StartupContext {
+        identity,
+        disk,
+        boot,
+        clock,
+        ..
+    }: StartupContext<'_>,
     clock_note: &ClockFile,
     peers: &Peers,
 ) -> Result<Engine, ServeError> {
@@ -241,8 +265,10 @@ async fn stop_engine(engine: Engine) {
             tracing::warn!(%error, "the broker stopped, but its last flush to disk failed, so log recovery \
                  at the next start takes longer")
         }
-        Err(error) => tracing::error!(%error, "internal error while stopping, so log recovery at the next \
-            start may take longer. Please report it with `raftline debug bundle`"),
+        Err(error) => {
+            tracing::error!(%error, "internal error while stopping, so log recovery at the next \
+            start may take longer. Please report it with `raftline debug bundle`")
+        }
     }
 }
 
@@ -337,8 +363,11 @@ async fn run(
         }
     }
     let options = service_options(config, own.security, gate, &told);
-    let broker =
-        Arc::new(Broker::new(local_node(own, peers, engine, &stop), options, asked.graceful.clone()));
+    let broker = Arc::new(Broker::new(
+        local_node(own, peers, engine, &stop),
+        options,
+        asked.graceful.clone(),
+    ));
     let bound = listeners.bound;
     let mut serving = tasks::start(config, own, peers, engine, &broker, listeners);
     write_address(&config.data_dir.join(ADDRESS_FILE), bound)?;
@@ -449,10 +478,19 @@ fn connection_limits(config: &Config) -> Connections {
     let of = |listener: &str| limits.get(listener).or_else(|| limits.get("")).copied();
     // The Redis listener shares the connection slots of the Kafka listeners, and the etcd listener those of gRPC.
     let redis = config.tables.redis.as_ref().map(|_| of(REDIS));
-    let kafka = config.kafka.iter().map(|listener| of(&listener.name)).chain(redis).collect();
+    let kafka = config
+        .kafka
+        .iter()
+        .map(|listener| of(&listener.name))
+        .chain(redis)
+        .collect();
     let etcd = config.tables.etcd.as_ref().and_then(|_| of(ETCD));
     let grpc = of(GRPC).into_iter().chain(etcd).reduce(u32::saturating_add);
-    Connections::of_this_process(&RequestedConnections { grpc, kafka, http: of(HTTP) })
+    Connections::of_this_process(&RequestedConnections {
+        grpc,
+        kafka,
+        http: of(HTTP),
+    })
 }
 
 /// Waits until this broker's replica of the metadata group has loaded its log. The rest of the broker sees that
@@ -462,8 +500,13 @@ async fn wait_for_metadata(view: &NodeView, peers: &Peers) -> Result<(), ServeEr
     loop {
         changes.borrow_and_update();
         if let Some(reason) = view.failure(GroupId::COORDINATOR) {
-            let may_heal = view.were_metadata_damaged.load(Ordering::Relaxed) && !peers.states().is_empty();
-            return if may_heal { Ok(()) } else { Err(ServeError::Metadata { reason }) };
+            let may_heal =
+                view.were_metadata_damaged.load(Ordering::Relaxed) && !peers.states().is_empty();
+            return if may_heal {
+                Ok(())
+            } else {
+                Err(ServeError::Metadata { reason })
+            };
         }
         if view.leader(GroupId::COORDINATOR).is_some() || changes.changed().await.is_err() {
             return Ok(());
@@ -483,16 +526,24 @@ async fn persist_cluster_identity(identity: &Arc<Identity>, view: &NodeView) -> 
             && (known != Some(id) || level > identity.feature_level())
         {
             let noting = Arc::clone(identity);
-            let note = move || noting.save_cluster_id(id).and_then(|()| noting.save_feature_level(level));
+            let note = move || {
+                noting
+                    .save_cluster_id(id)
+                    .and_then(|()| noting.save_feature_level(level))
+            };
             match tokio::task::spawn_blocking(note).await {
                 Ok(Ok(())) if known.is_none() => {
                     tracing::info!(cluster_id = %id, feature_level = level, "joined the cluster");
                 }
-                Ok(Ok(())) => tracing::info!(feature_level = level, "the cluster's upgrade is finalized"),
+                Ok(Ok(())) => {
+                    tracing::info!(feature_level = level, "the cluster's upgrade is finalized")
+                }
                 Ok(Err(error)) => return error,
-                Err(error) => tracing::error!(%error, "internal error: failed to save the cluster id in \
+                Err(error) => {
+                    tracing::error!(%error, "internal error: failed to save the cluster id in \
                     the data directory. The broker tries again at the next metadata change. Unless the \
-                    broker was stopping, please report this error with `raftline debug bundle`"),
+                    broker was stopping, please report this error with `raftline debug bundle`")
+                }
             }
         }
         if changes.changed().await.is_err() {
@@ -544,7 +595,11 @@ fn log_start(
     advertised: &str,
     reserve_bytes: u64,
 ) {
-    let peers: Vec<String> = config.peers.iter().map(|(node, address)| format!("{node}={address}")).collect();
+    let peers: Vec<String> = config
+        .peers
+        .iter()
+        .map(|(node, address)| format!("{node}={address}"))
+        .collect();
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"), node = %config.node, cluster = %config.cluster_name, cluster_id = identity.cluster_id().map(|id| id.to_string()), incarnation = %identity.incarnation(), boot = %boot, data_dir = %config.data_dir.display(), formatted = identity.formatted(), grpc = %bound, advertised, peers = peers.join(","), shards = config.shards, reserve_bytes, pid = std::process::id(),
         "broker started"
@@ -552,7 +607,11 @@ fn log_start(
 }
 
 fn at_path(action: &'static str, path: &std::path::Path, error: std::io::Error) -> ServeError {
-    ServeError::Path { action, path: path.to_owned(), error }
+    ServeError::Path {
+        action,
+        path: path.to_owned(),
+        error,
+    }
 }
 
 const fn io(action: &'static str, error: std::io::Error) -> ServeError {

@@ -22,7 +22,8 @@ use raftline_proto::peer::peer_frame::Frame;
 use raftline_proto::peer::peer_server::Peer;
 use raftline_proto::peer::peer_verdict::Verdict;
 use raftline_proto::peer::{
-    Batch, CoordinateReply, CoordinateRequest, Hello, PeerFrame, PeerVerdict, Refusal, RefusalReason,
+    Batch, CoordinateReply, CoordinateRequest, Hello, PeerFrame, PeerVerdict, Refusal,
+    RefusalReason,
 };
 use raftline_proto::time::Monotonic;
 use raftline_shard::types::{ControllerCommand, ControllerReply, Event, FailureCause};
@@ -94,8 +95,12 @@ impl PeerService {
         stop: CancellationToken,
     ) -> Self {
         let brokers_max = shared.known.members().len();
-        let coordinator = LocalController::new(shards.clone(), Arc::clone(&view), clock, brokers_max);
-        let (streams, refused) = (<_>::default(), Arc::new(KeyedLogLimit::new(limits::PEER_LOG_INTERVAL)));
+        let coordinator =
+            LocalController::new(shards.clone(), Arc::clone(&view), clock, brokers_max);
+        let (streams, refused) = (
+            <_>::default(),
+            Arc::new(KeyedLogLimit::new(limits::PEER_LOG_INTERVAL)),
+        );
         Self {
             shared,
             shards,
@@ -127,7 +132,10 @@ impl PeerService {
         if !is_allowed(class.method()) {
             return Ok(());
         }
-        let (mut watch, mut outgoing) = (reader.keep_alive_timer(class), SendBuffer::with_preface(class));
+        let (mut watch, mut outgoing) = (
+            reader.keep_alive_timer(class),
+            SendBuffer::with_preface(class),
+        );
         let mut verdicts = self.serve(class, caller, reader).await?;
         loop {
             tokio::select! {
@@ -138,7 +146,11 @@ impl PeerService {
                 },
                 due = watch.tick() => due.map(|()| outgoing.push_keep_alive())?,
             }
-            timeout(class.ping_timeout(), poll_fn(|context| outgoing.poll_write(&mut to, context))).await??;
+            timeout(
+                class.ping_timeout(),
+                poll_fn(|context| outgoing.poll_write(&mut to, context)),
+            )
+            .await??;
         }
     }
 
@@ -165,11 +177,20 @@ impl PeerService {
         match judged {
             Ok(remote) => {
                 let welcome = Verdict::Welcome(self.shared.local.welcome(remote.protocol));
-                drop(sender.try_send(PeerVerdict { verdict: Some(welcome) }));
+                drop(sender.try_send(PeerVerdict {
+                    verdict: Some(welcome),
+                }));
                 let ends = self.replace(remote.node, class);
-                self.shared.known.with_peer(remote.node, |peer| peer.reconnect.notify_one());
-                let stream =
-                    InboundConnection { service: self.clone(), remote, class, frames, verdicts: sender };
+                self.shared
+                    .known
+                    .with_peer(remote.node, |peer| peer.reconnect.notify_one());
+                let stream = InboundConnection {
+                    service: self.clone(),
+                    remote,
+                    class,
+                    frames,
+                    verdicts: sender,
+                };
                 tokio::spawn(with_batched_wakes(stream.run(ends)));
             }
             Err(refusal) => {
@@ -177,7 +198,9 @@ impl PeerService {
                     self.shared.unknown_caller.notify_one();
                 }
                 self.log_refusal(address, &refusal);
-                drop(sender.try_send(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) }));
+                drop(sender.try_send(PeerVerdict {
+                    verdict: Some(Verdict::Refusal(refusal)),
+                }));
             }
         }
         Ok(verdicts)
@@ -188,7 +211,9 @@ impl PeerService {
         if !self.refused.admit(&refusal.message, self.clock.monotonic()) {
             return;
         }
-        let address = address.map(|address| address.to_string()).unwrap_or_default();
+        let address = address
+            .map(|address| address.to_string())
+            .unwrap_or_default();
         if refusal.reason() == RefusalReason::UnknownNode {
             // Only a warning, since every joining broker is briefly unknown.
             tracing::warn!(%address, reason = %refusal.message, "an incoming broker handshake failed");
@@ -197,18 +222,31 @@ impl PeerService {
         }
     }
 
-    async fn check_hello(&self, hello: Hello, proof: PeerProof) -> io::Result<Result<Remote, Refusal>> {
+    async fn check_hello(
+        &self,
+        hello: Hello,
+        proof: PeerProof,
+    ) -> io::Result<Result<Remote, Refusal>> {
         if let Some(why) = proof.rejection_reason(NodeId(hello.from_node)) {
             let message = format!(
                 "broker {} refuses connections from broker {}: {why}",
                 self.shared.local.identity.node(),
                 hello.from_node
             );
-            return Ok(Err(Refusal { reason: RefusalReason::Certificate.into(), message }));
+            return Ok(Err(Refusal {
+                reason: RefusalReason::Certificate.into(),
+                message,
+            }));
         }
-        let (shared, uptime) = (Arc::clone(&self.shared), self.clock.monotonic().since(Monotonic::ZERO));
+        let (shared, uptime) = (
+            Arc::clone(&self.shared),
+            self.clock.monotonic().since(Monotonic::ZERO),
+        );
         let judge = move || {
-            shared.local.check_hello(&hello).inspect_err(|_| shared.stop_if_second_cluster(&hello, uptime))
+            shared
+                .local
+                .check_hello(&hello)
+                .inspect_err(|_| shared.stop_if_second_cluster(&hello, uptime))
         };
         // The first handshake with a disk writes the identity file.
         Ok(tokio::task::spawn_blocking(judge).await?)
@@ -225,8 +263,16 @@ impl PeerService {
     }
 
     async fn execute(&self, request: CoordinateRequest) -> Result<ControllerReply, Refused> {
-        let refused = |text| Refused { reason: Reason::InvalidRequest, text, leader: None };
-        self.shared.local.identity.check_cluster(&request.cluster_name).map_err(refused)?;
+        let refused = |text| Refused {
+            reason: Reason::InvalidRequest,
+            text,
+            leader: None,
+        };
+        self.shared
+            .local
+            .identity
+            .check_cluster(&request.cluster_name)
+            .map_err(refused)?;
         let command = controller_requests::decode_command(request).ok_or_else(|| {
             refused(
                 "nothing was changed, because the controller does not understand the request that another \
@@ -252,7 +298,9 @@ impl Peer for PeerService {
         &self,
         request: Request<CoordinateRequest>,
     ) -> Result<Response<CoordinateReply>, Status> {
-        Ok(Response::new(controller_requests::encode_reply(self.execute(request.into_inner()).await)))
+        Ok(Response::new(controller_requests::encode_reply(
+            self.execute(request.into_inner()).await,
+        )))
     }
 }
 
@@ -277,7 +325,12 @@ impl InboundConnection {
     async fn run(mut self, ends: CancellationToken) {
         let peer = self.remote.node;
         // The peer may have been removed since the handshake.
-        let gone = self.service.shared.known.get(peer).map(|peer| peer.gone.clone());
+        let gone = self
+            .service
+            .shared
+            .known
+            .get(peer)
+            .map(|peer| peer.gone.clone());
         let (queue, handing_over) = InboundQueue::new(&self.service.shards, self.class);
         let receiving = receive(&self.service, self.remote, &mut self.frames, queue);
         let outcome = tokio::select! {
@@ -302,8 +355,13 @@ impl InboundConnection {
             };
             tracing::error!(%peer, class, reason = %why, "{summary}");
             let message = format!("{summary}. Detail: {why}");
-            let refusal = Refusal { reason: RefusalReason::Malformed.into(), message };
-            drop(self.verdicts.try_send(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) }));
+            let refusal = Refusal {
+                reason: RefusalReason::Malformed.into(),
+                message,
+            };
+            drop(self.verdicts.try_send(PeerVerdict {
+                verdict: Some(Verdict::Refusal(refusal)),
+            }));
         }
     }
 }
@@ -325,11 +383,15 @@ async fn receive(
     let dropped = KeyedLogLimit::new(limits::PEER_LOG_INTERVAL);
     loop {
         let batch = match next_frame(frames).await? {
-            Some(PeerFrame { frame: Some(Frame::Batch(batch)) }) => batch,
+            Some(PeerFrame {
+                frame: Some(Frame::Batch(batch)),
+            }) => batch,
             Some(_) => {
-                return Err("expected Raft messages after the handshake, but received another type of \
+                return Err(
+                    "expected Raft messages after the handshake, but received another type of \
                     message"
-                    .to_owned());
+                        .to_owned(),
+                );
             }
             None => return Ok(()),
         };
@@ -360,7 +422,11 @@ async fn receive(
                             );
                         }
                         service.view.set_failed(group, reason.clone());
-                        let failed = Event::Failed { group, cause: FailureCause::Other, reason };
+                        let failed = Event::Failed {
+                            group,
+                            cause: FailureCause::Other,
+                            reason,
+                        };
                         if queue.submit(failed).await.is_err() {
                             return Ok(());
                         }
@@ -389,14 +455,35 @@ async fn receive(
                 }
                 Inbound::Heartbeat { boot, sign } => {
                     let at = service.clock.now();
-                    service.shared.local.identity.heard(remote.node, remote.incarnation, sign.recorded);
-                    service.heartbeat.send(HeartbeatEvent::Sign { from: remote.node, boot, sign, at });
+                    service.shared.local.identity.heard(
+                        remote.node,
+                        remote.incarnation,
+                        sign.recorded,
+                    );
+                    service.heartbeat.send(HeartbeatEvent::Sign {
+                        from: remote.node,
+                        boot,
+                        sign,
+                        at,
+                    });
                     continue;
                 }
-                Inbound::Side { group, message, payload } => {
-                    Event::Side { from: remote.node, group, message, payload: payload.map(Payload::Entries) }
-                }
-                Inbound::Raft { group, message, entries, payload } => Event::Peer {
+                Inbound::Side {
+                    group,
+                    message,
+                    payload,
+                } => Event::Side {
+                    from: remote.node,
+                    group,
+                    message,
+                    payload: payload.map(Payload::Entries),
+                },
+                Inbound::Raft {
+                    group,
+                    message,
+                    entries,
+                    payload,
+                } => Event::Peer {
                     from: remote.node,
                     group,
                     message,
@@ -418,7 +505,10 @@ async fn receive(
 /// and acknowledgements are valid only between those two data directories.
 fn check_incarnations(service: &PeerService, remote: Remote, batch: &Batch) -> Result<(), String> {
     let ours = service.shared.local.identity.incarnation();
-    let pair = (Incarnation(batch.from_incarnation), Incarnation(batch.to_incarnation));
+    let pair = (
+        Incarnation(batch.from_incarnation),
+        Incarnation(batch.to_incarnation),
+    );
     if pair == (remote.incarnation, ours) {
         return Ok(());
     }

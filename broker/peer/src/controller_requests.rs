@@ -3,7 +3,9 @@
 mod schemas;
 
 use raftline_engine::threads::controller::{Reason, Refused};
-use raftline_proto::ids::{Incarnation, Index, NodeId, PartitionIndex, ProducerId, SchemaId, Term, TopicId};
+use raftline_proto::ids::{
+    Incarnation, Index, NodeId, PartitionIndex, ProducerId, SchemaId, Term, TopicId,
+};
 use raftline_proto::metadata::{BrokerRecord, MetadataRecord};
 use raftline_proto::payload::{decode_metadata, encode_metadata};
 use raftline_proto::peer as pb;
@@ -36,12 +38,24 @@ pub(crate) fn decode_broker(broker: pb::RegisterBroker) -> BrokerRecord {
     }
 }
 
-pub(crate) fn encode_command(cluster_name: String, command: ControllerCommand) -> pb::CoordinateRequest {
+pub(crate) fn encode_command(
+    cluster_name: String,
+    command: ControllerCommand,
+) -> pb::CoordinateRequest {
     let command = match command {
         ControllerCommand::RegisterBroker(broker) => Command::RegisterBroker(encode_broker(broker)),
-        ControllerCommand::AdmitBroker { node } => Command::AdmitBroker(pb::AdmitBroker { node: node.0 }),
-        ControllerCommand::RemoveBroker { node, incarnation, removal } => {
-            let (is_lost, accepts_loss) = (removal != Removal::Drained, removal == Removal::LostWithRecords);
+        ControllerCommand::AdmitBroker { node } => {
+            Command::AdmitBroker(pb::AdmitBroker { node: node.0 })
+        }
+        ControllerCommand::RemoveBroker {
+            node,
+            incarnation,
+            removal,
+        } => {
+            let (is_lost, accepts_loss) = (
+                removal != Removal::Drained,
+                removal == Removal::LostWithRecords,
+            );
             Command::RemoveBroker(pb::RemoveBroker {
                 node: node.0,
                 incarnation: incarnation.0,
@@ -51,9 +65,16 @@ pub(crate) fn encode_command(cluster_name: String, command: ControllerCommand) -
         }
         ControllerCommand::AlterBroker { node, configs } => {
             let (set, reset) = set_and_reset(configs);
-            Command::AlterBroker(pb::AlterBroker { node: node.0, set, reset })
+            Command::AlterBroker(pb::AlterBroker {
+                node: node.0,
+                set,
+                reset,
+            })
         }
-        ControllerCommand::AlterGroup { group: name, configs } => {
+        ControllerCommand::AlterGroup {
+            group: name,
+            configs,
+        } => {
             let (set, reset) = set_and_reset(configs);
             Command::AlterGroup(pb::AlterTopic { name, set, reset })
         }
@@ -63,51 +84,78 @@ pub(crate) fn encode_command(cluster_name: String, command: ControllerCommand) -
             // A change that cannot be encoded is sent empty, and the controller rejects it.
             Command::ChangeAccess(encode_metadata(&records).unwrap_or_default().into())
         }
-        ControllerCommand::SetVoterCount { wanted } => Command::CountVoters(pb::CountVoters { wanted }),
-        ControllerCommand::CreateTopic { id, name, partitions, replication, configs, assignment } => {
-            Command::CreateTopic(pb::CreateTopic {
-                id: id_bytes(id),
-                name,
-                partitions,
-                replication,
-                configs,
-                assignment: replicas(assignment),
-            })
+        ControllerCommand::SetVoterCount { wanted } => {
+            Command::CountVoters(pb::CountVoters { wanted })
         }
-        ControllerCommand::DeleteTopic { name, id } => {
-            Command::DeleteTopic(pb::DeleteTopic { name, id: id.map(id_bytes).unwrap_or_default() })
-        }
+        ControllerCommand::CreateTopic {
+            id,
+            name,
+            partitions,
+            replication,
+            configs,
+            assignment,
+        } => Command::CreateTopic(pb::CreateTopic {
+            id: id_bytes(id),
+            name,
+            partitions,
+            replication,
+            configs,
+            assignment: replicas(assignment),
+        }),
+        ControllerCommand::DeleteTopic { name, id } => Command::DeleteTopic(pb::DeleteTopic {
+            name,
+            id: id.map(id_bytes).unwrap_or_default(),
+        }),
         ControllerCommand::AlterTopic { name, configs } => {
             let (set, reset) = set_and_reset(configs);
             Command::AlterTopic(pb::AlterTopic { name, set, reset })
         }
-        ControllerCommand::AddPartitions { name, total, assignment } => {
-            Command::AddPartitions(pb::AddPartitions { name, total, assignment: replicas(assignment) })
-        }
-        ControllerCommand::SplitRegion { name, id, slot, phase } => Command::SplitRegion(pb::SplitRegion {
+        ControllerCommand::AddPartitions {
+            name,
+            total,
+            assignment,
+        } => Command::AddPartitions(pb::AddPartitions {
+            name,
+            total,
+            assignment: replicas(assignment),
+        }),
+        ControllerCommand::SplitRegion {
+            name,
+            id,
+            slot,
+            phase,
+        } => Command::SplitRegion(pb::SplitRegion {
             name,
             id: id_bytes(id),
             slot: slot.into(),
             commits: phase == SplitPhase::Commit,
         }),
-        ControllerCommand::PlacePartition { name, index, replicas, witness, pinning } => {
-            Command::PlacePartition(pb::PlacePartition {
-                name,
-                partition: index.0,
-                replicas: numbers(replicas),
-                witness: witness.map(NodeId::get),
-                is_pinned: (pinning != Pinning::Unchanged).then_some(pinning == Pinning::Pinned),
-            })
-        }
-        ControllerCommand::SettlePartition { id, index, voters, term, assignment_epoch: wish } => {
-            Command::SettlePartition(pb::SettlePartition {
-                id: id_bytes(id),
-                partition: index.0,
-                voters: numbers(voters),
-                term: term.0,
-                wish,
-            })
-        }
+        ControllerCommand::PlacePartition {
+            name,
+            index,
+            replicas,
+            witness,
+            pinning,
+        } => Command::PlacePartition(pb::PlacePartition {
+            name,
+            partition: index.0,
+            replicas: numbers(replicas),
+            witness: witness.map(NodeId::get),
+            is_pinned: (pinning != Pinning::Unchanged).then_some(pinning == Pinning::Pinned),
+        }),
+        ControllerCommand::SettlePartition {
+            id,
+            index,
+            voters,
+            term,
+            assignment_epoch: wish,
+        } => Command::SettlePartition(pb::SettlePartition {
+            id: id_bytes(id),
+            partition: index.0,
+            voters: numbers(voters),
+            term: term.0,
+            wish,
+        }),
         ControllerCommand::ReportReplica(report) => Command::ReportReplica(pb::ReportReplica {
             id: id_bytes(report.id),
             partition: report.index.0,
@@ -116,36 +164,58 @@ pub(crate) fn encode_command(cluster_name: String, command: ControllerCommand) -
             is_gone: report.fate == ReplicaFate::Gone,
             is_outdated: report.fate == ReplicaFate::Outdated,
         }),
-        ControllerCommand::RecoverPartition { name, index, survivor, term, assignment_epoch: wish } => {
-            Command::RecoverPartition(pb::RecoverPartition {
-                name,
-                partition: index.0,
-                survivor: survivor.0,
-                term: term.0,
-                wish,
+        ControllerCommand::RecoverPartition {
+            name,
+            index,
+            survivor,
+            term,
+            assignment_epoch: wish,
+        } => Command::RecoverPartition(pb::RecoverPartition {
+            name,
+            partition: index.0,
+            survivor: survivor.0,
+            term: term.0,
+            wish,
+        }),
+        ControllerCommand::RecoverMetadata { lost } => {
+            Command::RecoverCoordinator(pb::RecoverCoordinator {
+                lost: lost
+                    .into_iter()
+                    .map(|(node, disk)| (node.0, disk.0))
+                    .collect(),
             })
         }
-        ControllerCommand::RecoverMetadata { lost } => Command::RecoverCoordinator(pb::RecoverCoordinator {
-            lost: lost.into_iter().map(|(node, disk)| (node.0, disk.0)).collect(),
-        }),
-        ControllerCommand::AllocateProducerIds => Command::AllocateProducerIds(pb::AllocateProducerIds {}),
+        ControllerCommand::AllocateProducerIds => {
+            Command::AllocateProducerIds(pb::AllocateProducerIds {})
+        }
         ControllerCommand::RaiseFeatureLevel { level } => {
             Command::RaiseFeatureLevel(pb::RaiseFeatureLevel { level })
         }
-        ControllerCommand::ChangeSchemas { expected_subjects: judged, change } => {
-            Command::ChangeSchemas(schemas::request(judged, change))
-        }
+        ControllerCommand::ChangeSchemas {
+            expected_subjects: judged,
+            change,
+        } => Command::ChangeSchemas(schemas::request(judged, change)),
         ControllerCommand::ConfirmMetadata => Command::ConfirmMetadata(pb::ConfirmMetadata {}),
     };
-    pb::CoordinateRequest { cluster_name, command: Some(command) }
+    pb::CoordinateRequest {
+        cluster_name,
+        command: Some(command),
+    }
 }
 
 /// Decodes a command. Returns `None` if it is invalid or unknown to this version.
 pub(crate) fn decode_command(asked: pb::CoordinateRequest) -> Option<ControllerCommand> {
     Some(match asked.command? {
         Command::RegisterBroker(broker) => ControllerCommand::RegisterBroker(decode_broker(broker)),
-        Command::AdmitBroker(admit) => ControllerCommand::AdmitBroker { node: NodeId(admit.node) },
-        Command::RemoveBroker(pb::RemoveBroker { node, incarnation, is_lost, accepts_loss }) => {
+        Command::AdmitBroker(admit) => ControllerCommand::AdmitBroker {
+            node: NodeId(admit.node),
+        },
+        Command::RemoveBroker(pb::RemoveBroker {
+            node,
+            incarnation,
+            is_lost,
+            accepts_loss,
+        }) => {
             let (node, incarnation) = (NodeId(node), Incarnation(incarnation));
             ControllerCommand::RemoveBroker {
                 node,
@@ -154,17 +224,25 @@ pub(crate) fn decode_command(asked: pb::CoordinateRequest) -> Option<ControllerC
             }
         }
         Command::AlterBroker(pb::AlterBroker { node, set, reset }) => {
-            ControllerCommand::AlterBroker { node: NodeId(node), configs: changes(set, reset) }
+            ControllerCommand::AlterBroker {
+                node: NodeId(node),
+                configs: changes(set, reset),
+            }
         }
         Command::SnapshotMetadata(_) => ControllerCommand::SnapshotMetadata,
         Command::ChangeAccess(encoded) => {
-            let changes = decode_metadata(&encoded).ok()?.into_iter().map(|record| match record {
-                MetadataRecord::Access(change) => Some(change),
-                _ => None,
-            });
+            let changes = decode_metadata(&encoded)
+                .ok()?
+                .into_iter()
+                .map(|record| match record {
+                    MetadataRecord::Access(change) => Some(change),
+                    _ => None,
+                });
             ControllerCommand::ChangeAccess(changes.collect::<Option<_>>()?)
         }
-        Command::CountVoters(pb::CountVoters { wanted }) => ControllerCommand::SetVoterCount { wanted },
+        Command::CountVoters(pb::CountVoters { wanted }) => {
+            ControllerCommand::SetVoterCount { wanted }
+        }
         Command::CreateTopic(topic) => ControllerCommand::CreateTopic {
             id: topic_id(&topic.id)?,
             name: topic.name,
@@ -174,15 +252,24 @@ pub(crate) fn decode_command(asked: pb::CoordinateRequest) -> Option<ControllerC
             assignment: nodes(topic.assignment),
         },
         Command::DeleteTopic(topic) => {
-            let id = if topic.id.is_empty() { None } else { Some(topic_id(&topic.id)?) };
-            ControllerCommand::DeleteTopic { name: topic.name, id }
+            let id = if topic.id.is_empty() {
+                None
+            } else {
+                Some(topic_id(&topic.id)?)
+            };
+            ControllerCommand::DeleteTopic {
+                name: topic.name,
+                id,
+            }
         }
-        Command::AlterGroup(pb::AlterTopic { name, set, reset }) => {
-            ControllerCommand::AlterGroup { group: name, configs: changes(set, reset) }
-        }
-        Command::AlterTopic(topic) => {
-            ControllerCommand::AlterTopic { name: topic.name, configs: changes(topic.set, topic.reset) }
-        }
+        Command::AlterGroup(pb::AlterTopic { name, set, reset }) => ControllerCommand::AlterGroup {
+            group: name,
+            configs: changes(set, reset),
+        },
+        Command::AlterTopic(topic) => ControllerCommand::AlterTopic {
+            name: topic.name,
+            configs: changes(topic.set, topic.reset),
+        },
         Command::AddPartitions(topic) => ControllerCommand::AddPartitions {
             name: topic.name,
             total: topic.total,
@@ -192,7 +279,11 @@ pub(crate) fn decode_command(asked: pb::CoordinateRequest) -> Option<ControllerC
             id: topic_id(&split.id)?,
             name: split.name,
             slot: split.slot.try_into().unwrap_or(u16::MAX),
-            phase: if split.commits { SplitPhase::Commit } else { SplitPhase::Begin },
+            phase: if split.commits {
+                SplitPhase::Commit
+            } else {
+                SplitPhase::Begin
+            },
         },
         Command::PlacePartition(placed) => ControllerCommand::PlacePartition {
             name: placed.name,
@@ -231,10 +322,16 @@ pub(crate) fn decode_command(asked: pb::CoordinateRequest) -> Option<ControllerC
             assignment_epoch: asked.wish,
         },
         Command::RecoverCoordinator(asked) => ControllerCommand::RecoverMetadata {
-            lost: asked.lost.into_iter().map(|(node, disk)| (NodeId(node), Incarnation(disk))).collect(),
+            lost: asked
+                .lost
+                .into_iter()
+                .map(|(node, disk)| (NodeId(node), Incarnation(disk)))
+                .collect(),
         },
         Command::AllocateProducerIds(_) => ControllerCommand::AllocateProducerIds,
-        Command::RaiseFeatureLevel(raise) => ControllerCommand::RaiseFeatureLevel { level: raise.level },
+        Command::RaiseFeatureLevel(raise) => {
+            ControllerCommand::RaiseFeatureLevel { level: raise.level }
+        }
         Command::ChangeSchemas(asked) => schemas::command(asked)?,
         Command::ConfirmMetadata(_) => ControllerCommand::ConfirmMetadata,
     })
@@ -243,18 +340,28 @@ pub(crate) fn decode_command(asked: pb::CoordinateRequest) -> Option<ControllerC
 pub(crate) fn encode_reply(decided: Result<ControllerReply, Refused>) -> pb::CoordinateReply {
     let outcome = match decided {
         Ok(ControllerReply::Done) => Outcome::Done(pb::Done {}),
-        Ok(ControllerReply::Admitted(joined)) => {
-            Outcome::Admitted(pb::Admitted { joined: joined.map(put_joined) })
-        }
+        Ok(ControllerReply::Admitted(joined)) => Outcome::Admitted(pb::Admitted {
+            joined: joined.map(put_joined),
+        }),
         Ok(ControllerReply::TopicCreated { id, partitions }) => {
-            Outcome::TopicCreated(pb::TopicCreated { id: id_bytes(id), partitions })
+            Outcome::TopicCreated(pb::TopicCreated {
+                id: id_bytes(id),
+                partitions,
+            })
         }
         Ok(ControllerReply::ProducerId(first)) => Outcome::ProducerId(first.0),
         Ok(ControllerReply::FeatureLevel(level)) => Outcome::FeatureLevel(level),
         Ok(ControllerReply::SchemaRegistered(id)) => Outcome::SchemaId(id.0),
         Ok(ControllerReply::Through(index)) => Outcome::Through(index.0),
-        Err(Refused { reason, text, leader }) => {
-            let told = REASONS.iter().find(|(known, _)| *known == reason).map(|(_, told)| *told);
+        Err(Refused {
+            reason,
+            text,
+            leader,
+        }) => {
+            let told = REASONS
+                .iter()
+                .find(|(known, _)| *known == reason)
+                .map(|(_, told)| *told);
             Outcome::Refused(pb::Refused {
                 reason: told.unwrap_or_default().into(),
                 text,
@@ -262,7 +369,9 @@ pub(crate) fn encode_reply(decided: Result<ControllerReply, Refused>) -> pb::Coo
             })
         }
     };
-    pb::CoordinateReply { outcome: Some(outcome) }
+    pb::CoordinateReply {
+        outcome: Some(outcome),
+    }
 }
 
 /// Decodes a reply. Returns `None` if it is invalid or unknown to this version.
@@ -270,9 +379,10 @@ pub(crate) fn decode_reply(reply: pb::CoordinateReply) -> Option<Result<Controll
     Some(Ok(match reply.outcome? {
         Outcome::Done(_) => ControllerReply::Done,
         Outcome::Admitted(admitted) => ControllerReply::Admitted(admitted.joined.map(get_joined)),
-        Outcome::TopicCreated(topic) => {
-            ControllerReply::TopicCreated { id: topic_id(&topic.id)?, partitions: topic.partitions }
-        }
+        Outcome::TopicCreated(topic) => ControllerReply::TopicCreated {
+            id: topic_id(&topic.id)?,
+            partitions: topic.partitions,
+        },
         Outcome::ProducerId(first) => ControllerReply::ProducerId(ProducerId(first)),
         Outcome::FeatureLevel(level) => ControllerReply::FeatureLevel(level),
         Outcome::SchemaId(id) => ControllerReply::SchemaRegistered(SchemaId(id)),
@@ -280,12 +390,18 @@ pub(crate) fn decode_reply(reply: pb::CoordinateReply) -> Option<Result<Controll
         Outcome::Refused(refused) => {
             let (reason, _) = *REASONS.iter().find(|(_, told)| *told == refused.reason())?;
             let leader = refused.leader.map(NodeId);
-            return Some(Err(Refused { reason, text: refused.text, leader }));
+            return Some(Err(Refused {
+                reason,
+                text: refused.text,
+                leader,
+            }));
         }
     }))
 }
 
-fn set_and_reset(configs: BTreeMap<String, Option<String>>) -> (BTreeMap<String, String>, Vec<String>) {
+fn set_and_reset(
+    configs: BTreeMap<String, Option<String>>,
+) -> (BTreeMap<String, String>, Vec<String>) {
     let (mut set, mut reset) = (BTreeMap::new(), Vec::new());
     for (name, value) in configs {
         match value {
@@ -298,16 +414,23 @@ fn set_and_reset(configs: BTreeMap<String, Option<String>>) -> (BTreeMap<String,
 
 fn changes(set: BTreeMap<String, String>, reset: Vec<String>) -> BTreeMap<String, Option<String>> {
     let set = set.into_iter().map(|(name, value)| (name, Some(value)));
-    set.chain(reset.into_iter().map(|name| (name, None))).collect()
+    set.chain(reset.into_iter().map(|name| (name, None)))
+        .collect()
 }
 
 /// Converts the metadata group's term and index at which a broker joined to protobuf.
 pub fn put_joined(joined: Joined) -> pb::Joined {
-    pb::Joined { term: joined.term.0, applied: joined.applied.0 }
+    pb::Joined {
+        term: joined.term.0,
+        applied: joined.applied.0,
+    }
 }
 
 pub(crate) fn get_joined(joined: pb::Joined) -> Joined {
-    Joined { term: Term(joined.term), applied: Index(joined.applied) }
+    Joined {
+        term: Term(joined.term),
+        applied: Index(joined.applied),
+    }
 }
 
 const REASONS: [(Reason, pb::RefusedReason); 17] = [
@@ -316,16 +439,31 @@ const REASONS: [(Reason, pb::RefusedReason); 17] = [
     (Reason::Busy, pb::RefusedReason::Busy),
     (Reason::TopicExists, pb::RefusedReason::TopicExists),
     (Reason::UnknownTopic, pb::RefusedReason::UnknownTopic),
-    (Reason::InvalidTopicName, pb::RefusedReason::InvalidTopicName),
+    (
+        Reason::InvalidTopicName,
+        pb::RefusedReason::InvalidTopicName,
+    ),
     (Reason::InternalTopic, pb::RefusedReason::InternalTopic),
-    (Reason::InvalidPartitions, pb::RefusedReason::InvalidPartitions),
-    (Reason::InvalidReplication, pb::RefusedReason::InvalidReplication),
+    (
+        Reason::InvalidPartitions,
+        pb::RefusedReason::InvalidPartitions,
+    ),
+    (
+        Reason::InvalidReplication,
+        pb::RefusedReason::InvalidReplication,
+    ),
     (Reason::InvalidConfig, pb::RefusedReason::InvalidConfig),
     (Reason::InvalidRequest, pb::RefusedReason::InvalidRequest),
     (Reason::LimitExceeded, pb::RefusedReason::LimitExceeded),
     (Reason::SchemasChanged, pb::RefusedReason::SchemasChanged),
-    (Reason::SchemaReferenced, pb::RefusedReason::SchemaReferenced),
-    (Reason::UnknownReference, pb::RefusedReason::UnknownReference),
+    (
+        Reason::SchemaReferenced,
+        pb::RefusedReason::SchemaReferenced,
+    ),
+    (
+        Reason::UnknownReference,
+        pb::RefusedReason::UnknownReference,
+    ),
     (Reason::SchemaIdTaken, pb::RefusedReason::SchemaIdTaken),
     (Reason::NothingMoves, pb::RefusedReason::NothingMoves),
 ];
@@ -335,11 +473,19 @@ fn id_bytes(id: TopicId) -> bytes::Bytes {
 }
 
 fn topic_id(bytes: &[u8]) -> Option<TopicId> {
-    bytes.try_into().ok().map(|bytes| TopicId(u128::from_be_bytes(bytes)))
+    bytes
+        .try_into()
+        .ok()
+        .map(|bytes| TopicId(u128::from_be_bytes(bytes)))
 }
 
 fn replicas(assignment: Vec<Vec<NodeId>>) -> Vec<pb::Replicas> {
-    assignment.into_iter().map(|nodes| pb::Replicas { nodes: numbers(nodes) }).collect()
+    assignment
+        .into_iter()
+        .map(|nodes| pb::Replicas {
+            nodes: numbers(nodes),
+        })
+        .collect()
 }
 
 fn numbers(nodes: Vec<NodeId>) -> Vec<u32> {
@@ -347,7 +493,10 @@ fn numbers(nodes: Vec<NodeId>) -> Vec<u32> {
 }
 
 fn nodes(assignment: Vec<pb::Replicas>) -> Vec<Vec<NodeId>> {
-    assignment.into_iter().map(|replicas| replicas.nodes.into_iter().map(NodeId).collect()).collect()
+    assignment
+        .into_iter()
+        .map(|replicas| replicas.nodes.into_iter().map(NodeId).collect())
+        .collect()
 }
 
 #[cfg(test)]
@@ -389,17 +538,36 @@ mod tests {
                 assignment_epoch: 3,
                 fate: ReplicaFate::Gone,
             }),
-            ControllerCommand::AlterGroup { group: name(), configs: [(name(), None)].into() },
-            ControllerCommand::AlterBroker { node: NodeId(4), configs: [(name(), None)].into() },
+            ControllerCommand::AlterGroup {
+                group: name(),
+                configs: [(name(), None)].into(),
+            },
+            ControllerCommand::AlterBroker {
+                node: NodeId(4),
+                configs: [(name(), None)].into(),
+            },
             ControllerCommand::SetVoterCount { wanted: 5 },
             ControllerCommand::SnapshotMetadata,
-            ControllerCommand::DeleteTopic { name: name(), id: None },
-            ControllerCommand::DeleteTopic { name: name(), id: Some(TopicId(0)) },
+            ControllerCommand::DeleteTopic {
+                name: name(),
+                id: None,
+            },
+            ControllerCommand::DeleteTopic {
+                name: name(),
+                id: Some(TopicId(0)),
+            },
             ControllerCommand::AlterTopic {
                 name: name(),
-                configs: BTreeMap::from([("a".to_owned(), None), ("b".to_owned(), Some(String::new()))]),
+                configs: BTreeMap::from([
+                    ("a".to_owned(), None),
+                    ("b".to_owned(), Some(String::new())),
+                ]),
             },
-            ControllerCommand::AddPartitions { name: name(), total: 9, assignment },
+            ControllerCommand::AddPartitions {
+                name: name(),
+                total: 9,
+                assignment,
+            },
             ControllerCommand::SplitRegion {
                 name: name(),
                 id: TopicId(3),
@@ -426,29 +594,49 @@ mod tests {
         ];
         for sent in commands.into_iter().chain(schemas::tests::commands()) {
             let asked = encode_command("test".into(), sent.clone());
-            assert_eq!((asked.cluster_name.as_str(), decode_command(asked.clone())), ("test", Some(sent)));
+            assert_eq!(
+                (asked.cluster_name.as_str(), decode_command(asked.clone())),
+                ("test", Some(sent))
+            );
         }
     }
 
     #[test]
     fn controller_replies_round_trip() {
         let refusals = [
-            ControllerError::NotLeader { leader: Some(NodeId(3)) },
+            ControllerError::NotLeader {
+                leader: Some(NodeId(3)),
+            },
             ControllerError::OutcomeUnknown,
-            ControllerError::UnknownTopic { name: "orders".into() },
-            ControllerError::InvalidPartitions { asked: 0, min: 1, max: 9 },
+            ControllerError::UnknownTopic {
+                name: "orders".into(),
+            },
+            ControllerError::InvalidPartitions {
+                asked: 0,
+                min: 1,
+                max: 9,
+            },
         ];
         let answers = [
             ControllerReply::Done,
             ControllerReply::Admitted(None),
-            ControllerReply::Admitted(Some(Joined { term: Term(3), applied: Index(77) })),
-            ControllerReply::TopicCreated { id: TopicId(5), partitions: 6 },
+            ControllerReply::Admitted(Some(Joined {
+                term: Term(3),
+                applied: Index(77),
+            })),
+            ControllerReply::TopicCreated {
+                id: TopicId(5),
+                partitions: 6,
+            },
             ControllerReply::ProducerId(ProducerId(4000)),
             ControllerReply::FeatureLevel(2),
             ControllerReply::SchemaRegistered(SchemaId(7)),
             ControllerReply::Through(Index(9)),
         ];
-        let all = answers.into_iter().map(Ok).chain(refusals.map(|refusal| Err(refusal.into())));
+        let all = answers
+            .into_iter()
+            .map(Ok)
+            .chain(refusals.map(|refusal| Err(refusal.into())));
         for given in all {
             assert_eq!(decode_reply(encode_reply(given.clone())), Some(given));
         }
@@ -457,9 +645,14 @@ mod tests {
     #[test]
     fn unknown_or_invalid_messages_decode_to_none() {
         assert_eq!(decode_command(pb::CoordinateRequest::default()), None);
-        let short = pb::DeleteTopic { name: "t".into(), id: bytes::Bytes::from_static(&[1, 2]) };
-        let asked =
-            pb::CoordinateRequest { command: Some(Command::DeleteTopic(short)), ..Default::default() };
+        let short = pb::DeleteTopic {
+            name: "t".into(),
+            id: bytes::Bytes::from_static(&[1, 2]),
+        };
+        let asked = pb::CoordinateRequest {
+            command: Some(Command::DeleteTopic(short)),
+            ..Default::default()
+        };
         assert_eq!(decode_command(asked), None);
         assert_eq!(decode_reply(pb::CoordinateReply::default()), None);
     }

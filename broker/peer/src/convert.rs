@@ -23,17 +23,32 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub(crate) enum Inbound {
     /// A node's heartbeat.
-    Heartbeat { boot: BootId, sign: HeartbeatPayload },
+    Heartbeat {
+        boot: BootId,
+        sign: HeartbeatPayload,
+    },
     /// The leader of a group, as far as the sender knows.
-    Leads { group: GroupId, news: LeaderAnnouncement },
+    Leads {
+        group: GroupId,
+        news: LeaderAnnouncement,
+    },
     /// The complete list of the Raft groups whose replica is offline on the sender.
     Closed { groups: Vec<GroupId> },
     /// The sender has applied the metadata up to and including this entry, and serves it to clients.
     Applied { index: Index },
     /// A message between replicas outside the Raft protocol.
-    Side { group: GroupId, message: SideMessage, payload: Option<Bytes> },
+    Side {
+        group: GroupId,
+        message: SideMessage,
+        payload: Option<Bytes>,
+    },
     /// A Raft message.
-    Raft { group: GroupId, message: Message, entries: Vec<EntryInfo>, payload: Option<Bytes> },
+    Raft {
+        group: GroupId,
+        message: Message,
+        entries: Vec<EntryInfo>,
+        payload: Option<Bytes>,
+    },
 }
 
 /// The reason why a peer's message is invalid.
@@ -46,8 +61,15 @@ pub(crate) enum Malformed {
     #[error(
         "field `{field}` of a message for Raft group {group} is {found}, which exceeds the limit of {max}"
     )]
-    OutOfRange { group: GroupId, field: &'static str, found: u64, max: u64 },
-    #[error("this broker cannot decode the member list in a message for Raft group {group} ({error})")]
+    OutOfRange {
+        group: GroupId,
+        field: &'static str,
+        found: u64,
+        max: u64,
+    },
+    #[error(
+        "this broker cannot decode the member list in a message for Raft group {group} ({error})"
+    )]
     Membership { group: GroupId, error: PayloadError },
     #[error("failed to decode the log entries in a message for Raft group {group}: {error}")]
     Entries { group: GroupId, error: EntryError },
@@ -56,13 +78,21 @@ pub(crate) enum Malformed {
     #[error("a message for Raft group {group} contains a log entry (index {}, term {}) that belongs to Raft \
          group {addressed}",
         found.index, found.term)]
-    Misdirected { group: GroupId, found: EntryId, addressed: GroupId },
+    Misdirected {
+        group: GroupId,
+        found: EntryId,
+        addressed: GroupId,
+    },
     #[error(
         "a message for Raft group {group} contains entries that are not consecutive: entry {} of term {} \
          does not follow entry {} of term {}",
         found.index, found.term, previous.index, previous.term
     )]
-    NotConsecutive { group: GroupId, previous: EntryId, found: EntryId },
+    NotConsecutive {
+        group: GroupId,
+        previous: EntryId,
+        found: EntryId,
+    },
 }
 
 impl Malformed {
@@ -74,7 +104,9 @@ impl Malformed {
             | Self::Missing { .. }
             | Self::OutOfRange { .. }
             | Self::Membership { .. } => Impact::Connection,
-            Self::Entries { .. } | Self::Misdirected { .. } | Self::NotConsecutive { .. } => Impact::Message,
+            Self::Entries { .. } | Self::Misdirected { .. } | Self::NotConsecutive { .. } => {
+                Impact::Message
+            }
             Self::NotUnderstood { group, .. } => Impact::Replica(group),
         }
     }
@@ -97,54 +129,86 @@ pub(crate) enum Impact {
 pub(crate) fn encode(message: PeerMessage, boot: BootId) -> pb::GroupMessage {
     let group = message.group.0;
     let message = match message.body {
-        PeerBody::Alive(HeartbeatPayload { wall, recorded, deaf, condition, sent, echo }) => {
-            Body::Alive(pb::Alive {
-                sent_us: sent.0,
-                echoed_us: echo.map_or(0, |echo| echo.sent.0),
-                held_us: echo.map_or(0, |echo| u64::try_from(echo.held.as_micros()).unwrap_or(u64::MAX)),
-                deaf,
-                boot: boot.0,
-                wall_ms: wall.get(),
-                shards: condition.shards,
-                stuck: condition.stuck,
-                full: condition.full,
-                slow: condition.slow,
-                stopping: condition.stopping,
-                clock_off: condition.clock_off,
-                metadata_closed: condition.metadata_closed,
-                replicas_max: condition.replicas_max,
-                feature_level_max: condition.feature_level_max,
-                recorded,
-            })
-        }
+        PeerBody::Alive(HeartbeatPayload {
+            wall,
+            recorded,
+            deaf,
+            condition,
+            sent,
+            echo,
+        }) => Body::Alive(pb::Alive {
+            sent_us: sent.0,
+            echoed_us: echo.map_or(0, |echo| echo.sent.0),
+            held_us: echo.map_or(0, |echo| {
+                u64::try_from(echo.held.as_micros()).unwrap_or(u64::MAX)
+            }),
+            deaf,
+            boot: boot.0,
+            wall_ms: wall.get(),
+            shards: condition.shards,
+            stuck: condition.stuck,
+            full: condition.full,
+            slow: condition.slow,
+            stopping: condition.stopping,
+            clock_off: condition.clock_off,
+            metadata_closed: condition.metadata_closed,
+            replicas_max: condition.replicas_max,
+            feature_level_max: condition.feature_level_max,
+            recorded,
+        }),
         PeerBody::Leads(news) => Body::Leads(pb::Leads {
             term: news.term.0,
             leader: news.leader.map(|node| node.0),
             in_sync: news.in_sync.iter().map(|node| node.0).collect(),
         }),
-        PeerBody::Closed { groups } => {
-            Body::Closed(pb::Closed { groups: groups.iter().map(|group| group.0).collect() })
-        }
+        PeerBody::Closed { groups } => Body::Closed(pb::Closed {
+            groups: groups.iter().map(|group| group.0).collect(),
+        }),
         PeerBody::Applied(index) => Body::Applied(pb::Applied { index: index.0 }),
         PeerBody::Side { message, entries } => Body::Side(side::encode(message, entries)),
         PeerBody::Raft { message, entries } => encode_raft(message, entries),
     };
-    pb::GroupMessage { group, message: Some(message) }
+    pb::GroupMessage {
+        group,
+        message: Some(message),
+    }
 }
 
 fn encode_raft(message: Message, entries: Vec<Bytes>) -> Body {
     match message {
-        Message::PreVote { term, last } => {
-            Body::PreVote(pb::PreVote { term: term.0, last: Some(entry_id(last)) })
-        }
-        Message::PreVoteReply { term, granted, leader } => {
-            Body::PreVoteReply(pb::PreVoteReply { term: term.0, granted, leader: leader.map(|node| node.0) })
-        }
-        Message::Vote { term, last, transfer } => {
-            Body::Vote(pb::Vote { term: term.0, last: Some(entry_id(last)), transfer })
-        }
-        Message::VoteReply { term, granted } => Body::VoteReply(pb::VoteReply { term: term.0, granted }),
-        Message::Append { term, previous, commit, ack, round } => Body::Append(pb::Append {
+        Message::PreVote { term, last } => Body::PreVote(pb::PreVote {
+            term: term.0,
+            last: Some(entry_id(last)),
+        }),
+        Message::PreVoteReply {
+            term,
+            granted,
+            leader,
+        } => Body::PreVoteReply(pb::PreVoteReply {
+            term: term.0,
+            granted,
+            leader: leader.map(|node| node.0),
+        }),
+        Message::Vote {
+            term,
+            last,
+            transfer,
+        } => Body::Vote(pb::Vote {
+            term: term.0,
+            last: Some(entry_id(last)),
+            transfer,
+        }),
+        Message::VoteReply { term, granted } => Body::VoteReply(pb::VoteReply {
+            term: term.0,
+            granted,
+        }),
+        Message::Append {
+            term,
+            previous,
+            commit,
+            ack,
+            round,
+        } => Body::Append(pb::Append {
             term: term.0,
             previous: Some(entry_id(previous)),
             commit: commit.0,
@@ -152,29 +216,49 @@ fn encode_raft(message: Message, entries: Vec<Bytes>) -> Body {
             round: round.0,
             entries: joined(entries),
         }),
-        Message::AppendReply { term, result, round } => {
+        Message::AppendReply {
+            term,
+            result,
+            round,
+        } => {
             let result = match result {
-                AppendResult::Matched { durable, received, commit, joining } => {
-                    ReplyResult::Matched(pb::Matched {
-                        durable: durable.0,
-                        received: received.0,
-                        commit: commit.0,
-                        joining,
-                    })
-                }
-                AppendResult::Rejected { previous, hint } => {
-                    ReplyResult::Rejected(pb::Rejected { previous: previous.0, hint: Some(entry_id(hint)) })
-                }
-                AppendResult::Torn { last } => ReplyResult::Torn(pb::Torn { last: Some(entry_id(last)) }),
+                AppendResult::Matched {
+                    durable,
+                    received,
+                    commit,
+                    joining,
+                } => ReplyResult::Matched(pb::Matched {
+                    durable: durable.0,
+                    received: received.0,
+                    commit: commit.0,
+                    joining,
+                }),
+                AppendResult::Rejected { previous, hint } => ReplyResult::Rejected(pb::Rejected {
+                    previous: previous.0,
+                    hint: Some(entry_id(hint)),
+                }),
+                AppendResult::Torn { last } => ReplyResult::Torn(pb::Torn {
+                    last: Some(entry_id(last)),
+                }),
             };
-            Body::AppendReply(pb::AppendReply { term: term.0, result: Some(result), round: round.0 })
+            Body::AppendReply(pb::AppendReply {
+                term: term.0,
+                result: Some(result),
+                round: round.0,
+            })
         }
         Message::TimeoutNow { term } => Body::TimeoutNow(pb::TimeoutNow { term: term.0 }),
         Message::SteppedDown { term } => Body::SteppedDown(pb::SteppedDown { term: term.0 }),
-        Message::Vouched { term, entry } => {
-            Body::Vouched(pb::Vouched { term: term.0, entry: Some(entry_id(entry)) })
-        }
-        Message::Reset { term, start, membership, commit } => Body::Reset(pb::Reset {
+        Message::Vouched { term, entry } => Body::Vouched(pb::Vouched {
+            term: term.0,
+            entry: Some(entry_id(entry)),
+        }),
+        Message::Reset {
+            term,
+            start,
+            membership,
+            commit,
+        } => Body::Reset(pb::Reset {
             // The membership comes from the log, so it can always be encoded.
             membership: membership
                 .and_then(|membership| encode_membership(&membership).ok())
@@ -208,13 +292,37 @@ pub(crate) fn decode(message: pb::GroupMessage) -> Result<Inbound, Malformed> {
     let group = GroupId(message.group);
     let fields = Fields { group };
     let body = message.message.ok_or(Malformed::NoBody { group })?;
-    let raft = |message| Inbound::Raft { group, message, entries: Vec::new(), payload: None };
+    let raft = |message| Inbound::Raft {
+        group,
+        message,
+        entries: Vec::new(),
+        payload: None,
+    };
     Ok(match body {
         Body::Alive(alive) => {
-            let pb::Alive { boot, wall_ms, recorded, deaf, sent_us, echoed_us, held_us, .. } = alive;
-            let echo = (echoed_us > 0)
-                .then_some(Echo { sent: Monotonic(echoed_us), held: Duration::from_micros(held_us) });
-            let pb::Alive { shards, stuck, full, clock_off, metadata_closed, replicas_max, .. } = alive;
+            let pb::Alive {
+                boot,
+                wall_ms,
+                recorded,
+                deaf,
+                sent_us,
+                echoed_us,
+                held_us,
+                ..
+            } = alive;
+            let echo = (echoed_us > 0).then_some(Echo {
+                sent: Monotonic(echoed_us),
+                held: Duration::from_micros(held_us),
+            });
+            let pb::Alive {
+                shards,
+                stuck,
+                full,
+                clock_off,
+                metadata_closed,
+                replicas_max,
+                ..
+            } = alive;
             let feature_level_max = alive.feature_level_max;
             let condition = Condition {
                 slow: alive.slow,
@@ -244,10 +352,21 @@ pub(crate) fn decode(message: pb::GroupMessage) -> Result<Inbound, Malformed> {
             let found = in_sync.len() as u64;
             fields.bounded("in_sync", found, VOTERS_MAX as u64)?;
             let (term, leader) = (fields.term(leads.term)?, leads.leader.map(NodeId));
-            Inbound::Leads { group, news: LeaderAnnouncement { term, leader, in_sync } }
+            Inbound::Leads {
+                group,
+                news: LeaderAnnouncement {
+                    term,
+                    leader,
+                    in_sync,
+                },
+            }
         }
-        Body::Applied(applied) => Inbound::Applied { index: fields.index("index", applied.index)? },
-        Body::Closed(closed) => Inbound::Closed { groups: closed.groups.into_iter().map(GroupId).collect() },
+        Body::Applied(applied) => Inbound::Applied {
+            index: fields.index("index", applied.index)?,
+        },
+        Body::Closed(closed) => Inbound::Closed {
+            groups: closed.groups.into_iter().map(GroupId).collect(),
+        },
         Body::PreVote(body) => raft(Message::PreVote {
             term: fields.term(body.term)?,
             last: fields.entry_id("last", body.last)?,
@@ -262,13 +381,17 @@ pub(crate) fn decode(message: pb::GroupMessage) -> Result<Inbound, Malformed> {
             last: fields.entry_id("last", body.last)?,
             transfer: body.transfer,
         }),
-        Body::VoteReply(body) => {
-            raft(Message::VoteReply { term: fields.term(body.term)?, granted: body.granted })
-        }
+        Body::VoteReply(body) => raft(Message::VoteReply {
+            term: fields.term(body.term)?,
+            granted: body.granted,
+        }),
         Body::Side(body) => side::decode(&fields, body)?,
         Body::Append(body) => fields.append(body)?,
         Body::AppendReply(body) => {
-            let result = body.result.ok_or(Malformed::Missing { group, field: "result" })?;
+            let result = body.result.ok_or(Malformed::Missing {
+                group,
+                field: "result",
+            })?;
             let result = match result {
                 ReplyResult::Matched(matched) => AppendResult::Matched {
                     durable: fields.index("durable", matched.durable)?,
@@ -280,27 +403,45 @@ pub(crate) fn decode(message: pb::GroupMessage) -> Result<Inbound, Malformed> {
                     previous: fields.index("previous", rejected.previous)?,
                     hint: fields.entry_id("hint", rejected.hint)?,
                 },
-                ReplyResult::Torn(torn) => AppendResult::Torn { last: fields.entry_id("last", torn.last)? },
+                ReplyResult::Torn(torn) => AppendResult::Torn {
+                    last: fields.entry_id("last", torn.last)?,
+                },
             };
-            raft(Message::AppendReply { term: fields.term(body.term)?, result, round: Round(body.round) })
+            raft(Message::AppendReply {
+                term: fields.term(body.term)?,
+                result,
+                round: Round(body.round),
+            })
         }
-        Body::TimeoutNow(body) => raft(Message::TimeoutNow { term: fields.term(body.term)? }),
+        Body::TimeoutNow(body) => raft(Message::TimeoutNow {
+            term: fields.term(body.term)?,
+        }),
         Body::Vouched(body) => raft(Message::Vouched {
             term: fields.term(body.term)?,
             entry: fields.entry_id("entry", body.entry)?,
         }),
-        Body::SteppedDown(body) => raft(Message::SteppedDown { term: fields.term(body.term)? }),
+        Body::SteppedDown(body) => raft(Message::SteppedDown {
+            term: fields.term(body.term)?,
+        }),
         Body::Reset(body) => raft(Message::Reset {
             term: fields.term(body.term)?,
             start: LogStart {
                 previous: fields.entry_id("previous", body.previous)?,
-                offset: Offset(fields.bounded("start_offset", body.start_offset, INDEX_OR_OFFSET_MAX)?),
+                offset: Offset(fields.bounded(
+                    "start_offset",
+                    body.start_offset,
+                    INDEX_OR_OFFSET_MAX,
+                )?),
             },
             membership: match body.membership.is_empty() {
                 true => None,
                 false => {
                     let found = decode_membership(&body.membership);
-                    Some(found.map_err(|error| Malformed::Membership { group, error })?.into())
+                    Some(
+                        found
+                            .map_err(|error| Malformed::Membership { group, error })?
+                            .into(),
+                    )
                 }
             },
             commit: fields.index("commit", body.commit)?,
@@ -321,26 +462,48 @@ impl Fields {
             term: self.term(body.term)?,
             previous,
             commit: self.index("commit", body.commit)?,
-            ack: if body.ack_memory { AckWanted::Memory } else { AckWanted::Durable },
+            ack: if body.ack_memory {
+                AckWanted::Memory
+            } else {
+                AckWanted::Durable
+            },
             round: Round(body.round),
         };
         if body.entries.is_empty() {
-            return Ok(Inbound::Raft { group, message, entries: Vec::new(), payload: None });
+            return Ok(Inbound::Raft {
+                group,
+                message,
+                entries: Vec::new(),
+                payload: None,
+            });
         }
-        let entries =
-            decode_run(&body.entries).map_err(|error| classify_entry_error(group, &body.entries, error))?;
+        let entries = decode_run(&body.entries)
+            .map_err(|error| classify_entry_error(group, &body.entries, error))?;
         let mut before = previous;
         for entry in &entries {
             let found = entry.header.id;
             if entry.header.group != group {
-                return Err(Malformed::Misdirected { group, found, addressed: entry.header.group });
+                return Err(Malformed::Misdirected {
+                    group,
+                    found,
+                    addressed: entry.header.group,
+                });
             }
             if found.index != before.index.next() || found.term < before.term {
-                return Err(Malformed::NotConsecutive { group, previous: before, found });
+                return Err(Malformed::NotConsecutive {
+                    group,
+                    previous: before,
+                    found,
+                });
             }
             before = found;
         }
-        Ok(Inbound::Raft { group, message, entries, payload: Some(body.entries) })
+        Ok(Inbound::Raft {
+            group,
+            message,
+            entries,
+            payload: Some(body.entries),
+        })
     }
 
     fn term(&self, found: u64) -> Result<Term, Malformed> {
@@ -351,14 +514,29 @@ impl Fields {
         self.bounded(field, found, INDEX_OR_OFFSET_MAX).map(Index)
     }
 
-    fn entry_id(&self, field: &'static str, found: Option<pb::EntryId>) -> Result<EntryId, Malformed> {
-        let found = found.ok_or(Malformed::Missing { group: self.group, field })?;
-        Ok(EntryId { term: self.term(found.term)?, index: self.index(field, found.index)? })
+    fn entry_id(
+        &self,
+        field: &'static str,
+        found: Option<pb::EntryId>,
+    ) -> Result<EntryId, Malformed> {
+        let found = found.ok_or(Malformed::Missing {
+            group: self.group,
+            field,
+        })?;
+        Ok(EntryId {
+            term: self.term(found.term)?,
+            index: self.index(field, found.index)?,
+        })
     }
 
     fn bounded(&self, field: &'static str, found: u64, max: u64) -> Result<u64, Malformed> {
         if found > max {
-            return Err(Malformed::OutOfRange { group: self.group, field, found, max });
+            return Err(Malformed::OutOfRange {
+                group: self.group,
+                field,
+                found,
+                max,
+            });
         }
         Ok(found)
     }
@@ -368,8 +546,9 @@ impl Fields {
 fn classify_entry_error(group: GroupId, entries: &[u8], error: EntryError) -> Malformed {
     let mut rest = entries;
     while let Ok(header) = EntryHeader::decode(rest)
-        && let Some((entry, after)) =
-            usize::try_from(header.entry_bytes()).ok().and_then(|bytes| rest.split_at_checked(bytes))
+        && let Some((entry, after)) = usize::try_from(header.entry_bytes())
+            .ok()
+            .and_then(|bytes| rest.split_at_checked(bytes))
         && EntryHeader::verify(entry).is_ok()
         && EntryInfo::decode(header, &entry[HEADER_BYTES..]).is_ok()
     {
@@ -383,7 +562,10 @@ fn classify_entry_error(group: GroupId, entries: &[u8], error: EntryError) -> Ma
 }
 
 const fn entry_id(id: EntryId) -> pb::EntryId {
-    pb::EntryId { term: id.term.0, index: id.index.0 }
+    pb::EntryId {
+        term: id.term.0,
+        index: id.index.0,
+    }
 }
 
 /// The largest accepted index or offset. No real value comes near it, and incrementing a hostile value cannot overflow.
@@ -409,29 +591,70 @@ mod tests {
     }
 
     fn append(previous: EntryId) -> Message {
-        Message::Append { term: Term(5), previous, commit: Index(2), ack: AckWanted::Memory, round: Round(7) }
+        Message::Append {
+            term: Term(5),
+            previous,
+            commit: Index(2),
+            ack: AckWanted::Memory,
+            round: Round(7),
+        }
     }
 
     /// Encodes a message to bytes and decodes it again.
     fn through_the_wire(message: Message, entries: Vec<Bytes>) -> Result<Inbound, Malformed> {
-        let sent = encode(PeerMessage { group: GROUP, body: PeerBody::Raft { message, entries } }, BOOT);
+        let sent = encode(
+            PeerMessage {
+                group: GROUP,
+                body: PeerBody::Raft { message, entries },
+            },
+            BOOT,
+        );
         decode(pb::GroupMessage::decode(sent.encode_to_vec().as_slice()).unwrap())
     }
 
     #[test]
     fn every_peer_message_round_trips() {
-        let matched =
-            AppendResult::Matched { durable: Index(4), received: Index(6), commit: Index(3), joining: false };
-        let rejected = AppendResult::Rejected { previous: Index(9), hint: id(2, 4) };
+        let matched = AppendResult::Matched {
+            durable: Index(4),
+            received: Index(6),
+            commit: Index(3),
+            joining: false,
+        };
+        let rejected = AppendResult::Rejected {
+            previous: Index(9),
+            hint: id(2, 4),
+        };
         let torn = AppendResult::Torn { last: id(2, 4) };
         let term = Term(5);
         let messages = [
-            Message::PreVote { term, last: id(4, 9) },
-            Message::PreVoteReply { term, granted: true, leader: None },
-            Message::PreVoteReply { term, granted: false, leader: Some(NodeId(3)) },
-            Message::Vote { term, last: id(4, 9), transfer: true },
-            Message::Vote { term, last: EntryId::ZERO, transfer: false },
-            Message::VoteReply { term, granted: true },
+            Message::PreVote {
+                term,
+                last: id(4, 9),
+            },
+            Message::PreVoteReply {
+                term,
+                granted: true,
+                leader: None,
+            },
+            Message::PreVoteReply {
+                term,
+                granted: false,
+                leader: Some(NodeId(3)),
+            },
+            Message::Vote {
+                term,
+                last: id(4, 9),
+                transfer: true,
+            },
+            Message::Vote {
+                term,
+                last: EntryId::ZERO,
+                transfer: false,
+            },
+            Message::VoteReply {
+                term,
+                granted: true,
+            },
             append(id(4, 9)),
             Message::Append {
                 term,
@@ -440,22 +663,44 @@ mod tests {
                 ack: AckWanted::Durable,
                 round: Round(0),
             },
-            Message::AppendReply { term, result: matched, round: Round(3) },
-            Message::AppendReply { term, result: rejected, round: Round(0) },
-            Message::AppendReply { term, result: torn, round: Round(0) },
+            Message::AppendReply {
+                term,
+                result: matched,
+                round: Round(3),
+            },
+            Message::AppendReply {
+                term,
+                result: rejected,
+                round: Round(0),
+            },
+            Message::AppendReply {
+                term,
+                result: torn,
+                round: Round(0),
+            },
             Message::TimeoutNow { term },
             Message::SteppedDown { term },
-            Message::Vouched { term, entry: id(4, 9) },
+            Message::Vouched {
+                term,
+                entry: id(4, 9),
+            },
             Message::Reset {
                 term,
-                start: LogStart { previous: id(3, 100), offset: Offset(77) },
+                start: LogStart {
+                    previous: id(3, 100),
+                    offset: Offset(77),
+                },
                 membership: Some(Membership::of_voters(vec![NodeId(1), NodeId(4)]).into()),
                 commit: Index(120),
             },
         ];
         for sent in messages {
-            let Inbound::Raft { group, message, entries, payload } =
-                through_the_wire(sent.clone(), Vec::new()).unwrap()
+            let Inbound::Raft {
+                group,
+                message,
+                entries,
+                payload,
+            } = through_the_wire(sent.clone(), Vec::new()).unwrap()
             else {
                 panic!("{sent:?} was not decoded as a Raft message")
             };
@@ -473,7 +718,10 @@ mod tests {
             slow: false,
             stopping: true,
         };
-        let echo = Some(Echo { sent: Monotonic(70), held: Duration::from_micros(8) });
+        let echo = Some(Echo {
+            sent: Monotonic(70),
+            held: Duration::from_micros(8),
+        });
         let sign = HeartbeatPayload {
             wall: Timestamp(-5),
             recorded: 812,
@@ -483,8 +731,18 @@ mod tests {
             echo,
         };
         let body = PeerBody::Alive(sign.clone());
-        let alive = encode(PeerMessage { group: GroupId::COORDINATOR, body }, BOOT);
-        let Inbound::Heartbeat { boot: BOOT, sign: come } = decode(alive).unwrap() else {
+        let alive = encode(
+            PeerMessage {
+                group: GroupId::COORDINATOR,
+                body,
+            },
+            BOOT,
+        );
+        let Inbound::Heartbeat {
+            boot: BOOT,
+            sign: come,
+        } = decode(alive).unwrap()
+        else {
             panic!("not a heartbeat")
         };
         assert_eq!(come, sign);
@@ -493,12 +751,19 @@ mod tests {
     #[test]
     fn entries_in_several_parts_arrive_concatenated() {
         let parts = vec![no_op(GROUP, id(4, 10)), no_op(GROUP, id(5, 11))];
-        let Inbound::Raft { entries, payload, .. } =
-            through_the_wire(append(id(4, 9)), parts.clone()).unwrap()
+        let Inbound::Raft {
+            entries, payload, ..
+        } = through_the_wire(append(id(4, 9)), parts.clone()).unwrap()
         else {
             panic!("not a raft message")
         };
-        assert_eq!(entries.iter().map(|entry| entry.header.id).collect::<Vec<_>>(), [id(4, 10), id(5, 11)]);
+        assert_eq!(
+            entries
+                .iter()
+                .map(|entry| entry.header.id)
+                .collect::<Vec<_>>(),
+            [id(4, 10), id(5, 11)]
+        );
         assert_eq!(payload.unwrap(), parts.concat());
     }
 
@@ -517,7 +782,10 @@ mod tests {
             let malformed = through_the_wire(append(id(4, 9)), vec![part]).unwrap_err();
             assert_eq!(malformed.impact(), Impact::Message);
             let found = malformed.to_string();
-            assert!(found.contains(expected) && found.contains("group 7"), "{found}");
+            assert!(
+                found.contains(expected) && found.contains("group 7"),
+                "{found}"
+            );
         }
     }
 
@@ -544,20 +812,36 @@ mod tests {
     #[test]
     fn invalid_fields_are_named_in_the_error() {
         let decode_body = |body| {
-            let message = pb::GroupMessage { group: GROUP.0, message: body };
+            let message = pb::GroupMessage {
+                group: GROUP.0,
+                message: body,
+            };
             decode(message).unwrap_err().to_string()
         };
-        let vote = |term, last| Some(Body::Vote(pb::Vote { term, last, transfer: false }));
+        let vote = |term, last| {
+            Some(Body::Vote(pb::Vote {
+                term,
+                last,
+                transfer: false,
+            }))
+        };
         assert!(decode_body(None).contains("without a body"));
         assert!(decode_body(vote(1, None)).contains("`last` is missing"));
-        let last = Some(pb::EntryId { term: 1, index: u64::MAX });
-        assert!(
-            decode_body(vote(1, last))
-                .contains(&format!("`last` of a message for Raft group {GROUP} is {}", u64::MAX))
-        );
+        let last = Some(pb::EntryId {
+            term: 1,
+            index: u64::MAX,
+        });
+        assert!(decode_body(vote(1, last)).contains(&format!(
+            "`last` of a message for Raft group {GROUP} is {}",
+            u64::MAX
+        )));
         let last = Some(pb::EntryId::default());
         assert!(decode_body(vote(u64::MAX, last)).contains("`term`"));
-        let reply = Some(Body::AppendReply(pb::AppendReply { term: 1, result: None, round: 0 }));
+        let reply = Some(Body::AppendReply(pb::AppendReply {
+            term: 1,
+            result: None,
+            round: 0,
+        }));
         assert!(decode_body(reply).contains("`result` is missing"));
     }
 }

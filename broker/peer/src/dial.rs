@@ -107,8 +107,16 @@ impl LinkFailure {
 }
 
 impl Dialler {
-    pub(crate) fn new(shared: Arc<SharedPeers>, peer: NodeId, pulse: HeartbeatSender, clock: Clock) -> Self {
-        let (logged, began) = (KeyedLogLimit::new(limits::PEER_LOG_INTERVAL), clock.monotonic());
+    pub(crate) fn new(
+        shared: Arc<SharedPeers>,
+        peer: NodeId,
+        pulse: HeartbeatSender,
+        clock: Clock,
+    ) -> Self {
+        let (logged, began) = (
+            KeyedLogLimit::new(limits::PEER_LOG_INTERVAL),
+            clock.monotonic(),
+        );
         Self {
             shared,
             peer,
@@ -124,7 +132,12 @@ impl Dialler {
 
     /// Maintains the connections until the peer is removed.
     pub(crate) async fn run(mut self, known: Arc<KnownPeer>) {
-        if known.gone.run_until_cancelled(Box::pin(self.keep_connected(&known))).await.is_none() {
+        if known
+            .gone
+            .run_until_cancelled(Box::pin(self.keep_connected(&known)))
+            .await
+            .is_none()
+        {
             self.notify_heartbeat(ReportedLink::ProcessGone);
         }
     }
@@ -175,8 +188,14 @@ impl Dialler {
     async fn session(&mut self) -> LinkFailure {
         let (mut control, mut bulk) = match self.links().await {
             Ok(links) => links,
-            Err(ended @ LinkFailure::NotReached { found: AddressState::NoFrames, .. }) => {
-                let diagnosis = connection::diagnose(&self.shared.connector, self.peer, &self.address);
+            Err(
+                ended @ LinkFailure::NotReached {
+                    found: AddressState::NoFrames,
+                    ..
+                },
+            ) => {
+                let diagnosis =
+                    connection::diagnose(&self.shared.connector, self.peer, &self.address);
                 return Box::pin(diagnosis).await.unwrap_or(ended);
             }
             Err(ended) => return ended,
@@ -217,8 +236,15 @@ impl Dialler {
     }
 
     /// Sends the handshake request (hello) on a new connection, and checks whether the peer accepts it.
-    async fn handshake(&self, class: ConnectionClass, socket: Box<dyn Duplex>) -> Result<Link, LinkFailure> {
-        let queue = self.shared.known.with_peer(self.peer, |peer| Arc::clone(peer.queues.queue(class)));
+    async fn handshake(
+        &self,
+        class: ConnectionClass,
+        socket: Box<dyn Duplex>,
+    ) -> Result<Link, LinkFailure> {
+        let queue = self
+            .shared
+            .known
+            .with_peer(self.peer, |peer| Arc::clone(peer.queues.queue(class)));
         let queue = queue.ok_or_else(|| {
             LinkFailure::PeerRejected(
                 "the other broker is no longer a member of this cluster. If it was just removed, no action \
@@ -226,7 +252,10 @@ impl Dialler {
                     .to_owned(),
             )
         })?;
-        let guard = QueueGuard { connection: queue.attach(), queue: Arc::clone(&queue) };
+        let guard = QueueGuard {
+            connection: queue.attach(),
+            queue: Arc::clone(&queue),
+        };
         let remote = Arc::new(std::sync::OnceLock::new());
         let frames = Frames {
             hello: Some(self.shared.local.hello(self.peer)),
@@ -235,12 +264,17 @@ impl Dialler {
             connection: guard.connection,
             remote: Arc::clone(&remote),
         };
-        let Ok(called) =
-            timeout(limits::PEER_HANDSHAKE_TIMEOUT, OutboundConnection::handshake(socket, class, frames))
-                .await
+        let Ok(called) = timeout(
+            limits::PEER_HANDSHAKE_TIMEOUT,
+            OutboundConnection::handshake(socket, class, frames),
+        )
+        .await
         else {
             let error = HANDSHAKE_TIMED_OUT.to_owned();
-            return Err(LinkFailure::NotReached { error, found: AddressState::Listener });
+            return Err(LinkFailure::NotReached {
+                error,
+                found: AddressState::Listener,
+            });
         };
         let (line, verdict) = called?;
         let welcome = match verdict.verdict {
@@ -248,25 +282,35 @@ impl Dialler {
             Some(Verdict::Refusal(refusal)) => return Err(LinkFailure::Refused(refusal)),
             None => {
                 let error = UNKNOWN_REPLY.to_owned();
-                return Err(LinkFailure::NotReached { error, found: AddressState::Listener });
+                return Err(LinkFailure::NotReached {
+                    error,
+                    found: AddressState::Listener,
+                });
             }
         };
         let shared = Arc::clone(&self.shared);
         let peer = self.peer;
         // The first handshake with a disk writes the identity file.
-        let judged = tokio::task::spawn_blocking(move || shared.local.check_welcome(peer, &welcome)).await;
+        let judged =
+            tokio::task::spawn_blocking(move || shared.local.check_welcome(peer, &welcome)).await;
         let judged = judged.unwrap_or_else(|error| Err(error.to_string()));
         let met = judged.map_err(LinkFailure::PeerRejected)?;
-        Ok(Link { guard, line, remote: met, frames_remote: remote })
+        Ok(Link {
+            guard,
+            line,
+            remote: met,
+            frames_remote: remote,
+        })
     }
 
     /// Reports a failed connection to the heartbeat thread, logs it, and stores it in the peer's status. If the peer
     /// rejected this broker's identity, also records that rejection.
     fn report(&mut self, ended: &LinkFailure) {
         let (text, told) = match ended {
-            LinkFailure::NotReached { error, found: AddressState::ClosedPort } => {
-                (error.clone(), ReportedLink::ProcessGone)
-            }
+            LinkFailure::NotReached {
+                error,
+                found: AddressState::ClosedPort,
+            } => (error.clone(), ReportedLink::ProcessGone),
             LinkFailure::NotReached { error, .. } => (error.clone(), ReportedLink::Broken),
             LinkFailure::Refused(refusal) => (refusal.message.clone(), ReportedLink::Broken),
             LinkFailure::PeerRejected(message) => (message.clone(), ReportedLink::Broken),
@@ -292,7 +336,10 @@ impl Dialler {
                 self.shared.refuse_directory(refusal.message.clone());
             } else if own_fault && !self.shared.was_accepted.load(Ordering::Acquire) {
                 let message = refusal.message.clone();
-                self.shared.refused.send_replace(Some(Rejection { message, is_old_copy: false }));
+                self.shared.refused.send_replace(Some(Rejection {
+                    message,
+                    is_old_copy: false,
+                }));
             }
         }
     }
@@ -302,7 +349,10 @@ impl Dialler {
         let (own, peer, address) = (self.shared.local.identity.node(), self.peer, &self.address);
         let now = self.clock.monotonic();
         let is_starting = now.since(self.began) < limits::PEER_START_GRACE;
-        if matches!(ended, LinkFailure::NotReached { .. }) && self.reach == Reach::Never && is_starting {
+        if matches!(ended, LinkFailure::NotReached { .. })
+            && self.reach == Reach::Never
+            && is_starting
+        {
             tracing::debug!(%peer, %address, error = %text, "broker {peer} is not reachable yet");
             return;
         }
@@ -323,7 +373,9 @@ impl Dialler {
                     _ if text == HANDSHAKE_TIMED_OUT => {
                         "that it is not overloaded, and that the address is its gRPC listener"
                     }
-                    _ if text == UNKNOWN_REPLY => "that both brokers run the same version of Raftline",
+                    _ if text == UNKNOWN_REPLY => {
+                        "that both brokers run the same version of Raftline"
+                    }
                     AddressState::Listener | AddressState::NoFrames => {
                         "that the address is its gRPC listener, and that both brokers have the same version and \
                          --peer-tls setting"
@@ -370,7 +422,9 @@ impl Dialler {
         let at = self.clock.monotonic();
         self.heartbeat.send(match told {
             ReportedLink::Connected => HeartbeatEvent::Connected { peer, at },
-            ReportedLink::Nothing | ReportedLink::Broken => HeartbeatEvent::Disconnected { peer, at },
+            ReportedLink::Nothing | ReportedLink::Broken => {
+                HeartbeatEvent::Disconnected { peer, at }
+            }
             ReportedLink::ProcessGone => HeartbeatEvent::Refused { peer },
         });
     }
@@ -394,7 +448,9 @@ impl Link {
     /// Drives the connection until it ends.
     async fn run_until_closed(&mut self) -> LinkFailure {
         match self.line.verdict().await {
-            Ok(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) }) => LinkFailure::Refused(refusal),
+            Ok(PeerVerdict {
+                verdict: Some(Verdict::Refusal(refusal)),
+            }) => LinkFailure::Refused(refusal),
             Ok(_) => LinkFailure::Broke(
                 "the other broker sent an unexpected message. If this repeats, \
                 check that both run the same version of Raftline"
@@ -433,19 +489,27 @@ impl Stream for Frames {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<PeerFrame>> {
         if let Some(hello) = self.hello.take() {
-            return Poll::Ready(Some(PeerFrame { frame: Some(Frame::Hello(hello)) }));
+            return Poll::Ready(Some(PeerFrame {
+                frame: Some(Frame::Hello(hello)),
+            }));
         }
         let Some(messages) = ready!(self.queue.poll_batch(self.connection, context)) else {
             return Poll::Ready(None);
         };
-        let Some(remote) = self.remote.get() else { return Poll::Ready(None) };
+        let Some(remote) = self.remote.get() else {
+            return Poll::Ready(None);
+        };
         let local = &self.shared.local;
-        let messages = messages.into_iter().map(|message| convert::encode(message, local.boot));
+        let messages = messages
+            .into_iter()
+            .map(|message| convert::encode(message, local.boot));
         let batch = Batch {
             from_incarnation: local.identity.incarnation().0,
             to_incarnation: remote.incarnation.0,
             messages: messages.collect(),
         };
-        Poll::Ready(Some(PeerFrame { frame: Some(Frame::Batch(batch)) }))
+        Poll::Ready(Some(PeerFrame {
+            frame: Some(Frame::Batch(batch)),
+        }))
     }
 }

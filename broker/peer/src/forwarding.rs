@@ -50,7 +50,9 @@ impl From<Status> for NoAnswer {
     fn from(status: Status) -> Self {
         match status.code() {
             Code::Unimplemented | Code::InvalidArgument => Self::Unsupported,
-            Code::FailedPrecondition | Code::PermissionDenied => Self::Refused(status.message().to_owned()),
+            Code::FailedPrecondition | Code::PermissionDenied => {
+                Self::Refused(status.message().to_owned())
+            }
             _ => Self::OutcomeUnknown(status),
         }
     }
@@ -109,8 +111,13 @@ impl RemoteBroker {
         cluster_name: String,
     ) -> Result<Self, tonic::transport::Error> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
-        let channel = connector.channel(endpoint.connect_timeout(CONNECT_TIMEOUT), None).await?;
-        Ok(Self { channel, cluster_name })
+        let channel = connector
+            .channel(endpoint.connect_timeout(CONNECT_TIMEOUT), None)
+            .await?;
+        Ok(Self {
+            channel,
+            cluster_name,
+        })
     }
 
     /// Sends a command to the broker, which executes it if it is the controller.
@@ -133,33 +140,56 @@ impl RemoteBroker {
     /// [`NoAnswer`] says whether the request may have been executed.
     pub async fn ask_group(self, request: GroupRequest) -> Result<GroupAnswer, NoAnswer> {
         let Some(request) = group_requests::encode_request(self.cluster_name, request) else {
-            return Ok(GroupAnswer { answer: Err(GroupError::NotCoordinator), coordinator: None });
+            return Ok(GroupAnswer {
+                answer: Err(GroupError::NotCoordinator),
+                coordinator: None,
+            });
         };
-        let reply = client(self.channel).ask_consumer_group(timed(request)).await?.into_inner();
+        let reply = client(self.channel)
+            .ask_consumer_group(timed(request))
+            .await?
+            .into_inner();
         let coordinator = reply.coordinator.map(NodeId);
         let answer = group_requests::decode_reply(reply).ok_or_else(unknown)?;
-        Ok(GroupAnswer { answer, coordinator })
+        Ok(GroupAnswer {
+            answer,
+            coordinator,
+        })
     }
 
     /// Opens a stream to the broker's state machines. The stream works for as long as the returned future is polled.
     ///
     /// # Errors
     /// Fails if the broker does not accept the stream. No request was sent then.
-    pub async fn open_machine_stream(self) -> Result<(MachineStream, impl Future<Output = ()>), Status> {
+    pub async fn open_machine_stream(
+        self,
+    ) -> Result<(MachineStream, impl Future<Output = ()>), Status> {
         machine_stream::open(client(self.channel), self.cluster_name).await
     }
 
     /// Appends a batch to the audit topic on its presumed leader.
     pub async fn append_audit(self, batch: bytes::Bytes) -> Result<(), Status> {
-        let request = pb::AppendAuditRequest { cluster_name: self.cluster_name, batch };
-        client(self.channel).append_audit(timed(request)).await.map(drop)
+        let request = pb::AppendAuditRequest {
+            cluster_name: self.cluster_name,
+            batch,
+        };
+        client(self.channel)
+            .append_audit(timed(request))
+            .await
+            .map(drop)
     }
 
     /// Sends a query about the broker's state, for the console. The query and the answer are JSON; record batches may
     /// accompany the answer.
     pub async fn inspect(self, inquiry: String) -> Result<(String, Vec<bytes::Bytes>), Status> {
-        let request = pb::InspectRequest { cluster_name: self.cluster_name, inquiry };
-        let reply = client(self.channel).inspect(timed(request)).await?.into_inner();
+        let request = pb::InspectRequest {
+            cluster_name: self.cluster_name,
+            inquiry,
+        };
+        let reply = client(self.channel)
+            .inspect(timed(request))
+            .await?
+            .into_inner();
         Ok((reply.answer, reply.batches))
     }
 
@@ -168,18 +198,34 @@ impl RemoteBroker {
     /// # Errors
     /// Fails if there is no response.
     pub async fn list_groups(self, list: ListGroups) -> Result<CoordinatedGroups, Status> {
-        let Self { channel, cluster_name } = self;
+        let Self {
+            channel,
+            cluster_name,
+        } = self;
         let ListGroups { states, types } = list;
-        let request =
-            pb::ListConsumerGroupsRequest { cluster_name, states: states.clone(), types: types.clone() };
-        let reply = match client(channel.clone()).list_consumer_groups(timed(request)).await {
+        let request = pb::ListConsumerGroupsRequest {
+            cluster_name,
+            states: states.clone(),
+            types: types.clone(),
+        };
+        let reply = match client(channel.clone())
+            .list_consumer_groups(timed(request))
+            .await
+        {
             Err(status) if status.code() == Code::Unimplemented => {
                 return list_groups_of_older(channel, ListGroups { states, types }).await;
             }
             reply => reply?.into_inner(),
         };
-        let groups = reply.groups.into_iter().map(group_requests::decode_listing).collect();
-        Ok(CoordinatedGroups { groups, partitions: reply.partitions })
+        let groups = reply
+            .groups
+            .into_iter()
+            .map(group_requests::decode_listing)
+            .collect();
+        Ok(CoordinatedGroups {
+            groups,
+            partitions: reply.partitions,
+        })
     }
 
     /// Asks the broker to transfer its leadership of a group.
@@ -192,8 +238,15 @@ impl RemoteBroker {
         to: Option<NodeId>,
     ) -> Result<TransferOutcome, Status> {
         let (cluster_name, to) = (self.cluster_name, to.map(|node| node.0));
-        let request = pb::TransferLeadershipRequest { cluster_name, group: group.0, to };
-        let reply = client(self.channel).transfer_leadership(timed(request)).await?.into_inner();
+        let request = pb::TransferLeadershipRequest {
+            cluster_name,
+            group: group.0,
+            to,
+        };
+        let reply = client(self.channel)
+            .transfer_leadership(timed(request))
+            .await?
+            .into_inner();
         Ok(match reply.outcome.ok_or_else(unknown)? {
             Outcome::Begun(_) => TransferOutcome::Begun,
             Outcome::Nobody(_) => TransferOutcome::NoCandidate,
@@ -205,27 +258,56 @@ impl RemoteBroker {
     /// Returns the high watermarks of partitions. Omits the partitions that have no running replica on that broker.
     pub async fn read_ends(self, partitions: &[GroupId]) -> Result<Vec<(GroupId, Offset)>, Status> {
         let groups = partitions.iter().map(|group| group.0).collect();
-        let request = pb::ReadEndsRequest { cluster_name: self.cluster_name, groups };
-        let reply = client(self.channel).read_ends(timed(request)).await?.into_inner();
-        Ok(reply.ends.into_iter().map(|end| (GroupId(end.group), Offset(end.high_watermark))).collect())
+        let request = pb::ReadEndsRequest {
+            cluster_name: self.cluster_name,
+            groups,
+        };
+        let reply = client(self.channel)
+            .read_ends(timed(request))
+            .await?
+            .into_inner();
+        Ok(reply
+            .ends
+            .into_iter()
+            .map(|end| (GroupId(end.group), Offset(end.high_watermark)))
+            .collect())
     }
 
     /// Returns the terms of the broker's replicas, once it has applied the metadata through `applied`.
     pub async fn read_terms(self, applied: Index) -> Result<ReplicaTerms, Status> {
-        let request = pb::ReadTermsRequest { cluster_name: self.cluster_name, applied: applied.0 };
-        let reply = client(self.channel).read_terms(timed(request)).await?.into_inner();
+        let request = pb::ReadTermsRequest {
+            cluster_name: self.cluster_name,
+            applied: applied.0,
+        };
+        let reply = client(self.channel)
+            .read_terms(timed(request))
+            .await?
+            .into_inner();
         let nodes = |ids: Vec<u32>| ids.into_iter().map(NodeId).collect();
         let voting = |told: pb::Electorate| Membership {
             outgoing: nodes(told.outgoing),
             ..Membership::of_voters(nodes(told.voters))
         };
         Ok(ReplicaTerms {
-            led: reply.led.into_iter().map(|(group, told)| (GroupId(group), voting(told))).collect(),
-            terms: reply.terms.into_iter().map(|(group, term)| (GroupId(group), Term(term))).collect(),
+            led: reply
+                .led
+                .into_iter()
+                .map(|(group, told)| (GroupId(group), voting(told)))
+                .collect(),
+            terms: reply
+                .terms
+                .into_iter()
+                .map(|(group, term)| (GroupId(group), Term(term)))
+                .collect(),
             ends: reply
                 .ends
                 .into_iter()
-                .map(|(group, end)| (GroupId(group), EntryId::new(Term(end.term), Index(end.index))))
+                .map(|(group, end)| {
+                    (
+                        GroupId(group),
+                        EntryId::new(Term(end.term), Index(end.index)),
+                    )
+                })
                 .collect(),
             voteless: reply.voteless.into_iter().map(GroupId).collect(),
             abstaining: reply.abstaining.into_iter().map(GroupId).collect(),
@@ -242,11 +324,21 @@ impl RemoteBroker {
     /// # Errors
     /// Fails if there is no response, or with `FAILED_PRECONDITION` if the cluster does not accept new brokers yet.
     pub async fn describe_members(self, node: NodeId) -> Result<Members, Status> {
-        let request = pb::DescribeMembersRequest { cluster_name: self.cluster_name, node: node.0 };
-        let reply = client(self.channel).describe_members(timed(request)).await?.into_inner();
+        let request = pb::DescribeMembersRequest {
+            cluster_name: self.cluster_name,
+            node: node.0,
+        };
+        let reply = client(self.channel)
+            .describe_members(timed(request))
+            .await?
+            .into_inner();
         Ok(Members {
             founders: reply.founders.into_iter().map(NodeId).collect(),
-            brokers: reply.brokers.into_iter().map(controller_requests::decode_broker).collect(),
+            brokers: reply
+                .brokers
+                .into_iter()
+                .map(controller_requests::decode_broker)
+                .collect(),
             feature_level: reply.feature_level,
             joined: reply.joined.map(controller_requests::get_joined),
         })
@@ -257,12 +349,20 @@ impl RemoteBroker {
     /// # Errors
     /// Fails if there is no response, or the snapshot is invalid or incomplete.
     pub async fn read_metadata(self) -> Result<(Index, Vec<SnapshotPart>), Status> {
-        let request = pb::ReadMetadataRequest { cluster_name: self.cluster_name };
-        let mut told = client(self.channel).read_metadata(timed(request)).await?.into_inner();
+        let request = pb::ReadMetadataRequest {
+            cluster_name: self.cluster_name,
+        };
+        let mut told = client(self.channel)
+            .read_metadata(timed(request))
+            .await?
+            .into_inner();
         let (mut applied, mut parts) = (Index::ZERO, Vec::new());
         while let Some(part) = told.message().await? {
             applied = Index(part.applied);
-            parts.push(SnapshotPart::decode(&part.part).map_err(|error| Status::unknown(error.to_string()))?);
+            parts.push(
+                SnapshotPart::decode(&part.part)
+                    .map_err(|error| Status::unknown(error.to_string()))?,
+            );
         }
         if parts.last().is_none_or(|last| !last.is_last) {
             return Err(Status::data_loss(
@@ -277,7 +377,9 @@ impl RemoteBroker {
 /// Returns true if a broker of the first release answers at `address`. That release has neither TLS nor the `Forwarding` service.
 pub async fn runs_first_release(address: &str, cluster_name: String) -> bool {
     let ask = async {
-        let broker = RemoteBroker::connect(&PeerConnector::default(), address, cluster_name).await.ok()?;
+        let broker = RemoteBroker::connect(&PeerConnector::default(), address, cluster_name)
+            .await
+            .ok()?;
         broker.read_ends(&[]).await.err()
     };
     let refusal = tokio::time::timeout(CONNECT_TIMEOUT, ask).await;
@@ -288,10 +390,15 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Lists the consumer groups of an older broker that lacks the forwarding call, during an upgrade. Uses the public API,
 /// with a header that stops that broker from querying other brokers.
-async fn list_groups_of_older(broker: Channel, list: ListGroups) -> Result<CoordinatedGroups, Status> {
+async fn list_groups_of_older(
+    broker: Channel,
+    list: ListGroups,
+) -> Result<CoordinatedGroups, Status> {
     let ListGroups { states, types } = list;
     let mut request = timed(ListConsumerGroupsRequest { states, types });
-    request.metadata_mut().insert(FORWARDED_HEADER, MetadataValue::from_static("1"));
+    request
+        .metadata_mut()
+        .insert(FORWARDED_HEADER, MetadataValue::from_static("1"));
     let mut client = BrokerClient::new(broker).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let reply = client.list_consumer_groups(request).await?.into_inner();
     let groups = reply.groups.into_iter().map(|group| GroupListing {
@@ -305,7 +412,10 @@ async fn list_groups_of_older(broker: Channel, list: ListGroups) -> Result<Coord
             GroupType::Classic
         },
     });
-    Ok(CoordinatedGroups { groups: groups.collect(), partitions: reply.partitions })
+    Ok(CoordinatedGroups {
+        groups: groups.collect(),
+        partitions: reply.partitions,
+    })
 }
 
 /// The header of a public API request that another broker forwarded. The receiver answers it from its own state.
@@ -322,7 +432,9 @@ pub fn encode_transfer_outcome(done: TransferOutcome) -> pb::TransferLeadershipR
         TransferOutcome::NotLeader => Outcome::NotLeader(pb::Done {}),
         TransferOutcome::Busy => Outcome::Busy(pb::Done {}),
     };
-    pb::TransferLeadershipReply { outcome: Some(outcome) }
+    pb::TransferLeadershipReply {
+        outcome: Some(outcome),
+    }
 }
 
 fn client(broker: Channel) -> ForwardingClient<Channel> {

@@ -39,8 +39,17 @@ impl FrameWriter {
         outgoing: SendBuffer,
         to: impl AsyncWrite + Send + Unpin + 'static,
     ) -> Arc<Self> {
-        let writing = WriterState { frames: Box::pin(frames), outgoing, to: Box::new(to), failure: None };
-        Arc::new(Self { queue, writing: Mutex::new(writing), task: Mutex::new(Waker::noop().clone()) })
+        let writing = WriterState {
+            frames: Box::pin(frames),
+            outgoing,
+            to: Box::new(to),
+            failure: None,
+        };
+        Arc::new(Self {
+            queue,
+            writing: Mutex::new(writing),
+            task: Mutex::new(Waker::noop().clone()),
+        })
     }
 
     /// Writes until a write fails or another connection takes over the queue.
@@ -100,8 +109,15 @@ impl WriterState {
     /// Writes all buffered bytes before it takes the next frame from the send queue. With a slow socket, the backlog
     /// thus stays in that queue, whose size is bounded.
     fn poll_step(&mut self, of_stream: &Waker, of_queue: &Waker) -> Poll<io::Result<()>> {
-        ready!(self.outgoing.poll_write(&mut self.to, &mut Context::from_waker(of_stream)))?;
-        let frame = ready!(self.frames.as_mut().poll_next(&mut Context::from_waker(of_queue)));
+        ready!(
+            self.outgoing
+                .poll_write(&mut self.to, &mut Context::from_waker(of_stream))
+        )?;
+        let frame = ready!(
+            self.frames
+                .as_mut()
+                .poll_next(&mut Context::from_waker(of_queue))
+        );
         self.outgoing.push_frame(frame.ok_or_else(|| {
             io::Error::other("the connection was replaced by a newer connection to the same broker")
         })?);

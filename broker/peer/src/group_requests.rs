@@ -3,9 +3,9 @@
 use raftline_coordinators::consumer_groups::record::Assignment;
 use raftline_coordinators::consumer_groups::types::{
     Answer, ClassicDescription, ClassicMemberDescription, CommitOffset, ConsumerDescription,
-    ConsumerHeartbeat, ConsumerHeartbeatAnswer, ConsumerMemberDescription, FetchedOffset, GroupError,
-    GroupListing, GroupRequest, GroupResponse, GroupType, OffsetCommit, OffsetDelete, OffsetFetch,
-    PartitionOutcome, TopicFilter, TopicPartition,
+    ConsumerHeartbeat, ConsumerHeartbeatAnswer, ConsumerMemberDescription, FetchedOffset,
+    GroupError, GroupListing, GroupRequest, GroupResponse, GroupType, OffsetCommit, OffsetDelete,
+    OffsetFetch, PartitionOutcome, TopicFilter, TopicPartition,
 };
 use raftline_proto::ids::NodeId;
 use raftline_proto::peer as pb;
@@ -16,28 +16,45 @@ use std::sync::Arc;
 
 /// Encodes a request. Returns `None` for requests that are never forwarded: classic members find their coordinator
 /// themselves, and listing has its own call.
-pub(crate) fn encode_request(cluster_name: String, asked: GroupRequest) -> Option<pb::ConsumerGroupRequest> {
+pub(crate) fn encode_request(
+    cluster_name: String,
+    asked: GroupRequest,
+) -> Option<pb::ConsumerGroupRequest> {
     let request = match asked {
-        GroupRequest::ConsumerHeartbeat(beat) => Request::ConsumerHeartbeat(pb::ConsumerHeartbeat {
-            group: beat.group,
-            member_id: beat.member_id,
-            member_epoch: beat.member_epoch,
-            instance_id: beat.instance_id,
-            rack_id: beat.rack_id,
-            rebalance_timeout_ms: beat.rebalance_timeout_ms,
-            subscribed_topics: beat.subscribed_topics.map(|names| pb::Names { names }),
-            subscribed_regex: beat.subscribed_regex,
-            server_assignor: beat.server_assignor,
-            owned: beat.owned.map(assignment),
-            client_id: beat.client_id,
-            client_host: beat.client_host,
-            fresh_id: bytes::Bytes::copy_from_slice(&beat.fresh_id.to_be_bytes()),
-            principal: beat.topic_filter.as_ref().map(|filter| filter.principal.to_string()),
-            address: beat.topic_filter.and_then(|filter| filter.address).map(|address| address.to_string()),
-        }),
-        GroupRequest::HoldHeartbeat { group, member_id, member_epoch } => {
-            Request::HoldHeartbeat(pb::HeldHeartbeat { group, member_id, member_epoch })
+        GroupRequest::ConsumerHeartbeat(beat) => {
+            Request::ConsumerHeartbeat(pb::ConsumerHeartbeat {
+                group: beat.group,
+                member_id: beat.member_id,
+                member_epoch: beat.member_epoch,
+                instance_id: beat.instance_id,
+                rack_id: beat.rack_id,
+                rebalance_timeout_ms: beat.rebalance_timeout_ms,
+                subscribed_topics: beat.subscribed_topics.map(|names| pb::Names { names }),
+                subscribed_regex: beat.subscribed_regex,
+                server_assignor: beat.server_assignor,
+                owned: beat.owned.map(assignment),
+                client_id: beat.client_id,
+                client_host: beat.client_host,
+                fresh_id: bytes::Bytes::copy_from_slice(&beat.fresh_id.to_be_bytes()),
+                principal: beat
+                    .topic_filter
+                    .as_ref()
+                    .map(|filter| filter.principal.to_string()),
+                address: beat
+                    .topic_filter
+                    .and_then(|filter| filter.address)
+                    .map(|address| address.to_string()),
+            })
         }
+        GroupRequest::HoldHeartbeat {
+            group,
+            member_id,
+            member_epoch,
+        } => Request::HoldHeartbeat(pb::HeldHeartbeat {
+            group,
+            member_id,
+            member_epoch,
+        }),
         GroupRequest::OffsetCommit(commit) => Request::OffsetCommit(pb::OffsetCommit {
             group: commit.group,
             member_id: commit.member_id,
@@ -50,9 +67,9 @@ pub(crate) fn encode_request(cluster_name: String, asked: GroupRequest) -> Optio
             member_id: fetch.member_id,
             member_epoch: fetch.member_epoch,
             require_stable: fetch.require_stable,
-            partitions: fetch
-                .partitions
-                .map(|some| pb::TopicPartitions { partitions: each(some, partition) }),
+            partitions: fetch.partitions.map(|some| pb::TopicPartitions {
+                partitions: each(some, partition),
+            }),
         }),
         GroupRequest::OffsetDelete(delete) => Request::OffsetDelete(pb::OffsetDelete {
             group: delete.group,
@@ -70,7 +87,10 @@ pub(crate) fn encode_request(cluster_name: String, asked: GroupRequest) -> Optio
         | GroupRequest::PendingProducers
         | GroupRequest::List(_) => return None,
     };
-    Some(pb::ConsumerGroupRequest { cluster_name, request: Some(request) })
+    Some(pb::ConsumerGroupRequest {
+        cluster_name,
+        request: Some(request),
+    })
 }
 
 /// Decodes a request. Returns `None` if it is invalid or unknown to this version.
@@ -91,7 +111,10 @@ pub fn decode_request(
             subscribed_topics: beat.subscribed_topics.map(|topics| topics.names),
             subscribed_regex: beat.subscribed_regex,
             topic_filter: beat.principal.and_then(|principal| {
-                topic_filter(&principal.into(), beat.address.and_then(|address| address.parse().ok()))
+                topic_filter(
+                    &principal.into(),
+                    beat.address.and_then(|address| address.parse().ok()),
+                )
             }),
             server_assignor: beat.server_assignor,
             owned: beat.owned.map(assigned),
@@ -99,9 +122,15 @@ pub fn decode_request(
             client_host: beat.client_host,
             fresh_id: u128::from_be_bytes(beat.fresh_id.as_ref().try_into().ok()?),
         }),
-        Request::HoldHeartbeat(pb::HeldHeartbeat { group, member_id, member_epoch }) => {
-            GroupRequest::HoldHeartbeat { group, member_id, member_epoch }
-        }
+        Request::HoldHeartbeat(pb::HeldHeartbeat {
+            group,
+            member_id,
+            member_epoch,
+        }) => GroupRequest::HoldHeartbeat {
+            group,
+            member_id,
+            member_epoch,
+        },
         Request::OffsetCommit(commit) => GroupRequest::OffsetCommit(OffsetCommit {
             group: commit.group,
             member_id: commit.member_id,
@@ -114,7 +143,9 @@ pub fn decode_request(
             member_id: fetch.member_id,
             member_epoch: fetch.member_epoch,
             require_stable: fetch.require_stable,
-            partitions: fetch.partitions.map(|some| each(some.partitions, topic_partition)),
+            partitions: fetch
+                .partitions
+                .map(|some| each(some.partitions, topic_partition)),
         }),
         Request::OffsetDelete(delete) => GroupRequest::OffsetDelete(OffsetDelete {
             group: delete.group,
@@ -146,7 +177,9 @@ pub fn encode_reply(answer: Answer, coordinator: Option<NodeId>) -> Option<pb::C
                 partition: Some(partition(outcome.topic_partition)),
                 refused: outcome.error.map(refusal),
             };
-            Reply::Partitions(pb::PartitionOutcomes { outcomes: each(outcomes, outcome) })
+            Reply::Partitions(pb::PartitionOutcomes {
+                outcomes: each(outcomes, outcome),
+            })
         }
         Ok(GroupResponse::Offsets(offsets)) => {
             let offset = |found: FetchedOffset| pb::CommittedOffset {
@@ -156,7 +189,9 @@ pub fn encode_reply(answer: Answer, coordinator: Option<NodeId>) -> Option<pb::C
                 metadata: found.metadata,
                 is_unstable: found.is_unstable,
             };
-            Reply::Offsets(pb::CommittedOffsets { offsets: each(offsets, offset) })
+            Reply::Offsets(pb::CommittedOffsets {
+                offsets: each(offsets, offset),
+            })
         }
         Ok(GroupResponse::Described(found)) => Reply::Classic(pb::ClassicDescription {
             state: found.state,
@@ -179,7 +214,10 @@ pub fn encode_reply(answer: Answer, coordinator: Option<NodeId>) -> Option<pb::C
             | GroupResponse::Listed(_),
         ) => return None,
     };
-    Some(pb::ConsumerGroupReply { reply: Some(reply), coordinator: coordinator.map(|node| node.0) })
+    Some(pb::ConsumerGroupReply {
+        reply: Some(reply),
+        coordinator: coordinator.map(|node| node.0),
+    })
 }
 
 /// Decodes a response. Returns `None` if it is invalid or unknown to this version.
@@ -187,28 +225,44 @@ pub(crate) fn decode_reply(reply: pb::ConsumerGroupReply) -> Option<Answer> {
     let response = match reply.reply? {
         Reply::Refused(refused) => return Some(Err(error(refused)?)),
         Reply::Done(_) => GroupResponse::Done,
-        Reply::ConsumerHeartbeat(answer) => GroupResponse::ConsumerHeartbeat(ConsumerHeartbeatAnswer {
-            member_id: answer.member_id,
-            member_epoch: answer.member_epoch,
-            heartbeat_interval_ms: answer.heartbeat_interval_ms,
-            session_timeout_ms: answer.session_timeout_ms,
-            assignment: answer.assignment.map(assigned),
-        }),
+        Reply::ConsumerHeartbeat(answer) => {
+            GroupResponse::ConsumerHeartbeat(ConsumerHeartbeatAnswer {
+                member_id: answer.member_id,
+                member_epoch: answer.member_epoch,
+                heartbeat_interval_ms: answer.heartbeat_interval_ms,
+                session_timeout_ms: answer.session_timeout_ms,
+                assignment: answer.assignment.map(assigned),
+            })
+        }
         Reply::Partitions(outcomes) => {
             let outcome = |outcome: pb::PartitionOutcome| {
                 let error = match outcome.refused {
                     None => None,
                     Some(refused) => Some(error(refused)?),
                 };
-                Some(PartitionOutcome { topic_partition: topic_partition(outcome.partition?), error })
+                Some(PartitionOutcome {
+                    topic_partition: topic_partition(outcome.partition?),
+                    error,
+                })
             };
             GroupResponse::Partitions(each_of(outcomes.outcomes, outcome)?)
         }
         Reply::Offsets(offsets) => {
             let offset = |found: pb::CommittedOffset| {
                 let is_unstable = found.is_unstable;
-                let CommitOffset { topic_partition, offset, leader_epoch, metadata } = to_commit(found)?;
-                Some(FetchedOffset { topic_partition, offset, leader_epoch, metadata, is_unstable })
+                let CommitOffset {
+                    topic_partition,
+                    offset,
+                    leader_epoch,
+                    metadata,
+                } = to_commit(found)?;
+                Some(FetchedOffset {
+                    topic_partition,
+                    offset,
+                    leader_epoch,
+                    metadata,
+                    is_unstable,
+                })
             };
             GroupResponse::Offsets(each_of(offsets.offsets, offset)?)
         }
@@ -264,7 +318,11 @@ pub(crate) fn decode_listing(group: pb::ConsumerGroupListing) -> GroupListing {
         group: group.group,
         protocol_type: group.protocol_type,
         state: group.state,
-        group_type: if group.is_consumer { GroupType::Consumer } else { GroupType::Classic },
+        group_type: if group.is_consumer {
+            GroupType::Consumer
+        } else {
+            GroupType::Classic
+        },
         members: group.members,
     }
 }
@@ -316,24 +374,35 @@ fn to_commit(offset: pb::CommittedOffset) -> Option<CommitOffset> {
 }
 
 fn assignment(assignment: Assignment) -> pb::Assignment {
-    let topic = |(topic, partitions): (String, std::collections::BTreeSet<i32>)| pb::AssignedTopic {
-        topic,
-        partitions: partitions.into_iter().collect(),
-    };
-    pb::Assignment { topics: assignment.into_iter().map(topic).collect() }
+    let topic =
+        |(topic, partitions): (String, std::collections::BTreeSet<i32>)| pb::AssignedTopic {
+            topic,
+            partitions: partitions.into_iter().collect(),
+        };
+    pb::Assignment {
+        topics: assignment.into_iter().map(topic).collect(),
+    }
 }
 
 fn assigned(assignment: pb::Assignment) -> Assignment {
     let topics = assignment.topics.into_iter();
-    topics.map(|assigned| (assigned.topic, assigned.partitions.into_iter().collect())).collect()
+    topics
+        .map(|assigned| (assigned.topic, assigned.partitions.into_iter().collect()))
+        .collect()
 }
 
 fn partition(named: TopicPartition) -> pb::TopicPartition {
-    pb::TopicPartition { topic: named.topic, partition: named.partition }
+    pb::TopicPartition {
+        topic: named.topic,
+        partition: named.partition,
+    }
 }
 
 fn topic_partition(named: pb::TopicPartition) -> TopicPartition {
-    TopicPartition { topic: named.topic, partition: named.partition }
+    TopicPartition {
+        topic: named.topic,
+        partition: named.partition,
+    }
 }
 
 fn each<A, B>(items: Vec<A>, convert: impl FnMut(A) -> B) -> Vec<B> {
@@ -346,7 +415,10 @@ fn each_of<A, B>(items: Vec<A>, convert: impl FnMut(A) -> Option<B>) -> Option<V
 }
 
 fn refusal(error: GroupError) -> pb::ConsumerGroupRefusal {
-    pb::ConsumerGroupRefusal { code: error.code().into(), text: error.detail().to_owned() }
+    pb::ConsumerGroupRefusal {
+        code: error.code().into(),
+        text: error.detail().to_owned(),
+    }
 }
 
 /// Decodes an error. Returns `None` if this version does not know its code.
@@ -364,18 +436,29 @@ mod tests {
     }
 
     fn place(partition: i32) -> TopicPartition {
-        TopicPartition { topic: name("orders"), partition }
+        TopicPartition {
+            topic: name("orders"),
+            partition,
+        }
     }
 
     fn parts() -> Assignment {
-        Assignment::from([(name("orders"), BTreeSet::from([0, 5])), (name("none"), BTreeSet::new())])
+        Assignment::from([
+            (name("orders"), BTreeSet::from([0, 5])),
+            (name("none"), BTreeSet::new()),
+        ])
     }
 
     /// Builds a topic filter for tests. Filters are compared by their version, so the version is derived from both
     /// arguments.
     fn filter_of(principal: &Arc<str>, address: Option<IpAddr>) -> Option<TopicFilter> {
         let version = principal.len() as u64 + u64::from(address.is_some());
-        Some(TopicFilter { principal: Arc::clone(principal), address, version, allows: Arc::new(|_| true) })
+        Some(TopicFilter {
+            principal: Arc::clone(principal),
+            address,
+            version,
+            allows: Arc::new(|_| true),
+        })
     }
 
     #[test]
@@ -438,25 +521,43 @@ mod tests {
             fetch(None),
             fetch(Some(Vec::new())),
             fetch(Some(vec![place(1), place(0)])),
-            GroupRequest::OffsetDelete(OffsetDelete { group: name("g"), partitions: vec![place(2)] }),
+            GroupRequest::OffsetDelete(OffsetDelete {
+                group: name("g"),
+                partitions: vec![place(2)],
+            }),
             GroupRequest::DeleteGroup { group: name("g") },
             GroupRequest::Describe { group: name("g") },
             GroupRequest::ConsumerDescribe { group: name("g") },
         ];
         for sent in requests {
-            let passed = encode_request(name("test"), sent.clone()).expect("the request can be forwarded");
+            let passed =
+                encode_request(name("test"), sent.clone()).expect("the request can be forwarded");
             assert_eq!(
-                (passed.cluster_name.as_str(), decode_request(passed.clone(), filter_of)),
+                (
+                    passed.cluster_name.as_str(),
+                    decode_request(passed.clone(), filter_of)
+                ),
                 ("test", Some(sent))
             );
         }
-        assert_eq!(decode_request(pb::ConsumerGroupRequest::default(), filter_of), None);
+        assert_eq!(
+            decode_request(pb::ConsumerGroupRequest::default(), filter_of),
+            None
+        );
     }
 
     #[test]
     fn group_responses_round_trip() {
-        let refusals = [GroupError::MemberIdRequired { member_id: name("m") }, GroupError::NotCoordinator];
-        let outcome = |error| PartitionOutcome { topic_partition: place(1), error };
+        let refusals = [
+            GroupError::MemberIdRequired {
+                member_id: name("m"),
+            },
+            GroupError::NotCoordinator,
+        ];
+        let outcome = |error| PartitionOutcome {
+            topic_partition: place(1),
+            error,
+        };
         let heartbeat = |assignment| {
             GroupResponse::ConsumerHeartbeat(ConsumerHeartbeatAnswer {
                 member_id: name("m"),
@@ -467,8 +568,13 @@ mod tests {
             })
         };
         let (topic_partition, metadata) = (place(9), name("x"));
-        let offset =
-            FetchedOffset { topic_partition, offset: -1, leader_epoch: 2, metadata, is_unstable: true };
+        let offset = FetchedOffset {
+            topic_partition,
+            offset: -1,
+            leader_epoch: 2,
+            metadata,
+            is_unstable: true,
+        };
         let classic = ClassicMemberDescription {
             member_id: name("m"),
             instance_id: Some(name("i")),
@@ -494,7 +600,10 @@ mod tests {
             GroupResponse::Done,
             heartbeat(None),
             heartbeat(Some(parts())),
-            GroupResponse::Partitions(vec![outcome(None), outcome(Some(GroupError::GroupSubscribedToTopic))]),
+            GroupResponse::Partitions(vec![
+                outcome(None),
+                outcome(Some(GroupError::GroupSubscribedToTopic)),
+            ]),
             GroupResponse::Offsets(vec![offset]),
             GroupResponse::Described(ClassicDescription {
                 state: name("Stable"),
@@ -511,14 +620,23 @@ mod tests {
             }),
         ];
         for given in responses.into_iter().map(Ok).chain(refusals.map(Err)) {
-            let told = encode_reply(given.clone(), Some(NodeId(2))).expect("the response can be encoded");
-            assert_eq!((told.coordinator, decode_reply(told.clone())), (Some(2), Some(given)));
+            let told =
+                encode_reply(given.clone(), Some(NodeId(2))).expect("the response can be encoded");
+            assert_eq!(
+                (told.coordinator, decode_reply(told.clone())),
+                (Some(2), Some(given))
+            );
         }
         assert_eq!(decode_reply(pb::ConsumerGroupReply::default()), None);
         for group_type in [GroupType::Classic, GroupType::Consumer] {
             let group = name("g");
-            let found =
-                GroupListing { group, protocol_type: name("p"), state: name("Dead"), group_type, members: 3 };
+            let found = GroupListing {
+                group,
+                protocol_type: name("p"),
+                state: name("Dead"),
+                group_type,
+                members: 3,
+            };
             assert_eq!(decode_listing(encode_listing(found.clone())), found);
         }
     }

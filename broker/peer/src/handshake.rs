@@ -72,7 +72,8 @@ impl Local {
     /// Checks a caller's handshake request. If the caller is new or has restarted, blocks until its data directory id
     /// and startup counters are saved durably.
     pub(crate) fn check_hello(&self, hello: &Hello) -> Result<Remote, Refusal> {
-        let theirs = hello.protocol_version..=hello.protocol_version_max.max(hello.protocol_version);
+        let theirs =
+            hello.protocol_version..=hello.protocol_version_max.max(hello.protocol_version);
         let Some(protocol) = negotiate_version(&theirs) else {
             let text = format!(
                 "broker {} speaks protocol version {}, but broker {} speaks {}. Run the same version of \
@@ -85,7 +86,9 @@ impl Local {
             return Err(self.refusal(RefusalReason::ProtocolVersion, hello, text));
         };
         self.check_cluster(hello)?;
-        if let Some(text) = self.feature_level_error(NodeId(hello.from_node), hello.feature_level_max) {
+        if let Some(text) =
+            self.feature_level_error(NodeId(hello.from_node), hello.feature_level_max)
+        {
             return Err(self.refusal(RefusalReason::ProtocolVersion, hello, text));
         }
         self.check_receiver(hello)?;
@@ -179,7 +182,12 @@ impl Local {
             return Err(self.refusal(RefusalReason::OldCopy, hello, text));
         }
         if self.members.get(from).is_none() {
-            let members: Vec<String> = self.members.members().iter().map(NodeId::to_string).collect();
+            let members: Vec<String> = self
+                .members
+                .members()
+                .iter()
+                .map(NodeId::to_string)
+                .collect();
             let text = format!(
                 "broker {from} is not among this cluster's brokers ({}). This is normal if it has only just \
                  joined. Otherwise check the --node-id of broker {from}, or start broker {from} with \
@@ -189,7 +197,11 @@ impl Local {
             return Err(self.refusal(RefusalReason::UnknownNode, hello, text));
         }
         let boot = BootId(hello.from_boot);
-        let start = StartStamp { number: hello.from_starts, boot, recorded: hello.from_recorded };
+        let start = StartStamp {
+            number: hello.from_starts,
+            boot,
+            recorded: hello.from_recorded,
+        };
         match self.identity.check_peer(from, found, start) {
             Ok(PeerDiskStatus::Known) => {}
             Ok(PeerDiskStatus::First) => {
@@ -209,7 +221,12 @@ impl Local {
                 return Err(self.refusal(RefusalReason::Unspecified, hello, text));
             }
         }
-        Ok(Remote { node: from, incarnation: found, boot, protocol })
+        Ok(Remote {
+            node: from,
+            incarnation: found,
+            boot,
+            protocol,
+        })
     }
 
     /// Explains a handshake that failed because this broker could not update its identity file.
@@ -225,14 +242,25 @@ impl Local {
 
     fn refusal(&self, reason: RefusalReason, hello: &Hello, why: String) -> Refusal {
         let (own, from) = (self.identity.node(), NodeId(hello.from_node));
-        let caller = if from == own { "another process".to_owned() } else { format!("broker {from}") };
+        let caller = if from == own {
+            "another process".to_owned()
+        } else {
+            format!("broker {from}")
+        };
         let message = format!("broker {own} refuses connections from {caller}: {why}");
-        Refusal { reason: reason.into(), message }
+        Refusal {
+            reason: reason.into(),
+            message,
+        }
     }
 
     /// Checks the handshake reply of the broker that was dialled, and saves that broker's data directory id and startup
     /// counters.
-    pub(crate) fn check_welcome(&self, dialled: NodeId, welcome: &Welcome) -> Result<Remote, String> {
+    pub(crate) fn check_welcome(
+        &self,
+        dialled: NodeId,
+        welcome: &Welcome,
+    ) -> Result<Remote, String> {
         let node = NodeId(welcome.node);
         let found = Incarnation(welcome.incarnation);
         if node != dialled {
@@ -272,7 +300,11 @@ impl Local {
             ));
         }
         let boot = BootId(welcome.boot);
-        let start = StartStamp { number: welcome.starts, boot, recorded: welcome.recorded };
+        let start = StartStamp {
+            number: welcome.starts,
+            boot,
+            recorded: welcome.recorded,
+        };
         match self.identity.check_peer(node, found, start) {
             Ok(PeerDiskStatus::Known) => {}
             Ok(PeerDiskStatus::First) => {
@@ -283,8 +315,15 @@ impl Local {
             Ok(PeerDiskStatus::RolledBack(outdated)) => return Err(old_copy(node, outdated)),
             Err(error) => return Err(self.write_failure(&error)),
         }
-        self.identity.mark_accepted().map_err(|error| self.write_failure(&error))?;
-        Ok(Remote { node, incarnation: found, boot, protocol })
+        self.identity
+            .mark_accepted()
+            .map_err(|error| self.write_failure(&error))?;
+        Ok(Remote {
+            node,
+            incarnation: found,
+            boot,
+            protocol,
+        })
     }
 }
 
@@ -296,7 +335,11 @@ fn negotiate_version(theirs: &RangeInclusive<u32>) -> Option<u32> {
 
 fn format_versions(versions: &RangeInclusive<u32>) -> String {
     let (oldest, newest) = (versions.start(), versions.end());
-    if oldest == newest { newest.to_string() } else { format!("{oldest} to {newest}") }
+    if oldest == newest {
+        newest.to_string()
+    } else {
+        format!("{oldest} to {newest}")
+    }
 }
 
 /// Returns the refusal message for a broker that was removed from the cluster and returns with the same data directory.
@@ -339,7 +382,9 @@ fn old_copy(node: NodeId, outdated: Rollback) -> String {
 }
 
 fn cluster_bytes(id: Option<ClusterId>) -> bytes::Bytes {
-    id.map_or_else(bytes::Bytes::new, |id| bytes::Bytes::copy_from_slice(&id.0.to_be_bytes()))
+    id.map_or_else(bytes::Bytes::new, |id| {
+        bytes::Bytes::copy_from_slice(&id.0.to_be_bytes())
+    })
 }
 
 /// Decodes a cluster id; `None` if it is empty. The error is the invalid length.
@@ -353,7 +398,10 @@ fn cluster_id(bytes: &[u8]) -> Result<Option<ClusterId>, usize> {
 
 /// Truncates and escapes untrusted text for a log line.
 fn printable(text: &str) -> String {
-    text.chars().take(64).flat_map(char::escape_default).collect()
+    text.chars()
+        .take(64)
+        .flat_map(char::escape_default)
+        .collect()
 }
 
 #[cfg(test)]
@@ -363,11 +411,25 @@ mod tests {
 
     fn local(node: u32, cluster: &str, incarnation: u64) -> (tempfile::TempDir, Local) {
         let directory = tempfile::tempdir().unwrap();
-        let identity =
-            Identity::claim(directory.path(), NodeId(node), cluster, Incarnation(incarnation)).unwrap();
-        let members =
-            KnownPeers::new(NodeId(node), &[1, 2, 3].map(|node| (NodeId(node), String::new())).into());
-        (directory, Local { identity: Arc::new(identity), boot: BootId(u64::from(node)), members })
+        let identity = Identity::claim(
+            directory.path(),
+            NodeId(node),
+            cluster,
+            Incarnation(incarnation),
+        )
+        .unwrap();
+        let members = KnownPeers::new(
+            NodeId(node),
+            &[1, 2, 3].map(|node| (NodeId(node), String::new())).into(),
+        );
+        (
+            directory,
+            Local {
+                identity: Arc::new(identity),
+                boot: BootId(u64::from(node)),
+                members,
+            },
+        )
     }
 
     /// Returns the refusal with which node 1 answers a handshake request from node 2 after `change` has modified it.
@@ -391,9 +453,16 @@ mod tests {
         let protocol = *PROTOCOL_VERSIONS.end();
         assert_eq!(
             met,
-            Remote { node: NodeId(2), incarnation: Incarnation(0xa2), boot: BootId(2), protocol }
+            Remote {
+                node: NodeId(2),
+                incarnation: Incarnation(0xa2),
+                boot: BootId(2),
+                protocol
+            }
         );
-        let met = two.check_welcome(NodeId(1), &one.welcome(met.protocol)).unwrap();
+        let met = two
+            .check_welcome(NodeId(1), &one.welcome(met.protocol))
+            .unwrap();
         assert_eq!(met.incarnation, Incarnation(0xa1));
         assert_eq!(two.hello(NodeId(1)).to_incarnation, 0xa1);
         assert_eq!(one.identity.peer(NodeId(2)), Some(Incarnation(0xa2)));
@@ -404,28 +473,49 @@ mod tests {
         let newest = *PROTOCOL_VERSIONS.end();
         let (reason, text) = refusal(|hello| hello.protocol_version = newest + 1);
         assert_eq!(reason, RefusalReason::ProtocolVersion);
-        let versions = [format!("speaks protocol version {},", newest + 1), format!("speaks {newest}")];
-        assert!(versions.iter().all(|version| text.contains(version)), "{text}");
+        let versions = [
+            format!("speaks protocol version {},", newest + 1),
+            format!("speaks {newest}"),
+        ];
+        assert!(
+            versions.iter().all(|version| text.contains(version)),
+            "{text}"
+        );
 
         let (reason, text) = refusal(|hello| hello.cluster_name = "other".to_owned());
         assert_eq!(reason, RefusalReason::OtherCluster);
-        assert!(text.contains("`other`") && text.contains("`c`") && text.contains("--cluster"), "{text}");
+        assert!(
+            text.contains("`other`") && text.contains("`c`") && text.contains("--cluster"),
+            "{text}"
+        );
 
         let (reason, text) = refusal(|hello| hello.to_node = 3);
         assert_eq!(reason, RefusalReason::NotTheReceiver);
-        assert!(text.contains("reach broker 3") && text.contains("but reached broker 1"), "{text}");
+        assert!(
+            text.contains("reach broker 3") && text.contains("but reached broker 1"),
+            "{text}"
+        );
 
         let (reason, text) = refusal(|hello| hello.to_incarnation = 0xb1);
         assert_eq!(reason, RefusalReason::NotTheReceiver);
-        assert!(text.contains("00000000000000b1") && text.contains("00000000000000a1"), "{text}");
+        assert!(
+            text.contains("00000000000000b1") && text.contains("00000000000000a1"),
+            "{text}"
+        );
 
         let (reason, text) = refusal(|hello| hello.from_node = 9);
         assert_eq!(reason, RefusalReason::UnknownNode);
-        assert!(text.contains("broker 9") && text.contains("1, 2, 3"), "{text}");
+        assert!(
+            text.contains("broker 9") && text.contains("1, 2, 3"),
+            "{text}"
+        );
 
         let (reason, text) = refusal(|hello| hello.from_node = 1);
         assert_eq!(reason, RefusalReason::UnknownNode);
-        assert!(text.contains("that process is also configured as broker 1"), "{text}");
+        assert!(
+            text.contains("that process is also configured as broker 1"),
+            "{text}"
+        );
 
         let (reason, _) = refusal(|hello| hello.cluster_id = Bytes::from_static(b"short"));
         assert_eq!(reason, RefusalReason::Malformed);
@@ -442,19 +532,37 @@ mod tests {
         let (_one, one) = local(1, "c", 0xa1);
         let (_two, two) = local(2, "c", 0xa2);
         // Simulate a version that predates these fields.
-        let hello = Hello { protocol_version_max: 0, feature_level_max: 0, ..two.hello(NodeId(1)) };
+        let hello = Hello {
+            protocol_version_max: 0,
+            feature_level_max: 0,
+            ..two.hello(NodeId(1))
+        };
         assert_eq!(one.check_hello(&hello).unwrap().protocol, oldest);
-        let welcome = Welcome { protocol_version: 0, feature_level_max: 0, ..one.welcome(newest) };
-        assert_eq!(two.check_welcome(NodeId(1), &welcome).unwrap().protocol, oldest);
+        let welcome = Welcome {
+            protocol_version: 0,
+            feature_level_max: 0,
+            ..one.welcome(newest)
+        };
+        assert_eq!(
+            two.check_welcome(NodeId(1), &welcome).unwrap().protocol,
+            oldest
+        );
         let welcome = one.welcome(newest + 1);
-        assert!(two.check_welcome(NodeId(1), &welcome).unwrap_err().contains("chose protocol version"));
+        assert!(
+            two.check_welcome(NodeId(1), &welcome)
+                .unwrap_err()
+                .contains("chose protocol version")
+        );
     }
 
     #[test]
     fn a_peer_below_the_clusters_feature_level_is_rejected() {
         let (_one, one) = local(1, "c", 0xa1);
         let (_two, two) = local(2, "c", 0xa2);
-        let hello = Hello { feature_level_max: 0, ..two.hello(NodeId(1)) };
+        let hello = Hello {
+            feature_level_max: 0,
+            ..two.hello(NodeId(1))
+        };
         one.check_hello(&hello).unwrap();
         one.identity.save_feature_level(2).unwrap();
         let refusal = one.check_hello(&hello).unwrap_err();
@@ -462,19 +570,33 @@ mod tests {
         let told = "broker 2 is too old for the features that this cluster uses (it supports feature levels \
                     up to 1, but this cluster is at 2)";
         assert!(refusal.message.contains(told), "{}", refusal.message);
-        let welcome = Welcome { feature_level_max: 1, ..two.welcome(6) };
-        assert!(one.check_welcome(NodeId(2), &welcome).unwrap_err().contains(told));
+        let welcome = Welcome {
+            feature_level_max: 1,
+            ..two.welcome(6)
+        };
+        assert!(
+            one.check_welcome(NodeId(2), &welcome)
+                .unwrap_err()
+                .contains(told)
+        );
         one.check_hello(&two.hello(NodeId(1))).unwrap();
     }
 
     #[test]
     fn a_removal_is_distinguished_from_other_rejections() {
         let (node, incarnation) = (NodeId(4), Incarnation(1));
-        let of_controller = raftline_shard::types::ControllerError::DiskRemoved { node, incarnation };
+        let of_controller =
+            raftline_shard::types::ControllerError::DiskRemoved { node, incarnation };
         assert!(reports_removal(&removed_disk(node, incarnation), node));
         assert!(reports_removal(&of_controller.to_string(), node));
-        assert!(!reports_removal(&removed_disk(NodeId(14), incarnation), node));
-        assert!(!reports_removal(&old_copy(node, Rollback::Started { known: 2, found: 1 }), node));
+        assert!(!reports_removal(
+            &removed_disk(NodeId(14), incarnation),
+            node
+        ));
+        assert!(!reports_removal(
+            &old_copy(node, Rollback::Started { known: 2, found: 1 }),
+            node
+        ));
     }
 
     #[test]
@@ -486,8 +608,13 @@ mod tests {
         let refusal = one.check_hello(&emptied.hello(NodeId(1))).unwrap_err();
         assert_eq!(refusal.reason(), RefusalReason::SenderIncarnation);
         let text = refusal.message;
-        assert!(text.contains("00000000000000a2") && text.contains("00000000000000ff"), "{text}");
-        let text = one.check_welcome(NodeId(2), &emptied.welcome(6)).unwrap_err();
+        assert!(
+            text.contains("00000000000000a2") && text.contains("00000000000000ff"),
+            "{text}"
+        );
+        let text = one
+            .check_welcome(NodeId(2), &emptied.welcome(6))
+            .unwrap_err();
         assert!(text.contains("emptied or swapped"), "{text}");
     }
 
@@ -499,19 +626,44 @@ mod tests {
         let old = two.hello(NodeId(1));
         drop(two);
         let next = Identity::claim(directory.path(), NodeId(2), "c", Incarnation(1)).unwrap();
-        let next = Local { identity: Arc::new(next), boot: BootId(0x22), members: Arc::clone(&one.members) };
+        let next = Local {
+            identity: Arc::new(next),
+            boot: BootId(0x22),
+            members: Arc::clone(&one.members),
+        };
         one.check_hello(&next.hello(NodeId(1))).unwrap();
         // The directory's state before that start is rejected, whichever process runs on it.
         for boot in [2, 0x33] {
-            let refusal = one.check_hello(&Hello { from_boot: boot, ..old.clone() }).unwrap_err();
+            let refusal = one
+                .check_hello(&Hello {
+                    from_boot: boot,
+                    ..old.clone()
+                })
+                .unwrap_err();
             assert_eq!(refusal.reason(), RefusalReason::OldCopy);
             let text = refusal.message;
-            assert!(text.contains("start counter went back from 2 to 1"), "{text}");
+            assert!(
+                text.contains("start counter went back from 2 to 1"),
+                "{text}"
+            );
         }
-        let twin = Hello { from_boot: 0x44, ..next.hello(NodeId(1)) };
-        assert_eq!(one.check_hello(&twin).unwrap_err().reason(), RefusalReason::OldCopy);
-        let welcome = Welcome { starts: 1, ..next.welcome(6) };
-        assert!(one.check_welcome(NodeId(2), &welcome).unwrap_err().contains("an old copy"));
+        let twin = Hello {
+            from_boot: 0x44,
+            ..next.hello(NodeId(1))
+        };
+        assert_eq!(
+            one.check_hello(&twin).unwrap_err().reason(),
+            RefusalReason::OldCopy
+        );
+        let welcome = Welcome {
+            starts: 1,
+            ..next.welcome(6)
+        };
+        assert!(
+            one.check_welcome(NodeId(2), &welcome)
+                .unwrap_err()
+                .contains("an old copy")
+        );
         one.check_hello(&next.hello(NodeId(1))).unwrap();
     }
 
@@ -530,7 +682,11 @@ mod tests {
         let back = claim();
         back.recorded().raise(900);
         back.save_shard_generations(vec![3], 900).unwrap();
-        let back = Local { identity: Arc::new(back), boot: BootId(0x22), members: Arc::clone(&one.members) };
+        let back = Local {
+            identity: Arc::new(back),
+            boot: BootId(0x22),
+            members: Arc::clone(&one.members),
+        };
         let refusal = one.check_hello(&back.hello(NodeId(1))).unwrap_err();
         assert_eq!(refusal.reason(), RefusalReason::OldCopy);
         let text = refusal.message;
@@ -540,7 +696,11 @@ mod tests {
                 && text.contains("Restore the original"),
             "{text}"
         );
-        assert!(one.check_welcome(NodeId(2), &back.welcome(6)).unwrap_err().contains("went back from 812"));
+        assert!(
+            one.check_welcome(NodeId(2), &back.welcome(6))
+                .unwrap_err()
+                .contains("went back from 812")
+        );
         back.identity.mark_accepted().unwrap();
         one.check_hello(&back.hello(NodeId(1))).unwrap();
     }
@@ -556,8 +716,14 @@ mod tests {
         assert_eq!(refusal.reason(), RefusalReason::OtherCluster);
         assert!(refusal.message.contains("00000022") && refusal.message.contains("00000011"));
         let text = two.check_welcome(NodeId(1), &one.welcome(6)).unwrap_err();
-        assert!(text.contains("00000022") && text.contains("00000011"), "{text}");
+        assert!(
+            text.contains("00000022") && text.contains("00000011"),
+            "{text}"
+        );
         let text = two.check_welcome(NodeId(3), &one.welcome(6)).unwrap_err();
-        assert!(text.contains("reach broker 3, but broker 1 answers"), "{text}");
+        assert!(
+            text.contains("reach broker 3, but broker 1 answers"),
+            "{text}"
+        );
     }
 }

@@ -23,7 +23,10 @@ pub(crate) struct InboundQueue<'a> {
 impl<'a> InboundQueue<'a> {
     /// Returns the queue and a future that delivers its messages. The future ends when the queue is dropped and empty,
     /// or when the process stops.
-    pub(crate) fn new(shards: &'a Shards, class: ConnectionClass) -> (Self, impl Future<Output = ()>) {
+    pub(crate) fn new(
+        shards: &'a Shards,
+        class: ConnectionClass,
+    ) -> (Self, impl Future<Output = ()>) {
         let (waiting, mut queued) = mpsc::unbounded_channel();
         let handing_over = async move {
             while let Some((event, _place)) = queued.recv().await {
@@ -33,7 +36,15 @@ impl<'a> InboundQueue<'a> {
             }
         };
         let places = Arc::new(Semaphore::new(limits::PEER_CONTROL_WAITING_MAX));
-        (Self { shards, class, permits: places, waiting }, handing_over)
+        (
+            Self {
+                shards,
+                class,
+                permits: places,
+                waiting,
+            },
+            handing_over,
+        )
     }
 
     /// Delivers a peer's message to its shard. If the shard's inbox is full, votes and replies wait in this queue in
@@ -43,16 +54,29 @@ impl<'a> InboundQueue<'a> {
     /// # Errors
     /// [`Busy`] if the process is stopping.
     pub(crate) async fn submit(&self, mut event: Event<Payload>) -> Result<(), Busy> {
-        let has_entries =
-            matches!(event, Event::Peer { payload: Some(_), .. } | Event::Side { payload: Some(_), .. });
+        let has_entries = matches!(
+            event,
+            Event::Peer {
+                payload: Some(_),
+                ..
+            } | Event::Side {
+                payload: Some(_),
+                ..
+            }
+        );
         if has_entries || self.class == ConnectionClass::Bulk {
             return self.shards.submit_when_room(event).await;
         }
         if self.permits.available_permits() == limits::PEER_CONTROL_WAITING_MAX {
-            let Some(refused) = self.shards.offer(event) else { return Ok(()) };
+            let Some(refused) = self.shards.offer(event) else {
+                return Ok(());
+            };
             event = refused;
         }
-        let place = Arc::clone(&self.permits).acquire_owned().await.map_err(|_| Busy)?;
+        let place = Arc::clone(&self.permits)
+            .acquire_owned()
+            .await
+            .map_err(|_| Busy)?;
         self.waiting.send((event, place)).map_err(|_| Busy)
     }
 }
@@ -66,7 +90,9 @@ mod tests {
     use std::task::{Context, Waker};
 
     fn is_ready(future: impl Future) -> bool {
-        pin!(future).poll(&mut Context::from_waker(Waker::noop())).is_ready()
+        pin!(future)
+            .poll(&mut Context::from_waker(Waker::noop()))
+            .is_ready()
     }
 
     #[test]
@@ -74,10 +100,16 @@ mod tests {
         let (sender, mut shard) = inbox(InboxBounds::default());
         let shards = Shards::new(vec![sender]);
         let (queue, handing_over) = InboundQueue::new(&shards, ConnectionClass::Control);
-        let numbered = |number: usize| Event::CompactionFailed { group: GroupId(number as u64) };
+        let numbered = |number: usize| Event::CompactionFailed {
+            group: GroupId(number as u64),
+        };
         let room = raftline_engine::limits::INBOX_QUEUED_MAX + limits::PEER_CONTROL_WAITING_MAX;
         assert!((0..room - 1).all(|number| is_ready(queue.submit(numbered(number)))));
-        assert!(!is_ready(InboundQueue::new(&shards, ConnectionClass::Bulk).0.submit(numbered(0))));
+        assert!(!is_ready(
+            InboundQueue::new(&shards, ConnectionClass::Bulk)
+                .0
+                .submit(numbered(0))
+        ));
 
         let mut taken = Vec::new();
         shard.take(1, &mut taken, &mut Vec::new());
@@ -92,7 +124,10 @@ mod tests {
         }
         assert_eq!(taken.len(), room);
         for (number, it) in (0..).zip(taken) {
-            assert!(matches!(it.event, Event::CompactionFailed { group } if group.0 == number), "{number}");
+            assert!(
+                matches!(it.event, Event::CompactionFailed { group } if group.0 == number),
+                "{number}"
+            );
         }
     }
 }

@@ -62,13 +62,21 @@ impl KnownPeer {
     /// Returns the address to dial next.
     pub(crate) fn address(&self) -> String {
         let places = self.addresses.lock();
-        places.configured.as_ref().filter(|_| !places.uses_registered).unwrap_or(&places.registered).clone()
+        places
+            .configured
+            .as_ref()
+            .filter(|_| !places.uses_registered)
+            .unwrap_or(&places.registered)
+            .clone()
     }
 
     /// Switches to the peer's other address. Returns whether it has one.
     pub(crate) fn switch_address(&self) -> bool {
         let mut places = self.addresses.lock();
-        let has_other = places.configured.as_ref().is_some_and(|configured| *configured != places.registered);
+        let has_other = places
+            .configured
+            .as_ref()
+            .is_some_and(|configured| *configured != places.registered);
         places.uses_registered = has_other && !places.uses_registered;
         has_other
     }
@@ -78,15 +86,22 @@ impl KnownPeers {
     /// Creates the set from the configured addresses, skipping this node.
     pub(crate) fn new(own: NodeId, addresses: &BTreeMap<NodeId, String>) -> Arc<Self> {
         let others = addresses.iter().filter(|(node, _)| **node != own);
-        let peers: Map =
-            others.map(|(node, address)| (*node, KnownPeer::new(address, Some(address.clone())))).collect();
-        Arc::new(Self { own, peers: ArcSwap::from_pointee(peers), removed: ArcSwap::default() })
+        let peers: Map = others
+            .map(|(node, address)| (*node, KnownPeer::new(address, Some(address.clone()))))
+            .collect();
+        Arc::new(Self {
+            own,
+            peers: ArcSwap::from_pointee(peers),
+            removed: ArcSwap::default(),
+        })
     }
 
     /// Returns whether the configuration lists the node at this address.
     pub(crate) fn is_configured_at(&self, node: NodeId, address: &str) -> bool {
-        self.with_peer(node, |peer| peer.addresses.lock().configured.as_deref() == Some(address))
-            .unwrap_or(false)
+        self.with_peer(node, |peer| {
+            peer.addresses.lock().configured.as_deref() == Some(address)
+        })
+        .unwrap_or(false)
     }
 
     /// Records a broker's registered address. Returns whether the broker was unknown.
@@ -95,14 +110,18 @@ impl KnownPeers {
             return false;
         }
         if let Some(known) = self.get(node) {
-            if std::mem::replace(&mut known.addresses.lock().registered, address.to_owned()) != address {
+            if std::mem::replace(&mut known.addresses.lock().registered, address.to_owned())
+                != address
+            {
                 known.reconnect.notify_one();
             }
             return false;
         }
         let before = self.peers.rcu(|peers| {
             let mut peers = Map::clone(peers);
-            peers.entry(node).or_insert_with(|| KnownPeer::new(address, None));
+            peers
+                .entry(node)
+                .or_insert_with(|| KnownPeer::new(address, None));
             peers
         });
         !before.contains_key(&node)
@@ -135,7 +154,11 @@ impl KnownPeers {
     }
 
     /// Calls `with` on a peer without cloning its `Arc`.
-    pub(crate) fn with_peer<T>(&self, node: NodeId, with: impl FnOnce(&KnownPeer) -> T) -> Option<T> {
+    pub(crate) fn with_peer<T>(
+        &self,
+        node: NodeId,
+        with: impl FnOnce(&KnownPeer) -> T,
+    ) -> Option<T> {
         self.peers.load().get(&node).map(|peer| with(peer))
     }
 
@@ -145,7 +168,13 @@ impl KnownPeers {
 
     /// Returns all known brokers, including this one, in order.
     pub(crate) fn members(&self) -> Vec<NodeId> {
-        let mut members: Vec<NodeId> = self.peers.load().keys().copied().chain([self.own]).collect();
+        let mut members: Vec<NodeId> = self
+            .peers
+            .load()
+            .keys()
+            .copied()
+            .chain([self.own])
+            .collect();
         members.sort_unstable();
         members
     }
@@ -157,13 +186,17 @@ mod tests {
 
     #[test]
     fn registered_peers_are_added_and_configured_addresses_are_tried_first() {
-        let addresses = BTreeMap::from([(NodeId(1), "a:1".to_owned()), (NodeId(2), "b:1".to_owned())]);
+        let addresses =
+            BTreeMap::from([(NodeId(1), "a:1".to_owned()), (NodeId(2), "b:1".to_owned())]);
         let known = KnownPeers::new(NodeId(1), &addresses);
         assert!(!known.add(NodeId(1), "x:1") && !known.add(NodeId(2), "x:1"));
         assert!(known.add(NodeId(4), "d:1") && !known.add(NodeId(4), "d:2"));
         assert_eq!(known.members(), [1, 2, 4].map(NodeId));
         let at = |node| known.get(NodeId(node)).map(|peer| peer.address());
-        assert_eq!((at(2).as_deref(), at(4).as_deref()), (Some("b:1"), Some("d:2")));
+        assert_eq!(
+            (at(2).as_deref(), at(4).as_deref()),
+            (Some("b:1"), Some("d:2"))
+        );
         let before = known.get(NodeId(2)).expect("known");
         assert!(before.switch_address() && before.address() == "x:1");
         assert!(before.switch_address() && before.address() == "b:1");

@@ -102,7 +102,11 @@ impl Peers {
     /// Creates the transport for the peers at `addresses`, skipping this node. Brokers that join are added later. Does
     /// not connect yet.
     #[must_use]
-    pub fn new(identity: Arc<Identity>, boot: BootId, addresses: &BTreeMap<NodeId, String>) -> Self {
+    pub fn new(
+        identity: Arc<Identity>,
+        boot: BootId,
+        addresses: &BTreeMap<NodeId, String>,
+    ) -> Self {
         Self::with_connector(identity, boot, addresses, PeerConnector::default())
     }
 
@@ -117,10 +121,18 @@ impl Peers {
         for (node, address) in identity.addresses() {
             known.add(node, &address);
         }
-        for node in known.all().keys().filter(|node| identity.is_removed(**node)) {
+        for node in known
+            .all()
+            .keys()
+            .filter(|node| identity.is_removed(**node))
+        {
             known.remove(*node);
         }
-        let local = Local { identity, boot, members: Arc::clone(&known) };
+        let local = Local {
+            identity,
+            boot,
+            members: Arc::clone(&known),
+        };
         let shared = SharedPeers {
             local,
             known,
@@ -130,7 +142,9 @@ impl Peers {
             unknown_caller: Notify::new(),
             peer_added: Notify::new(),
         };
-        Self { shared: Arc::new(shared) }
+        Self {
+            shared: Arc::new(shared),
+        }
     }
 
     /// Opens a gRPC connection for requests to the broker at `address`.
@@ -161,8 +175,11 @@ impl Peers {
         stop: &CancellationToken,
         tasks: &mut JoinSet<()>,
     ) {
-        let following =
-            Box::pin(Arc::clone(&self.shared).maintain_connections(pulse.clone(), Arc::clone(view), clock));
+        let following = Box::pin(Arc::clone(&self.shared).maintain_connections(
+            pulse.clone(),
+            Arc::clone(view),
+            clock,
+        ));
         let until = stop.clone();
         tasks.spawn(async move {
             until.run_until_cancelled_owned(following).await;
@@ -193,12 +210,20 @@ impl Peers {
     #[must_use]
     pub fn states(&self) -> BTreeMap<NodeId, (String, PeerState)> {
         let known = self.shared.known.all();
-        known.iter().map(|(node, peer)| (*node, (peer.address(), peer.state.lock().clone()))).collect()
+        known
+            .iter()
+            .map(|(node, peer)| (*node, (peer.address(), peer.state.lock().clone())))
+            .collect()
     }
 
     /// Returns the bytes queued for each peer.
     pub fn queued_bytes(&self) -> Vec<(NodeId, u64)> {
-        self.shared.known.all().iter().map(|(node, peer)| (*node, peer.queues.bytes())).collect()
+        self.shared
+            .known
+            .all()
+            .iter()
+            .map(|(node, peer)| (*node, peer.queues.bytes()))
+            .collect()
     }
 
     /// Returns the id that identifies this process to its peers.
@@ -210,7 +235,12 @@ impl Peers {
     /// Returns the number of messages that were dropped because a peer's queue was full.
     #[must_use]
     pub fn dropped(&self) -> u64 {
-        self.shared.known.all().values().map(|peer| peer.queues.dropped()).sum()
+        self.shared
+            .known
+            .all()
+            .values()
+            .map(|peer| peer.queues.dropped())
+            .sum()
     }
 
     /// Returns the peers whose hosts refuse connections, which shows that their process has stopped. Such a peer
@@ -218,7 +248,11 @@ impl Peers {
     #[must_use]
     pub fn stopped_peers(&self) -> BTreeSet<NodeId> {
         let known = self.shared.known.all();
-        known.iter().filter(|(_, peer)| peer.state.lock().process_gone).map(|(node, _)| *node).collect()
+        known
+            .iter()
+            .filter(|(_, peer)| peer.state.lock().process_gone)
+            .map(|(node, _)| *node)
+            .collect()
     }
 
     /// Returns whether any peer has accepted this node's handshake since the process started.
@@ -233,11 +267,17 @@ impl Peers {
     /// node's identity and no peer has accepted it by the end of a grace period.
     pub async fn wait_for_rejection(&self) -> String {
         let mut refused = self.shared.refused.subscribe();
-        let is_old_copy = |refused: &Option<Rejection>| refused.as_ref().is_some_and(|one| one.is_old_copy);
+        let is_old_copy =
+            |refused: &Option<Rejection>| refused.as_ref().is_some_and(|one| one.is_old_copy);
         loop {
-            let unwanted = refused.wait_for(Option::is_some).await.map(|unwanted| unwanted.clone());
+            let unwanted = refused
+                .wait_for(Option::is_some)
+                .await
+                .map(|unwanted| unwanted.clone());
             // The channel cannot close, because `self` owns the sender.
-            let Ok(Some(unwanted)) = unwanted else { continue };
+            let Ok(Some(unwanted)) = unwanted else {
+                continue;
+            };
             let knows_better =
                 tokio::time::timeout(limits::PEER_REFUSED_GRACE, refused.wait_for(is_old_copy));
             if let Ok(Ok(known)) = knows_better.await
@@ -276,10 +316,14 @@ impl SharedPeers {
         let mut dial_new = |dialling: &mut JoinSet<()>| {
             let before = std::mem::replace(&mut dialled, self.known.all());
             for (&peer, known) in dialled.iter() {
-                if before.get(&peer).is_none_or(|before| !Arc::ptr_eq(before, known)) {
+                if before
+                    .get(&peer)
+                    .is_none_or(|before| !Arc::ptr_eq(before, known))
+                {
                     pulse.send(HeartbeatEvent::Joined { peer });
                     dialling.spawn(
-                        Dialler::new(Arc::clone(&self), peer, pulse.clone(), clock).run(Arc::clone(known)),
+                        Dialler::new(Arc::clone(&self), peer, pulse.clone(), clock)
+                            .run(Arc::clone(known)),
                     );
                 }
             }
@@ -292,12 +336,22 @@ impl SharedPeers {
             changes.borrow_and_update();
             let image = told.take().unwrap_or_else(|| view.image());
             let is_news = |known: &Arc<MetadataImage>| {
-                !Arc::ptr_eq(&known.brokers, &image.brokers) || !Arc::ptr_eq(&known.removed, &image.removed)
+                !Arc::ptr_eq(&known.brokers, &image.brokers)
+                    || !Arc::ptr_eq(&known.removed, &image.removed)
             };
-            let is_older = followed.as_ref().is_some_and(|known| image.applied < known.applied);
-            if !is_older && followed.as_ref().is_none_or(is_news) && self.save_broker_disks(&image).await {
+            let is_older = followed
+                .as_ref()
+                .is_some_and(|known| image.applied < known.applied);
+            if !is_older
+                && followed.as_ref().is_none_or(is_news)
+                && self.save_broker_disks(&image).await
+            {
                 // Skip removed brokers: after a restart, the metadata may be older than the identity file.
-                for broker in image.brokers.values().filter(|it| !self.local.identity.is_removed(it.node)) {
+                for broker in image
+                    .brokers
+                    .values()
+                    .filter(|it| !self.local.identity.is_removed(it.node))
+                {
                     if self.known.add(broker.node, &broker.grpc_address) {
                         tracing::info!(peer = %broker.node, address = broker.grpc_address,
                             "discovered a broker of the cluster");
@@ -329,7 +383,9 @@ impl SharedPeers {
                 let told = snapshots::restored(known, &parts).ok()?;
                 (applied > known.applied).then(|| Arc::new(MetadataImage { applied, ..told }))
             };
-            if let Ok(Some(told)) = tokio::time::timeout(limits::PEER_METADATA_INTERVAL, asked).await {
+            if let Ok(Some(told)) =
+                tokio::time::timeout(limits::PEER_METADATA_INTERVAL, asked).await
+            {
                 return Some(told);
             }
         }
@@ -339,19 +395,32 @@ impl SharedPeers {
     /// Durably records each broker's current data directory id and address from the metadata. Messages from a broker
     /// with a replaced disk are accepted only after that. Returns whether the write succeeded.
     async fn save_broker_disks(self: &Arc<Self>, image: &Arc<MetadataImage>) -> bool {
-        let own = (self.local.identity.node(), self.local.identity.incarnation());
+        let own = (
+            self.local.identity.node(),
+            self.local.identity.incarnation(),
+        );
         self.known.set_removed(&image.removed);
         if image.removed.contains(&own) {
             self.refuse_directory(removed_disk(own.0, own.1));
         }
-        let disks = image.brokers.values().map(|broker| (broker.node, Some(broker.incarnation)));
-        let gone =
-            image.removed.iter().map(|(node, _)| *node).filter(|node| !image.brokers.contains_key(node));
-        for (node, disk) in disks.chain(gone.map(|node| (node, None))).filter(|(node, _)| *node != own.0) {
+        let disks = image
+            .brokers
+            .values()
+            .map(|broker| (broker.node, Some(broker.incarnation)));
+        let gone = image
+            .removed
+            .iter()
+            .map(|(node, _)| *node)
+            .filter(|node| !image.brokers.contains_key(node));
+        for (node, disk) in disks
+            .chain(gone.map(|node| (node, None)))
+            .filter(|(node, _)| *node != own.0)
+        {
             let shared = Arc::clone(self);
             let through = image.applied;
-            let noted =
-                tokio::task::spawn_blocking(move || shared.local.identity.replace_peer(node, disk, through));
+            let noted = tokio::task::spawn_blocking(move || {
+                shared.local.identity.replace_peer(node, disk, through)
+            });
             match noted.await {
                 Ok(Ok(true)) => self.known.remove(node),
                 Ok(Ok(false)) => {}
@@ -365,11 +434,18 @@ impl SharedPeers {
             }
         }
         let others = image.brokers.values().filter(|broker| broker.node != own.0);
-        let addresses =
-            others.filter(|broker| !self.known.is_configured_at(broker.node, &broker.grpc_address));
-        let addresses = addresses.map(|broker| (broker.node, broker.grpc_address.clone())).collect();
+        let addresses = others.filter(|broker| {
+            !self
+                .known
+                .is_configured_at(broker.node, &broker.grpc_address)
+        });
+        let addresses = addresses
+            .map(|broker| (broker.node, broker.grpc_address.clone()))
+            .collect();
         let shared = Arc::clone(self);
-        let kept = tokio::task::spawn_blocking(move || shared.local.identity.save_addresses(addresses)).await;
+        let kept =
+            tokio::task::spawn_blocking(move || shared.local.identity.save_addresses(addresses))
+                .await;
         matches!(kept, Ok(Ok(())))
     }
 
@@ -384,7 +460,10 @@ impl SharedPeers {
                     failed to save the marker that blocks a restart. The next error gives the reason for the \
                     rejection");
             }
-            shared.refused.send_replace(Some(Rejection { message, is_old_copy: true }));
+            shared.refused.send_replace(Some(Rejection {
+                message,
+                is_old_copy: true,
+            }));
         });
     }
 
@@ -407,6 +486,7 @@ impl SharedPeers {
     }
 
     fn update(&self, peer: NodeId, change: impl FnOnce(&mut PeerState)) {
-        self.known.with_peer(peer, |peer| change(&mut peer.state.lock()));
+        self.known
+            .with_peer(peer, |peer| change(&mut peer.state.lock()));
     }
 }

@@ -59,7 +59,11 @@ struct OpenStream {
 impl MachineStream {
     fn new() -> Self {
         let (queue, queued) = mpsc::channel(MACHINE_CALLS_QUEUED_MAX);
-        let state = Mutex::new(Some(OpenStream { queued, sent: HashMap::new(), last_id: 0 }));
+        let state = Mutex::new(Some(OpenStream {
+            queued,
+            sent: HashMap::new(),
+            last_id: 0,
+        }));
         Self(Arc::new(SharedStream { queue, state }))
     }
 
@@ -71,13 +75,30 @@ impl MachineStream {
     ///
     /// # Errors
     /// [`Unanswered`] says whether the request may have been executed.
-    pub async fn ask(&self, group: GroupId, (kind, request): (CallKind, Bytes)) -> Result<Bytes, Unanswered> {
+    pub async fn ask(
+        &self,
+        group: GroupId,
+        (kind, request): (CallKind, Bytes),
+    ) -> Result<Bytes, Unanswered> {
         let (sender, reply) = oneshot::channel();
         let (is_transactional, is_redis) = (kind == CallKind::Transaction, kind == CallKind::Redis);
         let is_share = kind == CallKind::Share;
-        let call = Call { id: 0, group: group.0, request, is_transactional, is_redis, is_share };
-        self.0.queue.try_send((call, sender)).or(Err(Unanswered::NotDelivered))?;
-        reply.await.or(Err(Unanswered::OutcomeUnknown))?.ok_or(Unanswered::NotDelivered)
+        let call = Call {
+            id: 0,
+            group: group.0,
+            request,
+            is_transactional,
+            is_redis,
+            is_share,
+        };
+        self.0
+            .queue
+            .try_send((call, sender))
+            .or(Err(Unanswered::NotDelivered))?;
+        reply
+            .await
+            .or(Err(Unanswered::OutcomeUnknown))?
+            .ok_or(Unanswered::NotDelivered)
     }
 }
 
@@ -88,7 +109,10 @@ pub(crate) async fn open(
 ) -> Result<(MachineStream, impl Future<Output = ()>), Status> {
     let stream = MachineStream::new();
     let closer = Closer(stream.clone());
-    let calls = CallBatches { stream: stream.clone(), cluster_name };
+    let calls = CallBatches {
+        stream: stream.clone(),
+        cluster_name,
+    };
     let mut client = client.max_decoding_message_size(MACHINE_REPLY_BYTES_MAX);
     let mut replies = client.ask_machines(calls).await?.into_inner();
     let receiving = async move {
@@ -115,7 +139,9 @@ impl Closer {
 
 impl Drop for Closer {
     fn drop(&mut self) {
-        let Some(mut open) = self.0.0.state.lock().take() else { return };
+        let Some(mut open) = self.0.0.state.lock().take() else {
+            return;
+        };
         open.queued.close();
         while let Ok((_, unsent)) = open.queued.try_recv() {
             drop(unsent.send(None));
@@ -134,7 +160,9 @@ impl Stream for CallBatches {
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<MachineCalls>> {
         let mut state = self.stream.0.state.lock();
-        let Some(open) = state.as_mut() else { return Poll::Ready(None) };
+        let Some(open) = state.as_mut() else {
+            return Poll::Ready(None);
+        };
         let (mut calls, mut bytes) = (Vec::new(), 0);
         while bytes < MACHINE_BATCH_BYTES
             && let Poll::Ready(Some((call, sender))) = open.queued.poll_recv(context)
@@ -144,12 +172,18 @@ impl Stream for CallBatches {
                 open.last_id += 1;
                 open.sent.insert(open.last_id, sender);
                 bytes += call.request.len();
-                calls.push(Call { id: open.last_id, ..call });
+                calls.push(Call {
+                    id: open.last_id,
+                    ..call
+                });
             }
         }
         match calls.is_empty() {
             true => Poll::Pending,
-            false => Poll::Ready(Some(MachineCalls { cluster_name: self.cluster_name.clone(), calls })),
+            false => Poll::Ready(Some(MachineCalls {
+                cluster_name: self.cluster_name.clone(),
+                calls,
+            })),
         }
     }
 }
@@ -160,12 +194,17 @@ mod tests {
     use std::task::Waker;
 
     fn poll<F: Future>(future: &mut Pin<Box<F>>) -> Poll<F::Output> {
-        future.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+        future
+            .as_mut()
+            .poll(&mut Context::from_waker(Waker::noop()))
     }
 
     /// Returns the ids of the calls that the stream sends next.
     fn send(stream: &MachineStream) -> Vec<u64> {
-        let mut batches = CallBatches { stream: stream.clone(), cluster_name: String::new() };
+        let mut batches = CallBatches {
+            stream: stream.clone(),
+            cluster_name: String::new(),
+        };
         match Pin::new(&mut batches).poll_next(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(Some(batch)) => batch.calls.iter().map(|call| call.id).collect(),
             Poll::Ready(None) | Poll::Pending => Vec::new(),
@@ -175,8 +214,9 @@ mod tests {
     #[test]
     fn a_late_reply_reaches_no_other_request() {
         let stream = MachineStream::new();
-        let (closer, ask) =
-            (Closer(stream.clone()), || Box::pin(stream.ask(GroupId(1), (CallKind::Table, Bytes::new()))));
+        let (closer, ask) = (Closer(stream.clone()), || {
+            Box::pin(stream.ask(GroupId(1), (CallKind::Table, Bytes::new())))
+        });
         let mut timed_out = ask();
         assert!(poll(&mut timed_out).is_pending());
         assert_eq!(send(&stream), [1]);
@@ -184,9 +224,15 @@ mod tests {
         let mut next = ask();
         assert!(poll(&mut next).is_pending());
         assert_eq!(send(&stream), [2], "the first request is not sent again");
-        closer.deliver(vec![Reply { id: 1, answer: Some("late".into()) }]);
+        closer.deliver(vec![Reply {
+            id: 1,
+            answer: Some("late".into()),
+        }]);
         assert!(poll(&mut next).is_pending());
-        closer.deliver(vec![Reply { id: 2, answer: Some("own".into()) }]);
+        closer.deliver(vec![Reply {
+            id: 2,
+            answer: Some("own".into()),
+        }]);
         assert_eq!(poll(&mut next), Poll::Ready(Ok("own".into())));
     }
 
@@ -199,8 +245,14 @@ mod tests {
         assert_eq!(send(&stream), [1]);
         assert!(poll(&mut unsent).is_pending());
         drop(Closer(stream.clone()));
-        assert_eq!(poll(&mut sent), Poll::Ready(Err(Unanswered::OutcomeUnknown)));
-        assert_eq!(poll(&mut unsent), Poll::Ready(Err(Unanswered::NotDelivered)));
+        assert_eq!(
+            poll(&mut sent),
+            Poll::Ready(Err(Unanswered::OutcomeUnknown))
+        );
+        assert_eq!(
+            poll(&mut unsent),
+            Poll::Ready(Err(Unanswered::NotDelivered))
+        );
         assert!(stream.is_closed());
     }
 }

@@ -47,7 +47,10 @@ impl ConnectionClass {
 
     const fn of(body: &PeerBody) -> Self {
         match body {
-            PeerBody::Raft { message: Message::Append { .. } | Message::Reset { .. }, .. } => Self::Bulk,
+            PeerBody::Raft {
+                message: Message::Append { .. } | Message::Reset { .. },
+                ..
+            } => Self::Bulk,
             PeerBody::Side { entries, .. } if !entries.is_empty() => Self::Bulk,
             PeerBody::Raft { .. }
             | PeerBody::Side { .. }
@@ -68,18 +71,32 @@ pub(crate) struct PeerQueues {
 
 impl PeerQueues {
     pub(crate) fn new() -> Self {
-        let queue = |bytes_max| Arc::new(PeerQueue { bytes_max, state: Mutex::default() });
-        Self { bulk: queue(PEER_BULK_BYTES_MAX), control: queue(PEER_CONTROL_BYTES_MAX) }
+        let queue = |bytes_max| {
+            Arc::new(PeerQueue {
+                bytes_max,
+                state: Mutex::default(),
+            })
+        };
+        Self {
+            bulk: queue(PEER_BULK_BYTES_MAX),
+            control: queue(PEER_CONTROL_BYTES_MAX),
+        }
     }
 
     /// Returns the number of messages dropped because a queue was full.
     pub(crate) fn dropped(&self) -> u64 {
-        [&self.bulk, &self.control].iter().map(|queue| queue.state.lock().dropped).sum()
+        [&self.bulk, &self.control]
+            .iter()
+            .map(|queue| queue.state.lock().dropped)
+            .sum()
     }
 
     /// Returns the bytes in both queues.
     pub(crate) fn bytes(&self) -> u64 {
-        [&self.bulk, &self.control].iter().map(|queue| queue.bytes()).sum()
+        [&self.bulk, &self.control]
+            .iter()
+            .map(|queue| queue.bytes())
+            .sum()
     }
 
     pub(crate) const fn queue(&self, class: ConnectionClass) -> &Arc<PeerQueue> {
@@ -232,20 +249,28 @@ type QueueKey = (NodeId, ConnectionClass);
 
 impl Outbox {
     pub(crate) const fn new(peers: Arc<KnownPeers>) -> Self {
-        Self { peers, touched: Vec::new(), waiting: BTreeMap::new() }
+        Self {
+            peers,
+            touched: Vec::new(),
+            waiting: BTreeMap::new(),
+        }
     }
 
     /// Queues a message. Returns the queue's key if the message was accepted.
     fn push(&self, to: NodeId, message: PeerMessage) -> Option<QueueKey> {
         let class = ConnectionClass::of(&message.body);
-        let outcome = self.peers.with_peer(to, |peer| peer.queues.queue(class).push(message));
+        let outcome = self
+            .peers
+            .with_peer(to, |peer| peer.queues.queue(class).push(message));
         (outcome == Some(SendOutcome::Sent)).then_some((to, class))
     }
 }
 
 impl PeerSender for Outbox {
     fn send(&mut self, to: NodeId, message: PeerMessage) -> SendOutcome {
-        let Some(lane) = self.push(to, message) else { return SendOutcome::Busy };
+        let Some(lane) = self.push(to, message) else {
+            return SendOutcome::Busy;
+        };
         if !self.touched.contains(&lane) {
             self.touched.push(lane);
         }
@@ -253,13 +278,20 @@ impl PeerSender for Outbox {
     }
 
     fn send_by(&mut self, due: Monotonic, to: NodeId, message: PeerMessage) -> SendOutcome {
-        let Some(lane) = self.push(to, message) else { return SendOutcome::Busy };
+        let Some(lane) = self.push(to, message) else {
+            return SendOutcome::Busy;
+        };
         self.waiting.entry(lane).or_insert(due);
         SendOutcome::Sent
     }
 
     fn flush_unhurried(&mut self, now: Monotonic) {
-        self.touched.extend(self.waiting.iter().filter(|(_, due)| **due <= now).map(|(lane, _)| *lane));
+        self.touched.extend(
+            self.waiting
+                .iter()
+                .filter(|(_, due)| **due <= now)
+                .map(|(lane, _)| *lane),
+        );
     }
 
     fn deadline(&self) -> Option<Monotonic> {
@@ -269,7 +301,8 @@ impl PeerSender for Outbox {
     fn flush(&mut self) {
         for (peer, class) in self.touched.drain(..) {
             self.waiting.remove(&(peer, class));
-            self.peers.with_peer(peer, |peer| peer.queues.queue(class).wake());
+            self.peers
+                .with_peer(peer, |peer| peer.queues.queue(class).wake());
         }
     }
 }
@@ -294,11 +327,17 @@ mod tests {
             round: raftline_raft::types::Round(0),
         };
         let entries = vec![Bytes::from(vec![0; entry_bytes])];
-        PeerMessage { group: GroupId(1), body: PeerBody::Raft { message, entries } }
+        PeerMessage {
+            group: GroupId(1),
+            body: PeerBody::Raft { message, entries },
+        }
     }
 
     fn alive() -> PeerMessage {
-        PeerMessage { group: GroupId::COORDINATOR, body: PeerBody::Alive(HeartbeatPayload::default()) }
+        PeerMessage {
+            group: GroupId::COORDINATOR,
+            body: PeerBody::Alive(HeartbeatPayload::default()),
+        }
     }
 
     fn outbox() -> (Outbox, Arc<KnownPeer>) {
@@ -322,7 +361,11 @@ mod tests {
         assert_eq!(outbox.send(NodeId(9), alive()), SendOutcome::Busy);
         let queue = peer.queues.queue(ConnectionClass::Control);
         let first = queue.attach();
-        assert_eq!(outbox.send(PEER, alive()), SendOutcome::Busy, "not welcomed yet");
+        assert_eq!(
+            outbox.send(PEER, alive()),
+            SendOutcome::Busy,
+            "not welcomed yet"
+        );
         queue.open(first);
         assert_eq!(outbox.send(PEER, alive()), SendOutcome::Sent);
         let second = queue.attach();
@@ -330,7 +373,11 @@ mod tests {
         assert_eq!(taken(queue, first), None, "the old connection ends");
         assert_eq!(taken(queue, second), Some(0), "its messages were discarded");
         queue.close(first);
-        assert_eq!(outbox.send(PEER, alive()), SendOutcome::Sent, "a late close changes nothing");
+        assert_eq!(
+            outbox.send(PEER, alive()),
+            SendOutcome::Sent,
+            "a late close changes nothing"
+        );
         queue.close(second);
         assert_eq!(outbox.send(PEER, alive()), SendOutcome::Busy);
         assert_eq!(taken(queue, second), None);
@@ -356,11 +403,17 @@ mod tests {
             outbox.flush();
             let left = wakes.try_recv().ok().and_then(|()| taken(bulk, connection));
             if left.is_some() {
-                assert!(bulk.poll_batch(connection, &mut Context::from_waker(&waker)).is_pending());
+                assert!(
+                    bulk.poll_batch(connection, &mut Context::from_waker(&waker))
+                        .is_pending()
+                );
             }
             (left, outbox.deadline())
         };
-        assert!(bulk.poll_batch(connection, &mut Context::from_waker(&waker)).is_pending());
+        assert!(
+            bulk.poll_batch(connection, &mut Context::from_waker(&waker))
+                .is_pending()
+        );
         outbox.send_by(Monotonic(5), PEER, append(0));
         outbox.send_by(Monotonic(6), PEER, append(0));
         outbox.send(PEER, alive());
@@ -382,17 +435,27 @@ mod tests {
         while outbox.send(PEER, append(quarter)) == SendOutcome::Sent {
             sent += 1;
         }
-        assert!(sent >= 8 && sent as u64 * (quarter as u64) <= PEER_BULK_BYTES_MAX, "{sent}");
+        assert!(
+            sent >= 8 && sent as u64 * (quarter as u64) <= PEER_BULK_BYTES_MAX,
+            "{sent}"
+        );
         outbox.flush();
         let mut left = sent;
         while left > 0 {
             let batch = taken(queue, connection).unwrap();
-            assert!((1..=3).contains(&batch), "three quarters and their overhead fit: {batch}");
+            assert!(
+                (1..=3).contains(&batch),
+                "three quarters and their overhead fit: {batch}"
+            );
             left -= batch;
         }
         assert_eq!(taken(queue, connection), Some(0));
         let huge = usize::try_from(PEER_BULK_BYTES_MAX * 2).unwrap();
-        assert_eq!(outbox.send(PEER, append(huge)), SendOutcome::Sent, "an empty queue takes anything");
+        assert_eq!(
+            outbox.send(PEER, append(huge)),
+            SendOutcome::Sent,
+            "an empty queue takes anything"
+        );
         assert_eq!(outbox.send(PEER, append(0)), SendOutcome::Busy);
         assert_eq!(peer.queues.dropped(), 2);
     }

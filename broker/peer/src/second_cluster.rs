@@ -20,9 +20,12 @@ impl SharedPeers {
             && expected.0 != 0
             && expected != identity.incarnation();
         let is_other_cluster = !hello.cluster_id.is_empty()
-            && identity.cluster_id().is_some_and(|own| hello.cluster_id != own.0.to_be_bytes()[..]);
+            && identity
+                .cluster_id()
+                .is_some_and(|own| hello.cluster_id != own.0.to_be_bytes()[..]);
         // A leftover broker of an earlier cluster must not stop an established cluster of several brokers.
-        let is_new = self.known.all().is_empty() || (identity.formatted() && uptime < NEW_CLUSTER_AGE_MAX);
+        let is_new =
+            self.known.all().is_empty() || (identity.formatted() && uptime < NEW_CLUSTER_AGE_MAX);
         if !(is_for_lost_disk && is_other_cluster && is_new) {
             return;
         }
@@ -34,7 +37,10 @@ impl SharedPeers {
             name = hello.cluster_name,
         );
         let message = identity.mark_as_second_cluster(reason).to_string();
-        self.refused.send_replace(Some(Rejection { message, is_old_copy: true }));
+        self.refused.send_replace(Some(Rejection {
+            message,
+            is_old_copy: true,
+        }));
     }
 }
 

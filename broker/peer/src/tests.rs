@@ -57,7 +57,9 @@ async fn listeners() -> (Addresses, TcpListener, TcpListener) {
 }
 
 /// Returns shard and heartbeat handles that forward all their events to a channel.
-fn shards(is_behind: Arc<AtomicBool>) -> (Shards, HeartbeatSender, mpsc::UnboundedReceiver<Delivery>) {
+fn shards(
+    is_behind: Arc<AtomicBool>,
+) -> (Shards, HeartbeatSender, mpsc::UnboundedReceiver<Delivery>) {
     let (sender, mut receiver) = inbox(InboxBounds::default());
     let (events, events_here) = mpsc::unbounded_channel();
     let (pulse, news) = heartbeat::channel();
@@ -67,14 +69,21 @@ fn shards(is_behind: Arc<AtomicBool>) -> (Shards, HeartbeatSender, mpsc::Unbound
             drop(heard.send(Delivery::Heartbeat(news)));
         }
     };
-    std::thread::Builder::new().name("test-pulse".to_owned()).spawn(hear).unwrap();
+    std::thread::Builder::new()
+        .name("test-pulse".to_owned())
+        .spawn(hear)
+        .unwrap();
     let forward = move || {
         let (mut submissions, mut completions): (
             Vec<Submission>,
             Vec<raftline_engine::threads::completion::Completion>,
         ) = (Vec::new(), Vec::new());
         while !events.is_closed() {
-            let count = if is_behind.load(Ordering::SeqCst) { 0 } else { 64 };
+            let count = if is_behind.load(Ordering::SeqCst) {
+                0
+            } else {
+                64
+            };
             receiver.take(count, &mut submissions, &mut completions);
             for completion in completions.drain(..) {
                 if let raftline_engine::threads::completion::Completion::Event(event) = completion {
@@ -87,7 +96,10 @@ fn shards(is_behind: Arc<AtomicBool>) -> (Shards, HeartbeatSender, mpsc::Unbound
             receiver.park(Duration::from_millis(50));
         }
     };
-    std::thread::Builder::new().name("test-shard".to_owned()).spawn(forward).unwrap();
+    std::thread::Builder::new()
+        .name("test-shard".to_owned())
+        .spawn(forward)
+        .unwrap();
     (Shards::new(vec![sender]), pulse, events_here)
 }
 
@@ -104,7 +116,9 @@ async fn route_connections(
             if stream.peek(&mut first).await.is_ok() && first == [FIRST_BYTE] {
                 drop(
                     service
-                        .serve_frames(stream, (Some(address), super::PeerProof::NotNeeded), |_| true)
+                        .serve_frames(stream, (Some(address), super::PeerProof::NotNeeded), |_| {
+                            true
+                        })
                         .await,
                 );
             } else {
@@ -136,15 +150,32 @@ impl Node {
         let clock = Clock::start();
         let view: Arc<NodeView> = Arc::default();
         let mut tasks = JoinSet::new();
-        let service = peers.service(shards.clone(), pulse.clone(), Arc::clone(&view), clock, stop.clone());
+        let service = peers.service(
+            shards.clone(),
+            pulse.clone(),
+            Arc::clone(&view),
+            clock,
+            stop.clone(),
+        );
         let (for_grpc, incoming) = mpsc::channel(8);
         let server = Server::builder()
             .add_service(PeerServer::new(service.clone()))
-            .serve_with_incoming_shutdown(ReceiverStream::new(incoming), stop.clone().cancelled_owned());
+            .serve_with_incoming_shutdown(
+                ReceiverStream::new(incoming),
+                stop.clone().cancelled_owned(),
+            );
         tasks.spawn(async move { server.await.unwrap() });
         tasks.spawn(route_connections(listener, service, for_grpc));
         peers.dial(&pulse, &view, clock, &stop, &mut tasks);
-        Self { peers, is_behind, events, stop, tasks, view, directory: Some(directory) }
+        Self {
+            peers,
+            is_behind,
+            events,
+            stop,
+            tasks,
+            view,
+            directory: Some(directory),
+        }
     }
 
     /// Returns the next event that satisfies `wanted`.
@@ -157,11 +188,14 @@ impl Node {
                 }
             }
         };
-        tokio::time::timeout(WAIT_MAX, next).await.expect("the event comes")
+        tokio::time::timeout(WAIT_MAX, next)
+            .await
+            .expect("the event comes")
     }
 
     async fn connected(&mut self) {
-        self.event(|told| matches!(told, Delivery::Heartbeat(HeartbeatEvent::Connected { .. }))).await;
+        self.event(|told| matches!(told, Delivery::Heartbeat(HeartbeatEvent::Connected { .. })))
+            .await;
     }
 
     /// Stops the node like a crashed process: its sockets close, and its directory remains.
@@ -183,13 +217,18 @@ impl Node {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(WAIT_MAX, seen).await.expect("the refusal comes")
+        tokio::time::timeout(WAIT_MAX, seen)
+            .await
+            .expect("the refusal comes")
     }
 }
 
 /// Returns a heartbeat message.
 fn alive() -> PeerMessage {
-    PeerMessage { group: GroupId::COORDINATOR, body: PeerBody::Alive(HeartbeatPayload::default()) }
+    PeerMessage {
+        group: GroupId::COORDINATOR,
+        body: PeerBody::Alive(HeartbeatPayload::default()),
+    }
 }
 
 fn append(group: u64, entries: Vec<Bytes>) -> PeerMessage {
@@ -201,7 +240,10 @@ fn append(group: u64, entries: Vec<Bytes>) -> PeerMessage {
         ack: AckWanted::Durable,
         round: Round(0),
     };
-    PeerMessage { group: GroupId(group), body: PeerBody::Raft { message, entries } }
+    PeerMessage {
+        group: GroupId(group),
+        body: PeerBody::Raft { message, entries },
+    }
 }
 
 fn entry(group: u64, index: u64) -> Bytes {
@@ -219,12 +261,30 @@ async fn nodes_connect_and_messages_arrive_intact() {
     two.connected().await;
 
     let mut outbox = one.peers.outbox();
-    let vote = Message::VoteReply { term: Term(2), granted: true };
+    let vote = Message::VoteReply {
+        term: Term(2),
+        granted: true,
+    };
     let alive = alive();
     assert_eq!(outbox.send(NodeId(2), alive), SendOutcome::Sent);
-    assert_eq!(outbox.send(NodeId(2), append(7, vec![entry(7, 5), entry(7, 6)])), SendOutcome::Sent);
-    let body = PeerBody::Raft { message: vote.clone(), entries: Vec::new() };
-    assert_eq!(outbox.send(NodeId(2), PeerMessage { group: GroupId(8), body }), SendOutcome::Sent);
+    assert_eq!(
+        outbox.send(NodeId(2), append(7, vec![entry(7, 5), entry(7, 6)])),
+        SendOutcome::Sent
+    );
+    let body = PeerBody::Raft {
+        message: vote.clone(),
+        entries: Vec::new(),
+    };
+    assert_eq!(
+        outbox.send(
+            NodeId(2),
+            PeerMessage {
+                group: GroupId(8),
+                body
+            }
+        ),
+        SendOutcome::Sent
+    );
     outbox.flush();
 
     let (mut seen_alive, mut seen_append, mut seen_vote) = (false, false, false);
@@ -242,7 +302,10 @@ async fn nodes_connect_and_messages_arrive_intact() {
                 payload,
             }) => {
                 assert_eq!((from, group, entries.len()), (NodeId(1), GroupId(7), 2));
-                assert_eq!(payload.unwrap().bytes(), &[entry(7, 5), entry(7, 6)].concat());
+                assert_eq!(
+                    payload.unwrap().bytes(),
+                    &[entry(7, 5), entry(7, 6)].concat()
+                );
                 seen_append = true;
             }
             Delivery::Shard(Event::Peer { group, message, .. }) => {
@@ -263,18 +326,31 @@ async fn a_heartbeat_arrives_behind_more_replies_than_the_inbox_holds() {
     one.connected().await;
     let (mut outbox, groups) = (one.peers.outbox(), (1..=10_000).map(GroupId));
     for group in groups.clone() {
-        let message = Message::VoteReply { term: Term(2), granted: true };
-        let body = PeerBody::Raft { message, entries: Vec::new() };
-        assert_eq!(outbox.send(NodeId(2), PeerMessage { group, body }), SendOutcome::Sent);
+        let message = Message::VoteReply {
+            term: Term(2),
+            granted: true,
+        };
+        let body = PeerBody::Raft {
+            message,
+            entries: Vec::new(),
+        };
+        assert_eq!(
+            outbox.send(NodeId(2), PeerMessage { group, body }),
+            SendOutcome::Sent
+        );
     }
     assert_eq!(outbox.send(NodeId(2), alive()), SendOutcome::Sent);
     outbox.flush();
-    two.event(|told| matches!(told, Delivery::Heartbeat(HeartbeatEvent::Sign { .. }))).await;
+    two.event(|told| matches!(told, Delivery::Heartbeat(HeartbeatEvent::Sign { .. })))
+        .await;
 
     two.is_behind.store(false, Ordering::SeqCst);
     for sent in groups {
         let heard = two.event(|told| matches!(told, Delivery::Shard(_))).await;
-        assert!(matches!(heard, Delivery::Shard(Event::Peer { group, .. }) if group == sent), "{heard:?}");
+        assert!(
+            matches!(heard, Delivery::Shard(Event::Peer { group, .. }) if group == sent),
+            "{heard:?}"
+        );
     }
 }
 
@@ -289,13 +365,22 @@ async fn appends_of_all_sizes_arrive_in_order() {
     let counts: Vec<u64> = [1, 1, 20, 1, 5000, 2, 1000].repeat(30);
     let mut outbox = one.peers.outbox();
     for (group, count) in (1..).zip(&counts) {
-        let entries: Bytes = (5..5 + count).flat_map(|index| entry(group, index)).collect();
-        assert_eq!(outbox.send(NodeId(2), append(group, vec![entries])), SendOutcome::Sent);
+        let entries: Bytes = (5..5 + count)
+            .flat_map(|index| entry(group, index))
+            .collect();
+        assert_eq!(
+            outbox.send(NodeId(2), append(group, vec![entries])),
+            SendOutcome::Sent
+        );
         outbox.flush();
     }
     for sent in (1..).zip(counts) {
-        let heard = two.event(|told| matches!(told, Delivery::Shard(Event::Peer { .. }))).await;
-        let Delivery::Shard(Event::Peer { group, entries, .. }) = heard else { unreachable!("filtered") };
+        let heard = two
+            .event(|told| matches!(told, Delivery::Shard(Event::Peer { .. })))
+            .await;
+        let Delivery::Shard(Event::Peer { group, entries, .. }) = heard else {
+            unreachable!("filtered")
+        };
         assert_eq!((group.0, entries.len() as u64), sent);
     }
 }
@@ -306,7 +391,9 @@ async fn reports_the_reason_of_a_peer_without_frames(status: tonic::Status, reas
     let (addresses, one, two) = listeners().await;
     let one = Node::start(1, "c", &addresses, one);
     let refuse = tower::service_fn(move |_| {
-        std::future::ready(Ok::<_, std::convert::Infallible>(status.clone().into_http::<tonic::body::Body>()))
+        std::future::ready(Ok::<_, std::convert::Infallible>(
+            status.clone().into_http::<tonic::body::Body>(),
+        ))
     });
     let peer = Server::builder().serve_with_incoming(refuse, TcpListenerStream::new(two));
     let reported = async {
@@ -322,12 +409,20 @@ async fn reports_the_reason_of_a_peer_without_frames(status: tonic::Status, reas
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_peer_of_the_first_release_is_recognised() {
-    reports_the_reason_of_a_peer_without_frames(tonic::Status::unimplemented(""), "the first release").await;
+    reports_the_reason_of_a_peer_without_frames(
+        tonic::Status::unimplemented(""),
+        "the first release",
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_denied_broker_reports_the_peers_reason() {
-    reports_the_reason_of_a_peer_without_frames(tonic::Status::permission_denied("not you"), "not you").await;
+    reports_the_reason_of_a_peer_without_frames(
+        tonic::Status::permission_denied("not you"),
+        "not you",
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -336,10 +431,15 @@ async fn an_oversized_frame_is_refused_with_a_message() {
     let _one = Node::start(1, "c", &addresses, one);
     let directory = tempfile::tempdir().unwrap();
     let identity = Identity::claim(directory.path(), NodeId(2), "c", Incarnation(0xa2)).unwrap();
-    let hello = Peers::new(Arc::new(identity), BootId(5), &addresses).shared.local.hello(NodeId(1));
+    let hello = Peers::new(Arc::new(identity), BootId(5), &addresses)
+        .shared
+        .local
+        .hello(NodeId(1));
     let mut caller = Caller::call(&addresses, Frame::Hello(hello)).await;
     assert!(matches!(caller.verdict().await, Verdict::Welcome(_)));
-    tokio::io::AsyncWriteExt::write_all(&mut caller.writer, &[0xff; 4]).await.unwrap();
+    tokio::io::AsyncWriteExt::write_all(&mut caller.writer, &[0xff; 4])
+        .await
+        .unwrap();
     let verdict = caller.verdict().await;
     assert!(
         matches!(&verdict, Verdict::Refusal(it) if it.message.contains("bytes exceeds the limit")),
@@ -356,7 +456,8 @@ async fn a_stopped_process_is_detected_and_can_reconnect() {
     two.connected().await;
     let old_boot = two.peers.shared.local.boot;
     let directory = two.die().await;
-    one.event(|told| matches!(told, Delivery::Heartbeat(HeartbeatEvent::Refused { .. }))).await;
+    one.event(|told| matches!(told, Delivery::Heartbeat(HeartbeatEvent::Refused { .. })))
+        .await;
 
     let listener = TcpListener::bind(&addresses[&NodeId(2)]).await.unwrap();
     let mut two = Node::start_in(directory, 2, "c", &addresses, listener);
@@ -365,8 +466,12 @@ async fn a_stopped_process_is_detected_and_can_reconnect() {
     let mut outbox = two.peers.outbox();
     outbox.send(NodeId(1), alive());
     outbox.flush();
-    let told = one.event(|told| matches!(told, Delivery::Heartbeat(HeartbeatEvent::Sign { .. }))).await;
-    let Delivery::Heartbeat(HeartbeatEvent::Sign { boot, .. }) = told else { unreachable!("filtered") };
+    let told = one
+        .event(|told| matches!(told, Delivery::Heartbeat(HeartbeatEvent::Sign { .. })))
+        .await;
+    let Delivery::Heartbeat(HeartbeatEvent::Sign { boot, .. }) = told else {
+        unreachable!("filtered")
+    };
     assert_ne!(boot, old_boot, "the restart shows");
 }
 
@@ -375,11 +480,20 @@ async fn a_node_of_another_cluster_is_rejected_and_stops() {
     let (addresses, one, two) = listeners().await;
     let _one = Node::start(1, "payments", &addresses, one);
     let two = Node::start(2, "orders", &addresses, two);
-    let text = tokio::time::timeout(WAIT_MAX, two.peers.wait_for_rejection()).await.unwrap();
-    assert!(text.contains("`payments`") && text.contains("`orders`"), "{text}");
+    let text = tokio::time::timeout(WAIT_MAX, two.peers.wait_for_rejection())
+        .await
+        .unwrap();
+    assert!(
+        text.contains("`payments`") && text.contains("`orders`"),
+        "{text}"
+    );
     assert!(two.refusal_text(NodeId(1)).await.contains("--cluster"));
     let mut outbox = two.peers.outbox();
-    assert_eq!(outbox.send(NodeId(1), append(1, Vec::new())), SendOutcome::Busy, "nothing gets through");
+    assert_eq!(
+        outbox.send(NodeId(1), append(1, Vec::new())),
+        SendOutcome::Busy,
+        "nothing gets through"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -394,7 +508,9 @@ async fn an_emptied_directory_is_rejected_with_both_disk_ids() {
     one.event(|told| {
         matches!(
             told,
-            Delivery::Heartbeat(HeartbeatEvent::Disconnected { .. } | HeartbeatEvent::Refused { .. })
+            Delivery::Heartbeat(
+                HeartbeatEvent::Disconnected { .. } | HeartbeatEvent::Refused { .. }
+            )
         )
     })
     .await;
@@ -403,9 +519,15 @@ async fn an_emptied_directory_is_rejected_with_both_disk_ids() {
     let emptied = Node::start(2, "c", &addresses, listener);
     let found = emptied.peers.shared.local.identity.incarnation();
     let text = emptied.refusal_text(NodeId(1)).await;
-    assert!(text.contains(&known.to_string()) && text.contains(&found.to_string()), "{text}");
+    assert!(
+        text.contains(&known.to_string()) && text.contains(&found.to_string()),
+        "{text}"
+    );
     let text = one.refusal_text(NodeId(2)).await;
-    assert!(text.contains(&known.to_string()) && text.contains(&found.to_string()), "{text}");
+    assert!(
+        text.contains(&known.to_string()) && text.contains(&found.to_string()),
+        "{text}"
+    );
 }
 
 /// A bad entry must not affect the other groups that share the connection.
@@ -433,18 +555,43 @@ async fn a_rejected_entry_affects_only_its_group() {
     let batch = pb::Batch {
         from_incarnation: 0xa2,
         to_incarnation: disk.0,
-        messages: vec![message(7, damaged.into()), message(8, newer.into()), message(9, entry(9, 5))],
+        messages: vec![
+            message(7, damaged.into()),
+            message(8, newer.into()),
+            message(9, entry(9, 5)),
+        ],
     };
     stream.send(Frame::Batch(batch)).await;
-    let failed =
-        one.event(|event| matches!(event, Delivery::Shard(Event::Failed { .. } | Event::Peer { .. }))).await;
+    let failed = one
+        .event(|event| {
+            matches!(
+                event,
+                Delivery::Shard(Event::Failed { .. } | Event::Peer { .. })
+            )
+        })
+        .await;
     assert!(
         matches!(&failed, Delivery::Shard(Event::Failed { group: GroupId(8), reason, .. }) if reason.contains("version 99")),
         "{failed:?}"
     );
-    let next =
-        one.event(|event| matches!(event, Delivery::Shard(Event::Failed { .. } | Event::Peer { .. }))).await;
-    assert!(matches!(next, Delivery::Shard(Event::Peer { group: GroupId(9), .. })), "{next:?}");
+    let next = one
+        .event(|event| {
+            matches!(
+                event,
+                Delivery::Shard(Event::Failed { .. } | Event::Peer { .. })
+            )
+        })
+        .await;
+    assert!(
+        matches!(
+            next,
+            Delivery::Shard(Event::Peer {
+                group: GroupId(9),
+                ..
+            })
+        ),
+        "{next:?}"
+    );
     assert_eq!(one.view.drops.damaged(), 1);
 }
 
@@ -457,9 +604,16 @@ struct Caller {
 
 impl Caller {
     async fn call(addresses: &Addresses, first: Frame) -> Self {
-        let (from, writer) = TcpStream::connect(&addresses[&NodeId(1)]).await.unwrap().into_split();
+        let (from, writer) = TcpStream::connect(&addresses[&NodeId(1)])
+            .await
+            .unwrap()
+            .into_split();
         let outgoing = wire::SendBuffer::with_preface(outbox::ConnectionClass::Bulk);
-        let mut caller = Self { reader: wire::FrameReader::new(from), writer, outgoing };
+        let mut caller = Self {
+            reader: wire::FrameReader::new(from),
+            writer,
+            outgoing,
+        };
         caller.send(first).await;
         caller.reader.preface().await.unwrap();
         caller
@@ -467,11 +621,18 @@ impl Caller {
 
     async fn send(&mut self, frame: Frame) {
         self.outgoing.push_frame(PeerFrame { frame: Some(frame) });
-        std::future::poll_fn(|context| self.outgoing.poll_write(&mut self.writer, context)).await.unwrap();
+        std::future::poll_fn(|context| self.outgoing.poll_write(&mut self.writer, context))
+            .await
+            .unwrap();
     }
 
     async fn verdict(&mut self) -> Verdict {
-        tokio::time::timeout(WAIT_MAX, self.reader.verdict()).await.unwrap().unwrap().verdict.unwrap()
+        tokio::time::timeout(WAIT_MAX, self.reader.verdict())
+            .await
+            .unwrap()
+            .unwrap()
+            .verdict
+            .unwrap()
     }
 
     async fn malformed(&mut self, batch: pb::Batch) -> String {
@@ -502,7 +663,10 @@ async fn protocol_violations_close_only_the_offending_connection() {
         messages: vec![pb::GroupMessage { group: 7, message }],
     };
 
-    let verdict = Caller::call(&addresses, Frame::Batch(batch(None))).await.verdict().await;
+    let verdict = Caller::call(&addresses, Frame::Batch(batch(None)))
+        .await
+        .verdict()
+        .await;
     assert!(
         matches!(&verdict, Verdict::Refusal(refusal) if refusal.message.contains("did not identify itself")),
         "{verdict:?}"
@@ -515,18 +679,38 @@ async fn protocol_violations_close_only_the_offending_connection() {
 
     let mut stream = Caller::call(&addresses, hello()).await;
     assert!(matches!(stream.verdict().await, Verdict::Welcome(_)));
-    let stale = pb::Batch { from_incarnation: 0xbb, ..batch(None) };
+    let stale = pb::Batch {
+        from_incarnation: 0xbb,
+        ..batch(None)
+    };
     let text = stream.malformed(stale).await;
-    assert!(text.contains("00000000000000bb") && text.contains("00000000000000a2"), "{text}");
+    assert!(
+        text.contains("00000000000000bb") && text.contains("00000000000000a2"),
+        "{text}"
+    );
 
     let mut stream = Caller::call(&addresses, hello()).await;
     assert!(matches!(stream.verdict().await, Verdict::Welcome(_)));
     let body = convert::encode(append(7, vec![entry(7, 5)]), BootId(5)).message;
     stream.send(Frame::Batch(batch(body))).await;
-    one.event(|told| matches!(told, Delivery::Shard(Event::Peer { from: NodeId(2), .. }))).await;
+    one.event(|told| {
+        matches!(
+            told,
+            Delivery::Shard(Event::Peer {
+                from: NodeId(2),
+                ..
+            })
+        )
+    })
+    .await;
 
     let again = Caller::call(&addresses, hello()).await;
-    let ended = tokio::time::timeout(WAIT_MAX, stream.reader.verdict()).await.unwrap();
-    assert!(ended.is_err(), "a new stream of the same peer ends the old one");
+    let ended = tokio::time::timeout(WAIT_MAX, stream.reader.verdict())
+        .await
+        .unwrap();
+    assert!(
+        ended.is_err(),
+        "a new stream of the same peer ends the old one"
+    );
     drop((again, two));
 }

@@ -31,16 +31,24 @@ impl TransactionCall {
     pub fn encode(self) -> Bytes {
         let mut message = pb::TransactionCall::default();
         let (sender, operation) = match self {
-            Self::Coordinator(TransactionRequest::One { id, operation, spare }) => {
+            Self::Coordinator(TransactionRequest::One {
+                id,
+                operation,
+                spare,
+            }) => {
                 (message.transactional_id, message.spare_producer_id) = (id, spare.map(|id| id.0));
                 encode_operation(operation)
             }
             Self::Coordinator(TransactionRequest::List(states)) => (
                 None,
-                Wire::List(call::States { states: states.iter().map(|it| it.name().into()).collect() }),
+                Wire::List(call::States {
+                    states: states.iter().map(|it| it.name().into()).collect(),
+                }),
             ),
             Self::Coordinator(TransactionRequest::Count) => return Bytes::new(),
-            Self::Participant(request @ (CallRequest::Marker(write) | CallRequest::OffsetsMarker(write))) => {
+            Self::Participant(
+                request @ (CallRequest::Marker(write) | CallRequest::OffsetsMarker(write)),
+            ) => {
                 let marker = call::Marker {
                     end: Some(encode_end(write.marker.outcome, write.raises_epoch)),
                     serial: write.marker.serial.0,
@@ -60,29 +68,64 @@ impl TransactionCall {
         let message = pb::TransactionCall::decode(bytes).ok()?;
         let sender = message.producer.and_then(decode_producer);
         let operation = match message.operation? {
-            Wire::Init(timeout_ms) => Operation::Init { timeout_ms, resumes: sender },
-            Wire::Add(all) => Operation::Add { producer: sender?, participants: decode_participants(all) },
-            Wire::Verify(all) => {
-                Operation::Verify { producer: sender?, participants: decode_participants(all) }
-            }
-            Wire::End(end) => {
-                Operation::End { producer: sender?, outcome: outcome(end), raises_epoch: end.raises_epoch }
-            }
+            Wire::Init(timeout_ms) => Operation::Init {
+                timeout_ms,
+                resumes: sender,
+            },
+            Wire::Add(all) => Operation::Add {
+                producer: sender?,
+                participants: decode_participants(all),
+            },
+            Wire::Verify(all) => Operation::Verify {
+                producer: sender?,
+                participants: decode_participants(all),
+            },
+            Wire::End(end) => Operation::End {
+                producer: sender?,
+                outcome: outcome(end),
+                raises_epoch: end.raises_epoch,
+            },
             Wire::Abort(_) => Operation::Abort,
             Wire::Describe(_) => Operation::Describe,
             Wire::List(list) => {
                 let states = list.states.iter().map(|name| TransactionState::named(name));
-                return Some(Self::Coordinator(TransactionRequest::List(states.collect::<Option<_>>()?)));
+                return Some(Self::Coordinator(TransactionRequest::List(
+                    states.collect::<Option<_>>()?,
+                )));
             }
-            Wire::Marker(call::Marker { end, serial, coordinator_epoch, is_for_offsets }) => {
-                let marker = Marker { outcome: outcome(end?), serial: Serial(serial), coordinator_epoch };
-                let write = MarkerWrite { producer: sender?, marker, raises_epoch: end?.raises_epoch };
-                let request = if is_for_offsets { CallRequest::OffsetsMarker } else { CallRequest::Marker };
+            Wire::Marker(call::Marker {
+                end,
+                serial,
+                coordinator_epoch,
+                is_for_offsets,
+            }) => {
+                let marker = Marker {
+                    outcome: outcome(end?),
+                    serial: Serial(serial),
+                    coordinator_epoch,
+                };
+                let write = MarkerWrite {
+                    producer: sender?,
+                    marker,
+                    raises_epoch: end?.raises_epoch,
+                };
+                let request = if is_for_offsets {
+                    CallRequest::OffsetsMarker
+                } else {
+                    CallRequest::Marker
+                };
                 return Some(Self::Participant(request(write)));
             }
         };
-        let (id, spare) = (message.transactional_id, message.spare_producer_id.map(ProducerId));
-        Some(Self::Coordinator(TransactionRequest::One { id, operation, spare }))
+        let (id, spare) = (
+            message.transactional_id,
+            message.spare_producer_id.map(ProducerId),
+        );
+        Some(Self::Coordinator(TransactionRequest::One {
+            id,
+            operation,
+            spare,
+        }))
     }
 }
 
@@ -102,22 +145,31 @@ pub fn encode_answer(answer: TransactionAnswer) -> Bytes {
             serial: serial.0,
             missing: missing.iter().map(|it| it.0).collect(),
         }),
-        Ok(TransactionResponse::Described(transaction)) => Replied::Described(transaction.encode().into()),
-        Ok(TransactionResponse::Listed(all)) => {
-            Replied::Listed(reply::Listings { listings: all.into_iter().map(listing).collect() })
+        Ok(TransactionResponse::Described(transaction)) => {
+            Replied::Described(transaction.encode().into())
         }
+        Ok(TransactionResponse::Listed(all)) => Replied::Listed(reply::Listings {
+            listings: all.into_iter().map(listing).collect(),
+        }),
         Ok(TransactionResponse::NeedsProducerId) => Replied::NeedsProducerId(pb::Done {}),
         Ok(TransactionResponse::Counted { .. }) => {
             Replied::Error(TransactionError::Unavailable.code().into())
         }
     };
-    pb::TransactionReply { outcome: Some(outcome) }.encode_to_vec().into()
+    pb::TransactionReply {
+        outcome: Some(outcome),
+    }
+    .encode_to_vec()
+    .into()
 }
 
 /// Decodes a coordinator's answer. A malformed one leaves the outcome unknown.
 pub fn decode_answer(bytes: Bytes) -> TransactionAnswer {
     let listing = |it: reply::Listing| {
-        let (producer, state) = (decode_producer(it.producer?)?, TransactionState::named(&it.state)?);
+        let (producer, state) = (
+            decode_producer(it.producer?)?,
+            TransactionState::named(&it.state)?,
+        );
         Some(TransactionListing {
             id: it.transactional_id,
             producer,
@@ -126,19 +178,28 @@ pub fn decode_answer(bytes: Bytes) -> TransactionAnswer {
         })
     };
     let decode = || {
-        Some(Ok(match pb::TransactionReply::decode(bytes).ok()?.outcome? {
-            Replied::Error(code) => return TransactionError::of_code(code.try_into().ok()?).map(Err),
-            Replied::Owner(owner) => TransactionResponse::Owner(decode_producer(owner)?),
-            Replied::Joined(reply::Joined { serial, missing }) => TransactionResponse::Joined {
-                serial: Serial(serial),
-                missing: missing.into_iter().map(GroupId).collect(),
+        Some(Ok(
+            match pb::TransactionReply::decode(bytes).ok()?.outcome? {
+                Replied::Error(code) => {
+                    return TransactionError::of_code(code.try_into().ok()?).map(Err);
+                }
+                Replied::Owner(owner) => TransactionResponse::Owner(decode_producer(owner)?),
+                Replied::Joined(reply::Joined { serial, missing }) => TransactionResponse::Joined {
+                    serial: Serial(serial),
+                    missing: missing.into_iter().map(GroupId).collect(),
+                },
+                Replied::Described(bytes) => {
+                    TransactionResponse::Described(Transaction::decode(&bytes).ok()?)
+                }
+                Replied::Listed(all) => TransactionResponse::Listed(
+                    all.listings
+                        .into_iter()
+                        .map(listing)
+                        .collect::<Option<_>>()?,
+                ),
+                Replied::NeedsProducerId(_) => TransactionResponse::NeedsProducerId,
             },
-            Replied::Described(bytes) => TransactionResponse::Described(Transaction::decode(&bytes).ok()?),
-            Replied::Listed(all) => {
-                TransactionResponse::Listed(all.listings.into_iter().map(listing).collect::<Option<_>>()?)
-            }
-            Replied::NeedsProducerId(_) => TransactionResponse::NeedsProducerId,
-        }))
+        ))
     };
     decode().unwrap_or(Err(TransactionError::Unavailable))
 }
@@ -151,7 +212,11 @@ pub fn encode_marker_answer(answer: MarkerAnswer) -> Bytes {
 
 /// Returns `Ok` for an empty `TransactionReply`, and otherwise its error.
 pub fn decode_marker_answer(bytes: Bytes) -> MarkerAnswer {
-    if bytes.is_empty() { Ok(()) } else { decode_answer(bytes).and(Err(TransactionError::Unavailable)) }
+    if bytes.is_empty() {
+        Ok(())
+    } else {
+        decode_answer(bytes).and(Err(TransactionError::Unavailable))
+    }
 }
 
 fn encode_operation(operation: Operation) -> (Option<Producer>, Wire) {
@@ -161,15 +226,28 @@ fn encode_operation(operation: Operation) -> (Option<Producer>, Wire) {
             partition: it.partition,
             group: it.group.0,
         };
-        call::Participants { participants: participants.into_iter().map(one).collect() }
+        call::Participants {
+            participants: participants.into_iter().map(one).collect(),
+        }
     };
     match operation {
-        Operation::Init { timeout_ms, resumes } => (resumes, Wire::Init(timeout_ms)),
-        Operation::Add { producer, participants } => (Some(producer), Wire::Add(all(participants))),
-        Operation::Verify { producer, participants } => (Some(producer), Wire::Verify(all(participants))),
-        Operation::End { producer, outcome, raises_epoch } => {
-            (Some(producer), Wire::End(encode_end(outcome, raises_epoch)))
-        }
+        Operation::Init {
+            timeout_ms,
+            resumes,
+        } => (resumes, Wire::Init(timeout_ms)),
+        Operation::Add {
+            producer,
+            participants,
+        } => (Some(producer), Wire::Add(all(participants))),
+        Operation::Verify {
+            producer,
+            participants,
+        } => (Some(producer), Wire::Verify(all(participants))),
+        Operation::End {
+            producer,
+            outcome,
+            raises_epoch,
+        } => (Some(producer), Wire::End(encode_end(outcome, raises_epoch))),
         Operation::Abort => (None, Wire::Abort(pb::Done {})),
         Operation::Describe => (None, Wire::Describe(pb::Done {})),
     }
@@ -185,18 +263,33 @@ fn decode_participants(all: call::Participants) -> Vec<Participant> {
 }
 
 fn encode_end(outcome: Outcome, raises_epoch: bool) -> call::End {
-    call::End { commits: outcome == Outcome::Commit, raises_epoch }
+    call::End {
+        commits: outcome == Outcome::Commit,
+        raises_epoch,
+    }
 }
 
 const fn outcome(end: call::End) -> Outcome {
-    if end.commits { Outcome::Commit } else { Outcome::Abort }
+    if end.commits {
+        Outcome::Commit
+    } else {
+        Outcome::Abort
+    }
 }
 
 fn encode_producer(producer: Producer) -> call::Producer {
-    call::Producer { id: producer.id.0, epoch: producer.epoch.into() }
+    call::Producer {
+        id: producer.id.0,
+        epoch: producer.epoch.into(),
+    }
 }
 
 fn decode_producer(producer: call::Producer) -> Option<Producer> {
-    let epoch = u16::try_from(producer.epoch).ok().filter(|epoch| *epoch <= EPOCH_MAX)?;
-    Some(Producer { id: ProducerId(producer.id), epoch })
+    let epoch = u16::try_from(producer.epoch)
+        .ok()
+        .filter(|epoch| *epoch <= EPOCH_MAX)?;
+    Some(Producer {
+        id: ProducerId(producer.id),
+        epoch,
+    })
 }

@@ -38,7 +38,9 @@ pub(crate) struct SendBuffer {
 impl SendBuffer {
     /// Creates a buffer that holds the connection's preface.
     pub(crate) fn with_preface(class: ConnectionClass) -> Self {
-        Self { parts: [Bytes::from_static(preface(class))].into() }
+        Self {
+            parts: [Bytes::from_static(preface(class))].into(),
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -56,7 +58,8 @@ impl SendBuffer {
 
     pub(crate) fn push_frame(&mut self, mut frame: PeerFrame) {
         let all = (0..).zip(messages_of(&mut frame));
-        let taken = all.filter_map(|(number, message)| Some((number, std::mem::take(entries_of(message)?))));
+        let taken = all
+            .filter_map(|(number, message)| Some((number, std::mem::take(entries_of(message)?))));
         let entries = taken.filter(|(_, entries)| !entries.is_empty()).collect();
         self.push(&frame, entries);
     }
@@ -71,7 +74,8 @@ impl SendBuffer {
         put_size(&mut small, head_bytes);
         // Encode into a slice: prost writes one byte at a time, and `BytesMut` would call `memcpy` for each.
         small.put_bytes(0, head_bytes);
-        head.encode(&mut &mut small[2 * SIZE_BYTES..]).expect("it is as long as it says");
+        head.encode(&mut &mut small[2 * SIZE_BYTES..])
+            .expect("it is as long as it says");
         for (number, entries) in entries {
             small.put_u32_le(number);
             put_size(&mut small, entries.len());
@@ -81,7 +85,8 @@ impl SendBuffer {
                 self.parts.extend([small.split().freeze(), entries]);
             }
         }
-        self.parts.extend(Some(small.freeze()).filter(|rest| !rest.is_empty()));
+        self.parts
+            .extend(Some(small.freeze()).filter(|rest| !rest.is_empty()));
     }
 
     /// Writes and flushes all buffered bytes, in as few calls as the stream allows.
@@ -91,8 +96,12 @@ impl SendBuffer {
         context: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
         while !self.parts.is_empty() {
-            let slices: Vec<IoSlice<'_>> =
-                self.parts.iter().take(SLICES_MAX).map(|it| IoSlice::new(it)).collect();
+            let slices: Vec<IoSlice<'_>> = self
+                .parts
+                .iter()
+                .take(SLICES_MAX)
+                .map(|it| IoSlice::new(it))
+                .collect();
             let mut written = ready!(Pin::new(&mut *to).poll_write_vectored(context, &slices))?;
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
@@ -100,7 +109,10 @@ impl SendBuffer {
             while let Some(first) = self.parts.pop_front_if(|first| first.len() <= written) {
                 written -= first.len();
             }
-            self.parts.front_mut().into_iter().for_each(|first| first.advance(written));
+            self.parts
+                .front_mut()
+                .into_iter()
+                .for_each(|first| first.advance(written));
         }
         Pin::new(to).poll_flush(context)
     }
@@ -120,7 +132,12 @@ pub(crate) struct FrameReader {
 impl FrameReader {
     pub(crate) fn new(from: impl AsyncRead + Send + Unpin + 'static) -> Self {
         let (buffer, silence) = (BytesMut::new(), Arc::default());
-        Self { from: Box::new(from), buffer, bytes_max: limits::PEER_HANDSHAKE_BYTES_MAX, silence }
+        Self {
+            from: Box::new(from),
+            buffer,
+            bytes_max: limits::PEER_HANDSHAKE_BYTES_MAX,
+            silence,
+        }
     }
 
     /// Creates the keep-alive timer for this reader, with the timeout of `class`.
@@ -129,7 +146,11 @@ impl FrameReader {
         let mut ticks = tokio::time::interval_at(Instant::now() + every, every);
         // A pause of this process counts as one tick, so that it is not mistaken for the peer's silence.
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        KeepAliveTimer { ticks, class, silence: Arc::clone(&self.silence) }
+        KeepAliveTimer {
+            ticks,
+            class,
+            silence: Arc::clone(&self.silence),
+        }
     }
 
     pub(crate) async fn preface(&mut self) -> io::Result<ConnectionClass> {
@@ -139,7 +160,9 @@ impl FrameReader {
         let mut classes = [ConnectionClass::Bulk, ConnectionClass::Control].into_iter();
         classes
             .find(|class| found == preface(*class)[..])
-            .ok_or_else(|| invalid("the other side does not speak Raftline's protocol between brokers"))
+            .ok_or_else(|| {
+                invalid("the other side does not speak Raftline's protocol between brokers")
+            })
     }
 
     pub(crate) async fn verdict(&mut self) -> io::Result<PeerVerdict> {
@@ -207,10 +230,17 @@ async fn read_some(
     let read = from.read_buf(into).await;
     silence.0.store(0, Ordering::Relaxed);
     // TLS reports a close without `close_notify` as an error. Treat it like a normal close.
-    match read
-        .or_else(|error| if error.kind() == io::ErrorKind::UnexpectedEof { Ok(0) } else { Err(error) })?
-    {
-        0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the other broker closed the connection")),
+    match read.or_else(|error| {
+        if error.kind() == io::ErrorKind::UnexpectedEof {
+            Ok(0)
+        } else {
+            Err(error)
+        }
+    })? {
+        0 => Err(io::Error::new(
+            io::ErrorKind::UnexpectedEof,
+            "the other broker closed the connection",
+        )),
         _ => Ok(()),
     }
 }
@@ -238,7 +268,11 @@ impl KeepAliveTimer {
 
     fn count_tick(&self) -> io::Result<()> {
         let more = |ticks| (ticks > 0).then(|| ticks + 1);
-        let ticks = self.silence.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).unwrap_or(0);
+        let ticks = self
+            .silence
+            .0
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, more)
+            .unwrap_or(0);
         match limits::PEER_PING_INTERVAL * ticks.saturating_sub(1) > self.class.ping_timeout() {
             true => Err(io::Error::new(
                 io::ErrorKind::TimedOut,

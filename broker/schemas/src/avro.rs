@@ -37,11 +37,16 @@ pub(crate) fn parse(
     }
     let value = json_text::read(text)?;
     let root = reader.read(&value, validation)?;
-    Ok(AvroSchema { normal_form: normal_form::normal_form(&value), graph: reader.finish(root)? })
+    Ok(AvroSchema {
+        normal_form: normal_form::normal_form(&value),
+        graph: reader.finish(root)?,
+    })
 }
 
 /// The names of Avro's built-in types.
-const PRIMITIVES: [&str; 8] = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
+const PRIMITIVES: [&str; 8] = [
+    "null", "boolean", "int", "long", "float", "double", "bytes", "string",
+];
 
 /// Qualifies `name` with the namespace `within`, unless it contains a dot. A leading dot selects the null namespace.
 fn full_name(name: &str, within: &str) -> String {

@@ -68,7 +68,11 @@ pub(crate) fn compare<R: Rules>(rules: &R, root: R::Pair) -> ComparisonResult {
             path: Vec::new(),
         };
         let found = stacker::grow(STACK_BYTES, || round.check(root))?;
-        let Comparison { results: mut judged, has_assumed, .. } = round;
+        let Comparison {
+            results: mut judged,
+            has_assumed,
+            ..
+        } = round;
         judged.retain(|_, found| !found.is_empty());
         // Assumptions are optimistic, so an incompatibility found despite them is real.
         if !found.is_empty() || !has_assumed || judged.len() == refuted.len() {
@@ -86,7 +90,11 @@ impl<R: Rules> Comparison<'_, R> {
         }
         if self.open.contains(&pair) {
             self.has_assumed |= !self.refuted.contains_key(&pair);
-            return Ok(self.refuted.get(&pair).map(|found| found.to_vec()).unwrap_or_default());
+            return Ok(self
+                .refuted
+                .get(&pair)
+                .map(|found| found.to_vec())
+                .unwrap_or_default());
         }
         if self.open.len() >= DEPTH_MAX {
             return Err(TooComplex);
@@ -109,11 +117,19 @@ impl<R: Rules> Comparison<'_, R> {
     /// Counts `count` steps of work, and fails once the comparison exceeds `WORK_MAX`.
     pub(crate) fn work(&mut self, count: usize) -> Result<(), TooComplex> {
         *self.work += count;
-        if *self.work > WORK_MAX { Err(TooComplex) } else { Ok(()) }
+        if *self.work > WORK_MAX {
+            Err(TooComplex)
+        } else {
+            Ok(())
+        }
     }
 
     /// Runs `judge` with `part` appended to the current location in the schema, which incompatibilities report.
-    pub(crate) fn below<T>(&mut self, part: impl Into<String>, judge: impl FnOnce(&mut Self) -> T) -> T {
+    pub(crate) fn below<T>(
+        &mut self,
+        part: impl Into<String>,
+        judge: impl FnOnce(&mut Self) -> T,
+    ) -> T {
         self.path.push(part.into());
         let found = judge(self);
         self.path.pop();
@@ -121,8 +137,16 @@ impl<R: Rules> Comparison<'_, R> {
     }
 
     /// Builds an incompatibility at the current path.
-    pub(crate) fn incompatibility(&self, code: &'static str, about: impl Into<String>) -> Incompatibility {
-        Incompatibility { code, path: format!("/{}", self.path.join("/")), detail: about.into() }
+    pub(crate) fn incompatibility(
+        &self,
+        code: &'static str,
+        about: impl Into<String>,
+    ) -> Incompatibility {
+        Incompatibility {
+            code,
+            path: format!("/{}", self.path.join("/")),
+            detail: about.into(),
+        }
     }
 
     /// Builds an incompatibility at `part` below the current path.

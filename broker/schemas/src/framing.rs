@@ -64,7 +64,11 @@ pub fn message_head(place: &[usize]) -> Vec<u8> {
 #[must_use]
 pub fn message_at(file: &FileDescriptor, place: &[usize]) -> Option<MessageDescriptor> {
     let (first, within) = place.split_first().unwrap_or((&0, &[]));
-    within.iter().fold(file.messages().nth(*first), |outer, place| outer?.child_messages().nth(*place))
+    within
+        .iter()
+        .fold(file.messages().nth(*first), |outer, place| {
+            outer?.child_messages().nth(*place)
+        })
 }
 
 /// The most message indexes in a header.
@@ -76,7 +80,9 @@ fn number(data: &[u8]) -> Option<(usize, &[u8])> {
     for (at, byte) in data.iter().enumerate().take(5) {
         value |= u64::from(byte & 0x7f) << (7 * at);
         if byte & 0x80 == 0 {
-            let found = usize::try_from(value >> 1).ok().filter(|_| value & 1 == 0)?;
+            let found = usize::try_from(value >> 1)
+                .ok()
+                .filter(|_| value & 1 == 0)?;
             return Some((found, &data[at + 1..]));
         }
     }
@@ -95,9 +101,16 @@ mod tests {
             assert_eq!(split(none), None, "{none:?}");
         }
         assert_eq!(message(&[0, 7]), Some((vec![0], &[7][..])));
-        assert_eq!(message(&[4, 2, 0x80, 1, 7]), Some((vec![1, 64], &[7][..])), "the 65th in the second");
+        assert_eq!(
+            message(&[4, 2, 0x80, 1, 7]),
+            Some((vec![1, 64], &[7][..])),
+            "the 65th in the second"
+        );
         for place in [&[0][..], &[1], &[0, 0], &[3, 64, 9000]] {
-            assert_eq!(message(&message_head(place)), Some((place.to_vec(), &[][..])));
+            assert_eq!(
+                message(&message_head(place)),
+                Some((place.to_vec(), &[][..]))
+            );
         }
         for none in [&[][..], &[4, 2], &[1], &[0xff; 9]] {
             assert_eq!(message(none), None, "{none:?}");

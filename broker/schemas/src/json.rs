@@ -50,14 +50,19 @@ pub(crate) fn parse(
     match graph_of(&schema, references, draft) {
         Ok(graph) => Ok(ParsedSchema::Json(JsonSchema { normal_form, graph })),
         // Another registry may have fetched a reference from its URL, or never followed it.
-        Err(_) if validation == Validation::Lenient => {
-            Ok(ParsedSchema::Unresolved { language: Language::Json, normal_form })
-        }
+        Err(_) if validation == Validation::Lenient => Ok(ParsedSchema::Unresolved {
+            language: Language::Json,
+            normal_form,
+        }),
         Err(error) => Err(error),
     }
 }
 
-fn graph_of(schema: &Value, references: &[Reference<'_>], draft: Draft) -> Result<JsonGraph, SchemaError> {
+fn graph_of(
+    schema: &Value,
+    references: &[Reference<'_>],
+    draft: Draft,
+) -> Result<JsonGraph, SchemaError> {
     let (base, others) = resources(schema, references, draft)?;
     let read = |tolerates_missing: bool| {
         let mut registry = Registry::new().draft(draft);
@@ -67,7 +72,9 @@ fn graph_of(schema: &Value, references: &[Reference<'_>], draft: Draft) -> Resul
         for (at, other) in &others {
             registry = registry.add(at.as_str(), draft_of(other).create_resource_ref(other))?;
         }
-        let registry = registry.add(base.as_str(), draft.create_resource_ref(schema))?.prepare()?;
+        let registry = registry
+            .add(base.as_str(), draft.create_resource_ref(schema))?
+            .prepare()?;
         parser::read(schema, registry.resolver(base.clone()), draft)
     };
     // A missing resource matters only if the schema refers to it.
@@ -121,7 +128,9 @@ fn base_uri_bytes(value: &Value) -> usize {
     match value {
         Value::Array(items) => items.iter().map(base_uri_bytes).max().unwrap_or(0),
         Value::Object(members) => {
-            let ids = ["$id", "id"].into_iter().filter_map(|name| members.get(name)?.as_str());
+            let ids = ["$id", "id"]
+                .into_iter()
+                .filter_map(|name| members.get(name)?.as_str());
             let own: usize = ids.map(|id| id.find('#').unwrap_or(id.len())).sum();
             own + members.values().map(base_uri_bytes).max().unwrap_or(0)
         }
@@ -142,10 +151,15 @@ pub fn validator(text: &str, references: &[Reference<'_>]) -> Result<Validator, 
         registry = registry.add(at.as_str(), other)?;
     }
     let registry = registry.prepare()?;
-    let built = jsonschema::options().with_draft(draft).with_registry(&registry).build(&schema);
+    let built = jsonschema::options()
+        .with_draft(draft)
+        .with_registry(&registry)
+        .build(&schema);
     built.map_err(|error| match error.instance_path().to_string().as_str() {
         "" => SchemaError::Invalid(error.to_string()),
-        at => SchemaError::Invalid(format!("the schema has an invalid value at `{at}`: {error}")),
+        at => SchemaError::Invalid(format!(
+            "the schema has an invalid value at `{at}`: {error}"
+        )),
     })
 }
 
@@ -159,8 +173,11 @@ fn draft_of(schema: &Value) -> Draft {
 
 /// Validates a schema against the meta-schema of its draft.
 fn check(schema: &Value, draft: Draft) -> Result<(), SchemaError> {
-    if matches!(schema["type"].as_str(), Some("record" | "enum" | "fixed")) && schema["name"].is_string() {
-        let cause = "this looks like Avro, not JSON Schema: set the schema type to AVRO (--type avro)";
+    if matches!(schema["type"].as_str(), Some("record" | "enum" | "fixed"))
+        && schema["name"].is_string()
+    {
+        let cause =
+            "this looks like Avro, not JSON Schema: set the schema type to AVRO (--type avro)";
         return Err(SchemaError::Invalid(cause.to_owned()));
     }
     let checked = match draft {

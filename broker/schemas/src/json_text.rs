@@ -14,7 +14,10 @@ pub(crate) fn read(text: &str) -> Result<Value, SchemaError> {
 
 /// Replaces `/* */` and `//` comments, which Avro's Java parser allows, with spaces. Errors keep their lines and columns.
 fn without_comments(text: &str) -> String {
-    let (mut rest, mut plain) = (without_byte_order_mark(text), String::with_capacity(text.len()));
+    let (mut rest, mut plain) = (
+        without_byte_order_mark(text),
+        String::with_capacity(text.len()),
+    );
     while let Some(start) = rest.find(['"', '/']) {
         plain.push_str(&rest[..start]);
         rest = &rest[start..];
@@ -26,7 +29,11 @@ fn without_comments(text: &str) -> String {
         // Anything else is a string, or an error that the parser reports.
         let (token, after) = rest.split_at(comment_bytes.unwrap_or_else(|| string_bytes(rest)));
         match comment_bytes {
-            Some(_) => plain.extend(token.bytes().map(|byte| if byte == b'\n' { '\n' } else { ' ' })),
+            Some(_) => plain.extend(
+                token
+                    .bytes()
+                    .map(|byte| if byte == b'\n' { '\n' } else { ' ' }),
+            ),
             None => plain.push_str(token),
         }
         rest = after;
@@ -42,7 +49,10 @@ fn string_bytes(text: &str) -> usize {
         is_escaped = byte == b'\\' && !is_escaped;
         is_end
     };
-    text.bytes().skip(1).position(ends).map_or(text.len(), |end| end + 2)
+    text.bytes()
+        .skip(1)
+        .position(ends)
+        .map_or(text.len(), |end| end + 2)
 }
 
 /// Removes comments and the white space between tokens. Member order and the spelling of numbers are kept.

@@ -46,7 +46,9 @@ impl Language {
     /// Returns the language with this name, ignoring case.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|language| language.name().eq_ignore_ascii_case(name))
+        Self::ALL
+            .into_iter()
+            .find(|language| language.name().eq_ignore_ascii_case(name))
     }
 }
 
@@ -123,7 +125,9 @@ pub fn parse_with(
     validation: Validation,
 ) -> Result<ParsedSchema, SchemaError> {
     if references.len() > REFERENCES_MAX {
-        return Err(SchemaError::TooManyReferences { count: references.len() });
+        return Err(SchemaError::TooManyReferences {
+            count: references.len(),
+        });
     }
     Ok(match language {
         Language::Avro => ParsedSchema::Avro(avro::parse(text, references, validation)?),
@@ -205,9 +209,15 @@ impl ParsedSchema {
         match (self, writer) {
             (Self::Avro(reader), Self::Avro(writer)) => avro::incompatibilities(reader, writer),
             (Self::Json(reader), Self::Json(writer)) => json::incompatibilities(reader, writer),
-            (Self::Protobuf(reader), Self::Protobuf(writer)) => protobuf::incompatibilities(reader, writer),
+            (Self::Protobuf(reader), Self::Protobuf(writer)) => {
+                protobuf::incompatibilities(reader, writer)
+            }
             _ if self.language() == writer.language() => {
-                let about = if matches!(self, Self::Unresolved { .. }) { "reader" } else { "writer" };
+                let about = if matches!(self, Self::Unresolved { .. }) {
+                    "reader"
+                } else {
+                    "writer"
+                };
                 Ok(vec![Incompatibility {
                     code: "UNRESOLVED_SCHEMA",
                     path: "/".to_owned(),
@@ -220,7 +230,11 @@ impl ParsedSchema {
                     writer.language().name(),
                     self.language().name()
                 );
-                Ok(vec![Incompatibility { code: "SCHEMA_TYPE_CHANGED", path: "/".to_owned(), detail: about }])
+                Ok(vec![Incompatibility {
+                    code: "SCHEMA_TYPE_CHANGED",
+                    path: "/".to_owned(),
+                    detail: about,
+                }])
             }
         }
     }

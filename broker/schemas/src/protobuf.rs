@@ -26,7 +26,9 @@ pub use outline::outline;
 pub(crate) use difference::incompatibilities;
 
 use crate::limits::STACK_BYTES;
-use crate::{Language, ParsedSchema, Reference, SchemaError, Validation, framing, without_byte_order_mark};
+use crate::{
+    Language, ParsedSchema, Reference, SchemaError, Validation, framing, without_byte_order_mark,
+};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use description::Description;
@@ -71,26 +73,41 @@ pub(crate) fn parse(
             // Other registries check only the syntax of a file, unless they normalise it.
             Err(_) if validation == Validation::Lenient && !is_descriptor => {
                 let normal_form = order::ordered(without_byte_order_mark(text));
-                return Ok(ParsedSchema::Unresolved { language: Language::Protobuf, normal_form });
+                return Ok(ParsedSchema::Unresolved {
+                    language: Language::Protobuf,
+                    normal_form,
+                });
             }
             Err(error) => return Err(error),
         };
         let Description { encoded, printable } = Description::new(&source, &file)?;
         // The blank line distinguishes this text from one printed without custom options; see
         // `is_printed_without_options`.
-        let printed =
-            is_descriptor.then(|| printer::text(&printable, source.edition()).replacen('\n', "\n\n", 1));
-        let normal_form = order::ordered(printed.as_deref().unwrap_or(without_byte_order_mark(text)));
+        let printed = is_descriptor
+            .then(|| printer::text(&printable, source.edition()).replacen('\n', "\n\n", 1));
+        let normal_form =
+            order::ordered(printed.as_deref().unwrap_or(without_byte_order_mark(text)));
         let graph = ProtobufGraph::new(&file);
-        Ok(ParsedSchema::Protobuf(ProtobufSchema { normal_form, graph, descriptor: encoded, printed }))
+        Ok(ParsedSchema::Protobuf(ProtobufSchema {
+            normal_form,
+            graph,
+            descriptor: encoded,
+            printed,
+        }))
     })
 }
 
-pub(crate) fn canonical_form(text: &str, references: &[Reference<'_>]) -> Result<String, SchemaError> {
+pub(crate) fn canonical_form(
+    text: &str,
+    references: &[Reference<'_>],
+) -> Result<String, SchemaError> {
     stacker::grow(STACK_BYTES, || {
         let source = SourceFile::parse(&linker::own_name(references), text)?;
         let file = linker::resolve(&source, references, Validation::Lenient)?;
-        Ok(canonical::canonical_form(Description::new(&source, &file)?.printable, source.edition()))
+        Ok(canonical::canonical_form(
+            Description::new(&source, &file)?.printable,
+            source.edition(),
+        ))
     })
 }
 
@@ -114,7 +131,8 @@ pub(crate) fn message_name(
     references: &[Reference<'_>],
     place: &[usize],
 ) -> Result<Option<String>, SchemaError> {
-    Ok(framing::message_at(&file(text, references)?, place).map(|found| found.full_name().to_owned()))
+    Ok(framing::message_at(&file(text, references)?, place)
+        .map(|found| found.full_name().to_owned()))
 }
 
 /// Returns a schema as `.proto` text. A descriptor is printed without its custom options, because interpreting those

@@ -28,7 +28,9 @@ fn of_avro(schema: &Value) -> Option<String> {
         let text = schema.as_str().or_else(|| schema["type"].as_str());
         return text.map(str::to_owned);
     };
-    let namespace = schema["namespace"].as_str().filter(|space| !space.is_empty() && !name.contains('.'));
+    let namespace = schema["namespace"]
+        .as_str()
+        .filter(|space| !space.is_empty() && !name.contains('.'));
     Some(namespace.map_or_else(|| name.to_owned(), |space| format!("{space}.{name}")))
 }
 
@@ -47,12 +49,19 @@ mod tests {
             avro(r#"{"type":"record","name":"R","namespace":"a.b","fields":[]}"#).as_deref(),
             Some("a.b.R")
         );
-        assert_eq!(avro(r#"{"type":"fixed","name":"x.F","namespace":"a","size":1}"#).as_deref(), Some("x.F"));
+        assert_eq!(
+            avro(r#"{"type":"fixed","name":"x.F","namespace":"a","size":1}"#).as_deref(),
+            Some("x.F")
+        );
         assert_eq!(avro(r#""string""#).as_deref(), Some("string"));
         assert_eq!(avro(r#"["null","int"]"#), None);
-        assert_eq!(name(Language::Json, r#"{"title":"Order"}"#, &[]).as_deref(), Some("Order"));
+        assert_eq!(
+            name(Language::Json, r#"{"title":"Order"}"#, &[]).as_deref(),
+            Some("Order")
+        );
         assert_eq!(name(Language::Json, "{}", &[]), None);
-        let file = r#"syntax = "proto3"; package p; message A {} message B { message C {} message D {} }"#;
+        let file =
+            r#"syntax = "proto3"; package p; message A {} message B { message C {} message D {} }"#;
         let message = |path: &[usize]| name(Language::Protobuf, file, path);
         assert_eq!(message(&[0]).as_deref(), Some("p.A"));
         assert_eq!(message(&[1, 1]).as_deref(), Some("p.B.D"));

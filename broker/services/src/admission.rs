@@ -119,7 +119,9 @@ impl Admission {
     /// # Errors
     /// Fails if the hook denies the request.
     pub fn ask_gate(&self, request: &RequestContext) -> Result<(), Denied> {
-        let Some(gate) = &self.gate else { return Ok(()) };
+        let Some(gate) = &self.gate else {
+            return Ok(());
+        };
         let verdict = gate.authorize(request);
         if verdict.is_err() {
             self.metrics.count_denied(request);
@@ -129,7 +131,11 @@ impl Admission {
     }
 
     /// Runs an admitted request. Its processing time counts against the client's quota, and its changes are audited.
-    pub async fn serve<T>(&self, request: &Arc<RequestContext>, work: impl Future<Output = T> + Unpin) -> T {
+    pub async fn serve<T>(
+        &self,
+        request: &Arc<RequestContext>,
+        work: impl Future<Output = T> + Unpin,
+    ) -> T {
         self.on_behalf(request, self.metered(request, work)).await
     }
 
@@ -161,7 +167,10 @@ impl Admission {
     /// stores the client's throttle time in `request`.
     fn check_gate_and_quota(&self, request: &mut Arc<RequestContext>) -> Result<(), Denied> {
         self.ask_gate(request)?;
-        let by_gate = self.gate.as_ref().map_or(Duration::ZERO, |gate| gate.throttle(request));
+        let by_gate = self
+            .gate
+            .as_ref()
+            .map_or(Duration::ZERO, |gate| gate.throttle(request));
         let throttled = by_gate.max(self.charge(request, QuotaKind::RequestTime, 0));
         if throttled != request.throttled {
             Arc::make_mut(request).throttled = throttled;
@@ -170,8 +179,15 @@ impl Admission {
     }
 
     fn admitted(self: &Arc<Self>, request: &Arc<RequestContext>, since: Monotonic) -> Admitted {
-        let arrival = Arrival { at: since, trace: self.metrics.sample(request, since) };
-        Admitted { admission: Arc::clone(self), request: Arc::clone(request), arrival }
+        let arrival = Arrival {
+            at: since,
+            trace: self.metrics.sample(request, since),
+        };
+        Admitted {
+            admission: Arc::clone(self),
+            request: Arc::clone(request),
+            arrival,
+        }
     }
 }
 
@@ -192,10 +208,19 @@ impl Admitted {
 
 impl Drop for Admitted {
     fn drop(&mut self) {
-        let Admission { gate, metrics, clock, .. } = &*self.admission;
+        let Admission {
+            gate,
+            metrics,
+            clock,
+            ..
+        } = &*self.admission;
         let now = clock.monotonic();
         let took = now.since(self.arrival.at);
-        metrics.measure(&self.request, took, self.arrival.trace.as_ref().map(|trace| trace.answered(now)));
+        metrics.measure(
+            &self.request,
+            took,
+            self.arrival.trace.as_ref().map(|trace| trace.answered(now)),
+        );
         if let Some(gate) = gate {
             gate.measure(&self.request, took);
         }

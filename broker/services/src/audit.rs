@@ -10,7 +10,8 @@ mod refusal_limit;
 
 use super::request::{BROKERS, RequestContext};
 use crate::limits::{
-    AUDIT_DETAILS_BYTES_MAX, AUDIT_QUEUE_MAX, AUDIT_WAIT, FAILURES_PER_CLIENT_MAX, REFUSALS_PER_CLIENT_MAX,
+    AUDIT_DETAILS_BYTES_MAX, AUDIT_QUEUE_MAX, AUDIT_WAIT, FAILURES_PER_CLIENT_MAX,
+    REFUSALS_PER_CLIENT_MAX,
 };
 use raftline_common::clock::Clock;
 use raftline_engine::telemetry::counters::Count;
@@ -78,8 +79,15 @@ pub async fn recorded<T>(
     work: impl Future<Output = T>,
     outcome: impl FnOnce(&T) -> Outcome,
 ) -> T {
-    let client = CLIENT.try_with(Clone::clone).ok().filter(|(log, _)| log.queue.is_some());
-    let under_way = client.map(|(log, request)| PendingChanges { log, request, changes: changes() });
+    let client = CLIENT
+        .try_with(Clone::clone)
+        .ok()
+        .filter(|(log, _)| log.queue.is_some());
+    let under_way = client.map(|(log, request)| PendingChanges {
+        log,
+        request,
+        changes: changes(),
+    });
     let done = work.await;
     if let Some(mut under_way) = under_way
         && let Some(written) = under_way.write(outcome(&done))
@@ -129,8 +137,8 @@ impl AuditLog {
     ) -> Arc<Self> {
         let (queue, queued) = mpsc::channel(AUDIT_QUEUE_MAX);
         let (is_stalled, dropped) = Default::default();
-        let [refusals, failures] =
-            [REFUSALS_PER_CLIENT_MAX, FAILURES_PER_CLIENT_MAX].map(|max| RefusalLimit::new(max).into());
+        let [refusals, failures] = [REFUSALS_PER_CLIENT_MAX, FAILURES_PER_CLIENT_MAX]
+            .map(|max| RefusalLimit::new(max).into());
         let queue = config.audits.then_some(queue);
         Arc::new(Self {
             queue,
@@ -163,16 +171,34 @@ impl AuditLog {
         outcome: Outcome,
         why: &str,
     ) {
-        let (who, what) = ((&request.principal, request.ip()), (&request.listener, action, resource, why));
-        let Some(left_out) = self.refusals.lock().admit(who, what, self.clock.monotonic()) else { return };
+        let (who, what) = (
+            (&request.principal, request.ip()),
+            (&request.listener, action, resource, why),
+        );
+        let Some(left_out) = self
+            .refusals
+            .lock()
+            .admit(who, what, self.clock.monotonic())
+        else {
+            return;
+        };
         let mut details = json!({ "left_out": left_out });
         if !why.is_empty() {
             details["why"] = format!("{why:.255}").into();
         }
-        let event =
-            self.event(request, AuditedChange { action, resource: resource.to_owned(), details }, outcome);
+        let event = self.event(
+            request,
+            AuditedChange {
+                action,
+                resource: resource.to_owned(),
+                details,
+            },
+            outcome,
+        );
         let summary = match outcome {
-            Outcome::WouldBeDenied => "a request was served, but would be denied with --acls enforce",
+            Outcome::WouldBeDenied => {
+                "a request was served, but would be denied with --acls enforce"
+            }
             Outcome::Unauthenticated => "a client failed to authenticate",
             _ if action == "connect" => "a connection was refused",
             _ => "a request was refused",
@@ -182,13 +208,18 @@ impl AuditLog {
             count => format!(" (earlier events that were not logged: {count})"),
         };
         let why = if why.is_empty() && matches!(outcome, Outcome::WouldBeDenied) {
-            Some(format!("{} is not authorized for `{action}` on {resource:.255}", request.principal))
+            Some(format!(
+                "{} is not authorized for `{action}` on {resource:.255}",
+                request.principal
+            ))
         } else {
             (!why.is_empty()).then(|| format!("{why:.255}"))
         };
         // A failed login has no principal yet, so name the user that the client claimed to be.
-        let user =
-            resource.strip_prefix("user:").filter(|_| action == "login").map(|user| format!("{user:.255}"));
+        let user = resource
+            .strip_prefix("user:")
+            .filter(|_| action == "login")
+            .map(|user| format!("{user:.255}"));
         let address = request.address.map(tracing::field::display);
         tracing::warn!(why, user, address, listener = &*request.listener, %event, "{summary}{omitted}");
         self.enqueue(event, outcome);
@@ -197,9 +228,17 @@ impl AuditLog {
     /// Returns whether to audit a failed change. A client can cause failures as easily as denials, so their events are
     /// rate-limited too.
     fn admit_failure(&self, request: &RequestContext, change: &mut AuditedChange) -> bool {
-        let what = (&request.listener, change.action, &change.resource, change.details.to_string());
-        let left_out =
-            self.failures.lock().admit((&request.principal, request.ip()), what, self.clock.monotonic());
+        let what = (
+            &request.listener,
+            change.action,
+            &change.resource,
+            change.details.to_string(),
+        );
+        let left_out = self.failures.lock().admit(
+            (&request.principal, request.ip()),
+            what,
+            self.clock.monotonic(),
+        );
         if let (Some(left_out @ 1..), Some(details)) = (left_out, change.details.as_object_mut()) {
             details.insert("left_out".into(), left_out.into());
         }
@@ -221,13 +260,19 @@ impl AuditLog {
 
     /// Returns the number of queued events that the writer has not taken yet.
     pub(crate) fn waiting(&self) -> usize {
-        self.queue.as_ref().map_or(0, |queue| AUDIT_QUEUE_MAX - queue.capacity())
+        self.queue
+            .as_ref()
+            .map_or(0, |queue| AUDIT_QUEUE_MAX - queue.capacity())
     }
 
     fn event(
         &self,
         request: &RequestContext,
-        AuditedChange { action, resource, mut details }: AuditedChange,
+        AuditedChange {
+            action,
+            resource,
+            mut details,
+        }: AuditedChange,
         outcome: Outcome,
     ) -> String {
         let written = details.to_string();
@@ -252,10 +297,19 @@ impl AuditLog {
     }
 
     fn enqueue(&self, json: String, outcome: Outcome) -> Option<oneshot::Receiver<()>> {
-        let places_kept =
-            if matches!(outcome, Outcome::Done | Outcome::Unknown) { 0 } else { AUDIT_QUEUE_MAX / 4 * 3 };
+        let places_kept = if matches!(outcome, Outcome::Done | Outcome::Unknown) {
+            0
+        } else {
+            AUDIT_QUEUE_MAX / 4 * 3
+        };
         let (queue, (sender, written)) = (self.queue.as_ref()?, oneshot::channel());
-        if queue.capacity() <= places_kept || queue.try_send(QueuedEvent { json, _written: sender }).is_err()
+        if queue.capacity() <= places_kept
+            || queue
+                .try_send(QueuedEvent {
+                    json,
+                    _written: sender,
+                })
+                .is_err()
         {
             self.dropped.add(1);
         }

@@ -68,7 +68,12 @@ impl AuditWriter {
                 let mut batch = Builder::new(Codec::None);
                 for event in &events {
                     batch
-                        .push(self.clock.now().wall, None, Some(event.json.as_bytes()), &[])
+                        .push(
+                            self.clock.now().wall,
+                            None,
+                            Some(event.json.as_bytes()),
+                            &[],
+                        )
                         .expect("events are few and short");
                 }
                 let is_written = self.deliver_audit(batch.build()).await.is_some();
@@ -86,19 +91,30 @@ impl AuditWriter {
         let group = self.cluster.topic(AUDIT.name)?.partitions.first()?.group;
         match self.forwarder.leader(group, AUDIT_WAIT).await.ok()? {
             LeaderRoute::Here => self.append_audit(batch).await,
-            LeaderRoute::There(node, leader) => {
-                self.forwarder.unless_down(node, leader.append_audit(batch)).await?.ok()
-            }
+            LeaderRoute::There(node, leader) => self
+                .forwarder
+                .unless_down(node, leader.append_audit(batch))
+                .await?
+                .ok(),
         }
     }
 
     /// Appends a batch of events on this broker. Returns `None` unless it leads the audit topic and the batch commits.
     pub async fn append_audit(&self, bytes: Bytes) -> Option<()> {
         let topic = self.cluster.topic(AUDIT.name)?;
-        let (writable, group) = (Writable::by_brokers(&topic), self.partitions.find(&topic, 0).ok()?.group);
-        let (info, deadline) = (batch::validate(&bytes).ok()?, self.clock.after(limits::FORWARD_TIMEOUT));
+        let (writable, group) = (
+            Writable::by_brokers(&topic),
+            self.partitions.find(&topic, 0).ok()?.group,
+        );
+        let (info, deadline) = (
+            batch::validate(&bytes).ok()?,
+            self.clock.after(limits::FORWARD_TIMEOUT),
+        );
         let (sender, reply) = oneshot::channel();
-        let arrival = Arrival { at: self.clock.monotonic(), trace: None };
+        let arrival = Arrival {
+            at: self.clock.monotonic(),
+            trace: None,
+        };
         let append = Append {
             group,
             arrival,
@@ -108,7 +124,10 @@ impl AuditWriter {
             deadline,
             precondition: Precondition::None,
         };
-        self.partitions.append(writable, append, ReplySink::One(sender)).await.ok()?;
+        self.partitions
+            .append(writable, append, ReplySink::One(sender))
+            .await
+            .ok()?;
         produced(reply.await.ok()?).ok().map(drop)
     }
 }

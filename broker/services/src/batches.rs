@@ -50,7 +50,11 @@ pub struct BatchValidator {
 }
 
 impl BatchValidator {
-    pub(crate) fn new(node: &LocalNode, admission: &Arc<Admission>, schemas: &Arc<SchemaRegistry>) -> Self {
+    pub(crate) fn new(
+        node: &LocalNode,
+        admission: &Arc<Admission>,
+        schemas: &Arc<SchemaRegistry>,
+    ) -> Self {
         Self {
             view: Arc::clone(&node.view),
             clock: node.clock,
@@ -79,7 +83,10 @@ impl BatchValidator {
         let rules = RecordRules::of(&topic.configs, self.clock.now().wall);
         // These futures are boxed to keep the future of the common case small.
         if rules.restrict() || (is_compressed && validates_compressed(&topic.configs)) {
-            Box::pin(self.scan(budget, bytes, rules)).await?.1.map_err(BatchRefusal::Invalid)?;
+            Box::pin(self.scan(budget, bytes, rules))
+                .await?
+                .1
+                .map_err(BatchRefusal::Invalid)?;
         }
         for part in [RecordPart::Key, RecordPart::Value] {
             if let Some(strategy) = schema_validation(&topic.configs, part) {
@@ -100,7 +107,10 @@ struct RecordRules {
 
 impl RecordRules {
     fn of(configs: &BTreeMap<String, String>, now: Timestamp) -> Self {
-        Self { needs_keys: Cleanup::of(configs).compacts(), timestamps: valid_timestamp_range(configs, now) }
+        Self {
+            needs_keys: Cleanup::of(configs).compacts(),
+            timestamps: valid_timestamp_range(configs, now),
+        }
     }
 
     /// Returns whether a well-formed record can break these rules.
@@ -111,13 +121,20 @@ impl RecordRules {
 
 impl RecordVisitor for RecordRules {
     fn visit(&mut self, _: u32, record: &Record<'_>) -> Result<(), RecordError> {
-        let Self { needs_keys, timestamps } = *self;
+        let Self {
+            needs_keys,
+            timestamps,
+        } = *self;
         if needs_keys && record.key.is_none() {
             return Err(RecordError::NoKey);
         }
         match timestamps {
             Some((first, last)) if !(first..=last).contains(&record.timestamp) => {
-                Err(RecordError::TimestampRefused { found: record.timestamp, first, last })
+                Err(RecordError::TimestampRefused {
+                    found: record.timestamp,
+                    first,
+                    last,
+                })
             }
             Some(_) | None => Ok(()),
         }
@@ -139,27 +156,39 @@ mod tests {
 
     const NOW: Timestamp = Timestamp(1);
 
-    fn validate(configs: &BTreeMap<String, String>, now: Timestamp, bytes: &Bytes) -> Result<(), BatchError> {
+    fn validate(
+        configs: &BTreeMap<String, String>,
+        now: Timestamp,
+        bytes: &Bytes,
+    ) -> Result<(), BatchError> {
         let mut rules = RecordRules::of(configs, now);
         batch::scan(bytes, usize::MAX, &mut |at, record| rules.visit(at, record)).result
     }
 
     #[test]
     fn records_outside_the_topics_timestamp_range_are_rejected() {
-        let bound = |name: &str| (format!("message.timestamp.{name}.max.ms"), "1000".to_owned());
+        let bound = |name: &str| {
+            (
+                format!("message.timestamp.{name}.max.ms"),
+                "1000".to_owned(),
+            )
+        };
         let configs = BTreeMap::from([bound("before"), bound("after")]);
         for codec in [Codec::None, Codec::Lz4] {
             let check = |times: &[i64]| {
                 let mut builder = Builder::new(codec);
                 for time in times {
-                    builder.push(Timestamp(*time), None, Some(b"value"), &[]).unwrap();
+                    builder
+                        .push(Timestamp(*time), None, Some(b"value"), &[])
+                        .unwrap();
                 }
                 let batch = builder.build();
                 assert!(validate(&BTreeMap::new(), Timestamp(5000), &batch).is_ok());
                 match validate(&configs, Timestamp(5000), &batch) {
-                    Err(BatchError::Record { at, reason: RecordError::TimestampRefused { found, .. } }) => {
-                        Some((at, found.get()))
-                    }
+                    Err(BatchError::Record {
+                        at,
+                        reason: RecordError::TimestampRefused { found, .. },
+                    }) => Some((at, found.get())),
                     taken => taken.map(|()| None).unwrap(),
                 }
             };
@@ -171,20 +200,30 @@ mod tests {
 
     #[test]
     fn compacted_topics_reject_records_without_keys() {
-        let configs = |policy: &str| BTreeMap::from([("cleanup.policy".to_owned(), policy.to_owned())]);
+        let configs =
+            |policy: &str| BTreeMap::from([("cleanup.policy".to_owned(), policy.to_owned())]);
         for codec in [Codec::None, Codec::Lz4, Codec::Zstd] {
             let batch = |keys: &[Option<&[u8]>]| {
                 let mut builder = Builder::new(codec);
                 for key in keys {
-                    builder.push(Timestamp(1), *key, Some(b"value"), &[]).unwrap();
+                    builder
+                        .push(Timestamp(1), *key, Some(b"value"), &[])
+                        .unwrap();
                 }
                 builder.build()
             };
             let (keyed, keyless) = (batch(&[Some(b"a"), Some(b"")]), batch(&[Some(b"a"), None]));
             for policy in ["compact", "compact,delete"] {
                 assert!(validate(&configs(policy), NOW, &keyed).is_ok());
-                let refused = Err(BatchError::Record { at: 1, reason: RecordError::NoKey });
-                assert_eq!(validate(&configs(policy), NOW, &keyless), refused, "{policy}, {codec}");
+                let refused = Err(BatchError::Record {
+                    at: 1,
+                    reason: RecordError::NoKey,
+                });
+                assert_eq!(
+                    validate(&configs(policy), NOW, &keyless),
+                    refused,
+                    "{policy}, {codec}"
+                );
             }
             assert!(validate(&configs("delete"), NOW, &keyless).is_ok());
             assert!(validate(&BTreeMap::new(), NOW, &keyless).is_ok());

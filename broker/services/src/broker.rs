@@ -110,24 +110,56 @@ pub struct ServiceOptions {
 impl Broker {
     /// Constructs the services, each after its dependencies. `stopping` is cancelled when a graceful shutdown begins.
     pub fn new(node: LocalNode, options: ServiceOptions, stopping: CancellationToken) -> Self {
-        let ServiceOptions { security, slots, .. } = options;
+        let ServiceOptions {
+            security, slots, ..
+        } = options;
         let audit = AuditLog::new(&security.config, node.identity.node(), node.clock);
-        let admission = Arc::new(Admission::new(&node, &security, &audit, options.gate, options.trace_every));
+        let admission = Arc::new(Admission::new(
+            &node,
+            &security,
+            &audit,
+            options.gate,
+            options.trace_every,
+        ));
         let budgets = Arc::new(Budgets::default());
         let forwarder = Arc::new(Forwarder::new(&node));
         let cluster = Arc::new(Cluster::new(&node, &forwarder, options.new_topics));
-        let schemas = Arc::new(SchemaRegistry::new(Arc::clone(&cluster), Arc::clone(&node.view), node.clock));
+        let schemas = Arc::new(SchemaRegistry::new(
+            Arc::clone(&cluster),
+            Arc::clone(&node.view),
+            node.clock,
+        ));
         let partitions = Arc::new(Partitions::new(&node));
         let threads = Arc::new(MachineThreads::new(node.stop.clone()));
         let router = Arc::new(MachineRouter::new(&node, &forwarder));
-        let groups = Arc::new(GroupCoordinators::new(EngineHandles::of(&node), options.groups, &threads));
-        let tables = Arc::new(Tables::new(&node, options.tables, &threads, &router, &cluster));
-        let transactions =
-            TransactionCoordinators::new(&node, options.transactions, (&threads, &router), &cluster, &groups);
+        let groups = Arc::new(GroupCoordinators::new(
+            EngineHandles::of(&node),
+            options.groups,
+            &threads,
+        ));
+        let tables = Arc::new(Tables::new(
+            &node,
+            options.tables,
+            &threads,
+            &router,
+            &cluster,
+        ));
+        let transactions = TransactionCoordinators::new(
+            &node,
+            options.transactions,
+            (&threads, &router),
+            &cluster,
+            &groups,
+        );
         let transactions = Arc::new(transactions);
         let group_router = || GroupRouter::new(&node, &forwarder, &router, &cluster, &groups);
-        let shares =
-            Arc::new(ShareGroups::new(&node, (&threads, &router), &cluster, &partitions, group_router()));
+        let shares = Arc::new(ShareGroups::new(
+            &node,
+            (&threads, &router),
+            &cluster,
+            &partitions,
+            group_router(),
+        ));
         let replicas = Arc::new(ReplicaQueries::new(&node, &forwarder));
         let liveness = Arc::new(BrokerLiveness::new(&node, options.broker_session));
         let health = Arc::new(Health::new(
@@ -166,7 +198,13 @@ impl Broker {
             transactions: Arc::clone(&transactions),
         };
         Self {
-            audit_writer: Arc::new(AuditWriter::new(&node, &audit, &forwarder, &cluster, &partitions)),
+            audit_writer: Arc::new(AuditWriter::new(
+                &node,
+                &audit,
+                &forwarder,
+                &cluster,
+                &partitions,
+            )),
             batches: BatchValidator::new(&node, &admission, &schemas),
             clock_trust: ClockTrust::new(&node),
             disk_loss: DiskLossCheck::new(&node, &forwarder, &cluster, &replicas),
@@ -208,14 +246,21 @@ impl Broker {
         self.tables.spawn_tasks(tasks);
         tasks.spawn(self.transactions.follow_metadata(self.stop.clone()));
         tasks.spawn(Arc::clone(&self.audit_writer).run());
-        tasks.spawn(remote_metadata::follow_controller(Arc::clone(&self.view), Arc::clone(&self.forwarder)));
+        tasks.spawn(remote_metadata::follow_controller(
+            Arc::clone(&self.view),
+            Arc::clone(&self.forwarder),
+        ));
         tasks.spawn(Arc::clone(&self.health).catch_up());
         tasks.spawn(Arc::clone(&self.copy_checks).run());
         let (groups, replicas) = (Arc::clone(&self.groups), Arc::clone(&self.replicas));
         tasks.spawn(Arc::clone(&self.inspection).record_history(groups, replicas));
         tasks.spawn(Arc::clone(&self.partitions).forget_deleted_traffic());
         tasks.spawn(partition_reports::deliver_all(Arc::clone(&self.cluster)));
-        let (node, view, cluster) = (self.identity.node(), Arc::clone(&self.view), Arc::clone(&self.cluster));
+        let (node, view, cluster) = (
+            self.identity.node(),
+            Arc::clone(&self.view),
+            Arc::clone(&self.cluster),
+        );
         tasks.spawn(async move {
             view.catch_up(node, limits::CATCH_UP_WAIT).await;
             cluster.stock_producer_ids().await;

@@ -94,10 +94,18 @@ impl BrokerLiveness {
         let (own, view, image) = (self.identity.node(), &self.view, self.view.image());
         let brokers: BTreeSet<NodeId> = image.brokers.keys().copied().collect();
         let fenced = timed_out(&brokers, self.session_timeout, |node| {
-            if node == own { Duration::ZERO } else { view.silence(node, self.opened, now) }
+            if node == own {
+                Duration::ZERO
+            } else {
+                view.silence(node, self.opened, now)
+            }
         });
-        let mut outlook =
-            LivenessSnapshot { own, heard: view.alive(), gone: self.peers.stopped_peers(), fenced };
+        let mut outlook = LivenessSnapshot {
+            own,
+            heard: view.alive(),
+            gone: self.peers.stopped_peers(),
+            fenced,
+        };
         if !outlook.fenced.is_empty() {
             let partitions = image.topics.iter().flat_map(|topic| &topic.partitions);
             for partition in partitions {
@@ -114,7 +122,10 @@ impl BrokerLiveness {
     /// # Errors
     /// Fails if they differ. The client or this broker, whichever has the older value, must catch up before the read.
     pub fn check_term(&self, record: &PartitionRecord, known: Term) -> Result<(), TermMismatch> {
-        let latest = self.view.leader_and_epoch(record.group).map_or(Term(0), |(_, epoch)| epoch);
+        let latest = self
+            .view
+            .leader_and_epoch(record.group)
+            .map_or(Term(0), |(_, epoch)| epoch);
         if known < latest {
             Err(TermMismatch::Earlier)
         } else if known > latest {
@@ -148,7 +159,10 @@ impl BrokerLiveness {
         record: &PartitionRecord,
     ) -> (Option<NodeId>, Term) {
         let (leader, epoch) = self.view.leader_and_epoch(record.group).unwrap_or_default();
-        (leader.filter(|node| outlook.is_advertised(*node) && !outlook.is_gone(*node)), epoch)
+        (
+            leader.filter(|node| outlook.is_advertised(*node) && !outlook.is_gone(*node)),
+            epoch,
+        )
     }
 
     /// Returns the partition's leader, if it is up, and its in-sync replicas.
@@ -157,8 +171,11 @@ impl BrokerLiveness {
         outlook: &LivenessSnapshot,
         record: &PartitionRecord,
     ) -> (Option<NodeId>, Vec<NodeId>) {
-        let leader =
-            self.view.leader(record.group).and_then(|known| known.leader).filter(|it| outlook.is_up(*it));
+        let leader = self
+            .view
+            .leader(record.group)
+            .and_then(|known| known.leader)
+            .filter(|it| outlook.is_up(*it));
         (leader, outlook.replicas(&self.view, record, leader).in_sync)
     }
 
@@ -170,7 +187,10 @@ impl BrokerLiveness {
             return from_leader;
         }
         let (own, image) = (self.identity.node(), self.view.image());
-        let leader = self.view.leader(record.group).and_then(|known| known.leader);
+        let leader = self
+            .view
+            .leader(record.group)
+            .and_then(|known| known.leader);
         let mut near = self.snapshot().replicas(&self.view, record, leader).in_sync;
         near.retain(|node| image.rack(*node) == Some(rack) && !record.witnesses().contains(node));
         match near.first() {
@@ -183,7 +203,12 @@ impl BrokerLiveness {
 
 impl LivenessSnapshot {
     /// Returns the partition's in-sync and offline replicas.
-    pub fn replicas(&self, view: &NodeView, record: &PartitionRecord, leader: Option<NodeId>) -> ReplicaSets {
+    pub fn replicas(
+        &self,
+        view: &NodeView,
+        record: &PartitionRecord,
+        leader: Option<NodeId>,
+    ) -> ReplicaSets {
         replicas(view, (self.own, &self.heard), record, leader)
     }
 
@@ -227,7 +252,11 @@ impl LivenessSnapshot {
     fn unreachable_majority(&self, replicas: &[NodeId]) -> Vec<NodeId> {
         let is_there = |node: &NodeId| !self.is_up(*node) && !self.is_gone(*node);
         let there: Vec<NodeId> = replicas.iter().copied().filter(is_there).collect();
-        if there.len() * 2 > replicas.len() { there } else { Vec::new() }
+        if there.len() * 2 > replicas.len() {
+            there
+        } else {
+            Vec::new()
+        }
     }
 }
 
@@ -238,9 +267,16 @@ fn timed_out(
     session_timeout: Duration,
     silence: impl Fn(NodeId) -> Duration,
 ) -> BTreeSet<NodeId> {
-    let lapsed: BTreeSet<NodeId> =
-        brokers.iter().copied().filter(|node| silence(*node) >= session_timeout).collect();
-    if lapsed.len() * 2 < brokers.len() { lapsed } else { BTreeSet::new() }
+    let lapsed: BTreeSet<NodeId> = brokers
+        .iter()
+        .copied()
+        .filter(|node| silence(*node) >= session_timeout)
+        .collect();
+    if lapsed.len() * 2 < brokers.len() {
+        lapsed
+    } else {
+        BTreeSet::new()
+    }
 }
 
 /// The number of partitions that a loop processes before it yields to other tasks. A longer run would delay client
@@ -260,7 +296,12 @@ mod tests {
 
     /// Asserts which leader broker 3 guesses after `seconds`. Broker 3 receives heartbeats from brokers 4 and 5, and
     /// knows that broker 6 is not running.
-    fn check_out_of_reach(replicas: &[u32], last: Option<u32>, seconds: u64, expected: Option<u32>) {
+    fn check_out_of_reach(
+        replicas: &[u32],
+        last: Option<u32>,
+        seconds: u64,
+        expected: Option<u32>,
+    ) {
         let nodes = |nodes: &[u32]| nodes.iter().copied().map(NodeId).collect::<BTreeSet<_>>();
         let outlook = LivenessSnapshot {
             own: NodeId(3),
@@ -271,7 +312,11 @@ mod tests {
         let replicas: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
         let at = Monotonic::ZERO + Duration::from_secs(seconds);
         let found = outlook.guess_unreachable_leader(&replicas, last.map(NodeId), at);
-        assert_eq!(found.map(|node| node.0), expected, "{replicas:?}, last led by {last:?}");
+        assert_eq!(
+            found.map(|node| node.0),
+            expected,
+            "{replicas:?}, last led by {last:?}"
+        );
     }
 
     #[test]

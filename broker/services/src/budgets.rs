@@ -35,11 +35,22 @@ impl Default for Budgets {
                 limits::KAFKA_FRAME_KIBIBYTES_MAX << 10,
                 limits::KAFKA_FRAMES_SHARE_BYTES,
             ),
-            grpc_messages: FairBudget::new(limits::GRPC_MESSAGES_BYTES, limits::GRPC_MESSAGES_SHARE_BYTES),
-            http_bodies: FairBudget::new(limits::HTTP_BODIES_BYTES, limits::HTTP_BODIES_SHARE_BYTES),
-            redis_commands: FairBudget::new(limits::REDIS_COMMANDS_BYTES, limits::REDIS_COMMANDS_SHARE_BYTES),
+            grpc_messages: FairBudget::new(
+                limits::GRPC_MESSAGES_BYTES,
+                limits::GRPC_MESSAGES_SHARE_BYTES,
+            ),
+            http_bodies: FairBudget::new(
+                limits::HTTP_BODIES_BYTES,
+                limits::HTTP_BODIES_SHARE_BYTES,
+            ),
+            redis_commands: FairBudget::new(
+                limits::REDIS_COMMANDS_BYTES,
+                limits::REDIS_COMMANDS_SHARE_BYTES,
+            ),
             redis_replies: Arc::new(Semaphore::new(limits::REDIS_REPLIES_KIBIBYTES)),
-            read_ahead: Arc::new(Semaphore::new(limits::READ_AHEAD_BYTES / limits::READ_AHEAD_STEP_BYTES)),
+            read_ahead: Arc::new(Semaphore::new(
+                limits::READ_AHEAD_BYTES / limits::READ_AHEAD_STEP_BYTES,
+            )),
             subscriptions: AtomicU64::new(0),
         }
     }
@@ -61,7 +72,8 @@ pub struct SubscriptionShare<'a>(&'a AtomicU64);
 impl SubscriptionShare<'_> {
     /// Returns the size limit of the subscription's next reply.
     pub fn bytes(&self) -> u64 {
-        (limits::SUBSCRIBED_BYTES / self.0.load(Ordering::Relaxed)).max(limits::SUBSCRIPTION_BYTES_MIN)
+        (limits::SUBSCRIBED_BYTES / self.0.load(Ordering::Relaxed))
+            .max(limits::SUBSCRIPTION_BYTES_MIN)
     }
 }
 

@@ -17,12 +17,22 @@ pub struct ClockTrust {
 
 impl ClockTrust {
     pub(crate) fn new(node: &LocalNode) -> Self {
-        Self { node: node.identity.node(), clock: node.clock, pulse: node.pulse.clone() }
+        Self {
+            node: node.identity.node(),
+            clock: node.clock,
+            pulse: node.pulse.clone(),
+        }
     }
 
     /// Marks the machine's wall clock as correct again, and audits the change. Returns the clock's current time.
     pub async fn restore(&self) -> Timestamp {
-        let change = || changes::one("trust-clock", format!("broker:{}", self.node), serde_json::json!({}));
+        let change = || {
+            changes::one(
+                "trust-clock",
+                format!("broker:{}", self.node),
+                serde_json::json!({}),
+            )
+        };
         let trust = async {
             tracing::info!(
                 "an operator confirmed that this broker's wall clock is correct, so the clock is \

@@ -79,7 +79,11 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn new(node: &LocalNode, forwarder: &Arc<Forwarder>, new_topics: NewTopicDefaults) -> Self {
+    pub(crate) fn new(
+        node: &LocalNode,
+        forwarder: &Arc<Forwarder>,
+        new_topics: NewTopicDefaults,
+    ) -> Self {
         let brokers = node.peers.states().len() + 1;
         Self {
             identity: Arc::clone(&node.identity),
@@ -106,7 +110,9 @@ impl Cluster {
     /// Returns the replication factor for a new topic that specifies none.
     pub fn default_replication(&self) -> u32 {
         let brokers = || self.view.image().brokers_expected(&self.identity.members());
-        self.new_topics.replication.unwrap_or_else(|| u32::try_from(brokers().clamp(1, 3)).unwrap_or(1))
+        self.new_topics
+            .replication
+            .unwrap_or_else(|| u32::try_from(brokers().clamp(1, 3)).unwrap_or(1))
     }
 
     /// Executes and audits a controller command. While there is no controller, retries until the deadline, but no
@@ -142,7 +148,9 @@ impl Cluster {
         };
         let deadline = self.clock.no_later_than(deadline, limits::FORWARD_TIMEOUT);
         let decided = loop {
-            let decided = self.attempt(command.clone(), deadline.since(self.clock.monotonic())).await;
+            let decided = self
+                .attempt(command.clone(), deadline.since(self.clock.monotonic()))
+                .await;
             // Retry only if the command was not executed, or changes nothing.
             let again = |refused: &Refused| match refused.reason {
                 Reason::NotLeader | Reason::Busy => true,
@@ -176,12 +184,18 @@ impl Cluster {
             LeaderRoute::Here => return self.local_controller.execute(command).await,
             LeaderRoute::There(node, leader) => (node, leader),
         };
-        match self.forwarder.unless_down(node, leader.send_command(command)).await {
+        match self
+            .forwarder
+            .unless_down(node, leader.send_command(command))
+            .await
+        {
             Some(Ok(decided)) => decided,
             failed => {
                 self.forwarder.forget(node);
                 let status = failed.and_then(Result::err);
-                let status = status.as_ref().map_or("no response", |status| status.message());
+                let status = status
+                    .as_ref()
+                    .map_or("no response", |status| status.message());
                 tracing::debug!(%node, status, "no valid response came from the controller, broker {node}, \
                     so a forwarded metadata change may or may not have taken effect");
                 Err(ControllerError::OutcomeUnknown.into())
@@ -197,18 +211,31 @@ impl Cluster {
         let assignment = match command {
             ControllerCommand::CreateTopic { assignment, .. }
             | ControllerCommand::AddPartitions { assignment, .. } => assignment,
-            ControllerCommand::PlacePartition { name, index, replicas, .. } => {
-                let partition =
-                    image.topics.named(name).and_then(|topic| topic.partitions.get(index.0 as usize));
-                let is_there = |node: &NodeId| partition.is_some_and(|known| known.replicas.contains(node));
-                coming =
-                    replicas.iter().copied().filter(|node| !is_there(node)).map(|node| vec![node]).collect();
+            ControllerCommand::PlacePartition {
+                name,
+                index,
+                replicas,
+                ..
+            } => {
+                let partition = image
+                    .topics
+                    .named(name)
+                    .and_then(|topic| topic.partitions.get(index.0 as usize));
+                let is_there =
+                    |node: &NodeId| partition.is_some_and(|known| known.replicas.contains(node));
+                coming = replicas
+                    .iter()
+                    .copied()
+                    .filter(|node| !is_there(node))
+                    .map(|node| vec![node])
+                    .collect();
                 &coming
             }
             _ => return Ok(()),
         };
-        let answers =
-            |node: NodeId| !image.brokers.contains_key(&node) || node == own || alive.contains(&node);
+        let answers = |node: NodeId| {
+            !image.brokers.contains_key(&node) || node == own || alive.contains(&node)
+        };
         check_assignment(assignment, answers).map_err(|text| Refused {
             reason: Reason::InvalidRequest,
             text,
@@ -227,13 +254,15 @@ impl Cluster {
     ) -> Result<Option<Arc<MetadataImage>>, Refused> {
         let deadline = self.clock.no_later_than(deadline, limits::FORWARD_TIMEOUT);
         let mut changes = self.view.changes();
-        let ControllerReply::Through(through) =
-            self.execute(ControllerCommand::ConfirmMetadata, Some(deadline)).await?
+        let ControllerReply::Through(through) = self
+            .execute(ControllerCommand::ConfirmMetadata, Some(deadline))
+            .await?
         else {
             return Ok(None);
         };
-        let reached =
-            async { while self.view.image().applied < through && changes.changed().await.is_ok() {} };
+        let reached = async {
+            while self.view.image().applied < through && changes.changed().await.is_ok() {}
+        };
         let _ = tokio::time::timeout(deadline.since(self.clock.monotonic()), reached).await;
         Ok(Some(self.view.image()).filter(|image| image.applied >= through))
     }
@@ -247,10 +276,19 @@ impl Cluster {
         let mut alive = self.view.alive();
         alive.insert(self.identity.node());
         let (partitions, replication) = (self.new_topics.partitions, self.default_replication());
-        let defaults = TopicDefaults { partitions, replication };
+        let defaults = TopicDefaults {
+            partitions,
+            replication,
+        };
         let conditions = self.view.conditions();
         let (image, quorum) = (&self.view.image(), Quorum::default());
-        let situation = Situation { image, alive: &alive, conditions: &conditions, defaults, quorum };
+        let situation = Situation {
+            image,
+            alive: &alive,
+            conditions: &conditions,
+            defaults,
+            quorum,
+        };
         plan(situation, command).map(drop).map_err(Refused::from)
     }
 
@@ -263,7 +301,9 @@ impl Cluster {
         assignment: Vec<Vec<NodeId>>,
     ) -> ControllerCommand {
         if let Some(bytes) = self.new_topics.segment_bytes {
-            configs.entry(SEGMENT_BYTES.to_owned()).or_insert_with(|| bytes.to_string());
+            configs
+                .entry(SEGMENT_BYTES.to_owned())
+                .or_insert_with(|| bytes.to_string());
         }
         if !raftline_shard::controller::internal_topics::is_internal(&name) && !is_table(&configs) {
             configs = self.new_topics.configs.entries().chain(configs).collect();
@@ -273,7 +313,11 @@ impl Cluster {
             name,
             partitions: (partitions != 0).then_some(partitions),
             // Always explicit, so that the default does not shrink to the number of brokers registered so far.
-            replication: Some(if replication == 0 { self.default_replication() } else { replication }),
+            replication: Some(if replication == 0 {
+                self.default_replication()
+            } else {
+                replication
+            }),
             configs,
             assignment,
         }
@@ -292,7 +336,11 @@ impl Cluster {
     pub fn find(&self, name: &str) -> Result<Arc<TopicImage>, TopicError> {
         // Read this first: the missing metadata may arrive between the two reads.
         let may_be_there = self.view.may_lack_topics(self.identity.node());
-        self.topic(name).ok_or(if may_be_there { TopicError::MetadataStale } else { TopicError::Unknown })
+        self.topic(name).ok_or(if may_be_there {
+            TopicError::MetadataStale
+        } else {
+            TopicError::Unknown
+        })
     }
 
     /// Looks up a topic. Creates a missing one with the defaults if the client asks for that and has permission, and
@@ -311,16 +359,21 @@ impl Cluster {
         if found.is_ok() || !(is_wanted && self.new_topics.auto_create) {
             return found;
         }
-        admission.require_auto_create(request, name).map_err(|Denied| TopicError::Denied)?;
+        admission
+            .require_auto_create(request, name)
+            .map_err(|Denied| TopicError::Denied)?;
         self.create_default_topic(name).await
     }
 
     /// Creates a topic with the defaults. A concurrent creation counts as success.
     async fn create_default_topic(&self, name: &str) -> Result<Arc<TopicImage>, TopicError> {
         if let Some(topic) = InternalTopic::named(name) {
-            self.create_internal_topic(topic).await.map_err(TopicError::Refused)?;
+            self.create_internal_topic(topic)
+                .await
+                .map_err(TopicError::Refused)?;
         } else {
-            let creation = self.create_topic_command(name.to_owned(), (0, 0), BTreeMap::new(), Vec::new());
+            let creation =
+                self.create_topic_command(name.to_owned(), (0, 0), BTreeMap::new(), Vec::new());
             match self.execute(creation, None).await {
                 Ok(_) => {}
                 // Another client has just created the topic.
@@ -340,12 +393,24 @@ impl Cluster {
     /// Fails if the topic cannot be created until an operator changes the cluster.
     pub async fn create_internal_topic(&self, topic: &InternalTopic) -> Result<(), Refused> {
         let numbers = (topic.partitions, 0);
-        let creation =
-            self.create_topic_command(topic.name.to_owned(), numbers, topic.initial_configs(), Vec::new());
+        let creation = self.create_topic_command(
+            topic.name.to_owned(),
+            numbers,
+            topic.initial_configs(),
+            Vec::new(),
+        );
         // Not audited: the broker makes this change, even if a client's request triggered it.
         if let Err(refused) = self.execute_with_retries(creation, None).await {
-            let is_final = matches!(refused.reason, Reason::LimitExceeded | Reason::InvalidRequest);
-            if is_final && self.internal_topic_lines.admit(self.clock.monotonic()).is_some() {
+            let is_final = matches!(
+                refused.reason,
+                Reason::LimitExceeded | Reason::InvalidRequest
+            );
+            if is_final
+                && self
+                    .internal_topic_lines
+                    .admit(self.clock.monotonic())
+                    .is_some()
+            {
                 tracing::warn!(
                     why = refused.text,
                     topic = topic.name,
@@ -382,9 +447,16 @@ impl Cluster {
             ControllerCommand::CreateTopic { name, .. } => self.has_leaders(name),
             // A cancelled move names no target replicas to wait for.
             ControllerCommand::PlacePartition { replicas, .. } if replicas.is_empty() => true,
-            ControllerCommand::PlacePartition { name, index, replicas, .. } => {
+            ControllerCommand::PlacePartition {
+                name,
+                index,
+                replicas,
+                ..
+            } => {
                 let topic = self.topic(name);
-                let partition = topic.as_ref().and_then(|topic| topic.partitions.get(index.0 as usize));
+                let partition = topic
+                    .as_ref()
+                    .and_then(|topic| topic.partitions.get(index.0 as usize));
                 partition.is_some_and(|partition| partition.wanted().eq(replicas.iter().copied()))
             }
             _ => true,
@@ -394,8 +466,17 @@ impl Cluster {
     /// Returns whether this broker knows a leader for each partition of the topic, so that the first produce is not
     /// rejected.
     fn has_leaders(&self, name: &str) -> bool {
-        let has_leader = |group| self.view.leader(group).is_some_and(|known| known.leader.is_some());
-        let led = |topic: &TopicImage| topic.partitions.iter().all(|partition| has_leader(partition.group));
+        let has_leader = |group| {
+            self.view
+                .leader(group)
+                .is_some_and(|known| known.leader.is_some())
+        };
+        let led = |topic: &TopicImage| {
+            topic
+                .partitions
+                .iter()
+                .all(|partition| has_leader(partition.group))
+        };
         self.topic(name).is_some_and(|topic| led(&topic))
     }
 
@@ -404,7 +485,10 @@ impl Cluster {
     /// # Errors
     /// Fails if this broker has no ids left and the controller allocates none.
     pub async fn producer_id(self: &Arc<Self>) -> Result<u64, Refused> {
-        let id = self.producer_ids.next_id(limits::FORWARD_TIMEOUT, || self.block_of_ids()).await?;
+        let id = self
+            .producer_ids
+            .next_id(limits::FORWARD_TIMEOUT, || self.block_of_ids())
+            .await?;
         if self.producer_ids.is_low() {
             let cluster = Arc::clone(self);
             tokio::spawn(async move { cluster.stock_producer_ids().await });
@@ -419,7 +503,10 @@ impl Cluster {
 
     /// Asks the controller to allocate [`PRODUCER_IDS_BLOCK`] producer ids to this broker.
     async fn block_of_ids(&self) -> Result<Range<u64>, Refused> {
-        match self.execute(ControllerCommand::AllocateProducerIds, None).await? {
+        match self
+            .execute(ControllerCommand::AllocateProducerIds, None)
+            .await?
+        {
             ControllerReply::ProducerId(first) => Ok(first.0..first.0 + PRODUCER_IDS_BLOCK),
             ControllerReply::Done
             | ControllerReply::Admitted(_)
@@ -472,28 +559,58 @@ pub(crate) mod tests {
                 else {
                     panic!("the controller received an unexpected event")
                 };
-                let sink = here.sinks().take(0, request).expect("the request has a sink");
+                let sink = here
+                    .sinks()
+                    .take(0, request)
+                    .expect("the request has a sink");
                 sink.send(OutReply::Shard(Reply::Controller(answer)));
             }
         };
-        std::thread::Builder::new().name("test-coordinator".to_owned()).spawn(decide).unwrap();
+        std::thread::Builder::new()
+            .name("test-coordinator".to_owned())
+            .spawn(decide)
+            .unwrap();
         let peers = BTreeMap::from([(NodeId(1), String::new()), (NodeId(2), peer)]);
         let node = testing::node(directory, shards, &peers);
-        let role = if leader == NodeId(1) { Role::Leader } else { Role::Follower };
-        node.view.set_leader(GroupId::COORDINATOR, GroupLeader { term: Term(1), leader: Some(leader), role });
-        Cluster::new(&node, &Arc::new(Forwarder::new(&node)), testing::new_topics())
+        let role = if leader == NodeId(1) {
+            Role::Leader
+        } else {
+            Role::Follower
+        };
+        node.view.set_leader(
+            GroupId::COORDINATOR,
+            GroupLeader {
+                term: Term(1),
+                leader: Some(leader),
+                role,
+            },
+        );
+        Cluster::new(
+            &node,
+            &Arc::new(Forwarder::new(&node)),
+            testing::new_topics(),
+        )
     }
 
     fn change() -> ControllerCommand {
-        ControllerCommand::DeleteTopic { name: "t".to_owned(), id: None }
+        ControllerCommand::DeleteTopic {
+            name: "t".to_owned(),
+            id: None,
+        }
     }
 
     #[tokio::test]
     async fn a_command_is_retried_after_not_leader() {
         let directory = tempfile::tempdir().unwrap();
-        let answers = vec![Err(ControllerError::NotLeader { leader: None }), Ok(ControllerReply::Done)];
+        let answers = vec![
+            Err(ControllerError::NotLeader { leader: None }),
+            Ok(ControllerReply::Done),
+        ];
         let cluster = cluster(directory.path(), NodeId(1), String::new(), answers);
-        assert!(matches!(cluster.execute(change(), None).await, Ok(ControllerReply::Done)));
+        assert!(matches!(
+            cluster.execute(change(), None).await,
+            Ok(ControllerReply::Done)
+        ));
     }
 
     #[tokio::test]
@@ -502,10 +619,21 @@ pub(crate) mod tests {
         let through = || Ok(ControllerReply::Through(Index(7)));
         for (command, refused) in [
             (change(), ControllerError::Busy),
-            (ControllerCommand::ConfirmMetadata, ControllerError::OutcomeUnknown),
+            (
+                ControllerCommand::ConfirmMetadata,
+                ControllerError::OutcomeUnknown,
+            ),
         ] {
-            let cluster = cluster(directory.path(), NodeId(1), String::new(), vec![Err(refused), through()]);
-            assert_eq!(cluster.execute(command, None).await.unwrap(), ControllerReply::Through(Index(7)));
+            let cluster = cluster(
+                directory.path(),
+                NodeId(1),
+                String::new(),
+                vec![Err(refused), through()],
+            );
+            assert_eq!(
+                cluster.execute(command, None).await.unwrap(),
+                ControllerReply::Through(Index(7))
+            );
         }
     }
 

@@ -35,7 +35,11 @@ impl ListenerSlots {
 
     /// Returns each API's connection limit with its metric label.
     pub(crate) fn by_api(&self) -> [(&'static str, &ConnectionSlots); 3] {
-        [("grpc", &self.grpc), ("kafka", &self.kafka), ("http", &self.http)]
+        [
+            ("grpc", &self.grpc),
+            ("kafka", &self.kafka),
+            ("http", &self.http),
+        ]
     }
 }
 
@@ -99,13 +103,19 @@ impl ConnectionSlots {
     /// Counts a connection that needs no authentication against the connection limit, evicting an idle connection if
     /// necessary. Returns `None` if the connection must be refused.
     pub fn take(&self) -> Option<ConnectionSlot> {
-        Some(ConnectionSlot { holder: self.take_from(&self.established)?, pending_in: None })
+        Some(ConnectionSlot {
+            holder: self.take_from(&self.established)?,
+            pending_in: None,
+        })
     }
 
     /// Counts a connection against the limit on unauthenticated connections, evicting the oldest such connection if
     /// necessary. Returns `None` if the connection must be refused.
     pub fn take_pending(self: &Arc<Self>) -> Option<ConnectionSlot> {
-        Some(ConnectionSlot { holder: self.take_from(&self.pending)?, pending_in: Some(Arc::clone(self)) })
+        Some(ConnectionSlot {
+            holder: self.take_from(&self.pending)?,
+            pending_in: Some(Arc::clone(self)),
+        })
     }
 
     fn take_from(&self, pool: &SlotPool) -> Option<Arc<SlotState>> {
@@ -123,7 +133,10 @@ impl ConnectionSlots {
 
     /// Returns the number of open connections, authenticated or not.
     pub(crate) fn taken(&self) -> usize {
-        [&self.established, &self.pending].iter().map(|pool| pool.count - pool.free.available_permits()).sum()
+        [&self.established, &self.pending]
+            .iter()
+            .map(|pool| pool.count - pool.free.available_permits())
+            .sum()
     }
 
     /// Returns how many connections have been refused.
@@ -139,13 +152,20 @@ impl ConnectionSlots {
 
     /// Returns whether a connection was refused during the last `within`.
     pub(crate) fn refused_within(&self, within: Duration) -> bool {
-        self.last_refusal.lock().is_some_and(|at| at.elapsed() < within)
+        self.last_refusal
+            .lock()
+            .is_some_and(|at| at.elapsed() < within)
     }
 }
 
 impl SlotPool {
     fn new(count: usize, idle_min: Duration) -> Self {
-        Self { free: Arc::new(Semaphore::new(count)), count, taken: Mutex::default(), idle_min }
+        Self {
+            free: Arc::new(Semaphore::new(count)),
+            count,
+            taken: Mutex::default(),
+            idle_min,
+        }
     }
 
     fn take(&self) -> Option<Arc<SlotState>> {
@@ -170,7 +190,10 @@ impl SlotPool {
     fn evict_idlest(&self, now: Instant) -> Option<OwnedSemaphorePermit> {
         let mut taken = self.taken.lock();
         taken.retain(|holder| holder.strong_count() > 0);
-        let staying = taken.iter().filter_map(Weak::upgrade).filter(|holder| !holder.is_evicted());
+        let staying = taken
+            .iter()
+            .filter_map(Weak::upgrade)
+            .filter(|holder| !holder.is_evicted());
         let holder = staying.min_by_key(|holder| *holder.last_active.lock())?;
         if now.duration_since(*holder.last_active.lock()) < self.idle_min {
             return None;
@@ -201,7 +224,9 @@ impl ConnectionSlot {
     /// Moves a connection that has authenticated from the limit on unauthenticated connections to the normal connection
     /// limit. Returns false if that limit is reached.
     pub fn promote(&mut self) -> bool {
-        let Some(slots) = &self.pending_in else { return true };
+        let Some(slots) = &self.pending_in else {
+            return true;
+        };
         slots.take().map(|slot| *self = slot).is_some()
     }
 
@@ -227,9 +252,15 @@ mod tests {
         let idle = slots.take().unwrap();
         let mut pending: Vec<_> = (0..100).map(|_| slots.take_pending().unwrap()).collect();
         assert!(!is_evicted(&idle));
-        assert_eq!(pending.iter().filter(|slot| !is_evicted(slot)).count(), slots.pending.count);
+        assert_eq!(
+            pending.iter().filter(|slot| !is_evicted(slot)).count(),
+            slots.pending.count
+        );
         assert!(pending[99].promote());
-        assert!(is_evicted(&idle), "an authenticated connection may replace an idle one");
+        assert!(
+            is_evicted(&idle),
+            "an authenticated connection may replace an idle one"
+        );
         assert_eq!(slots.taken(), slots.pending.count);
     }
 
@@ -241,7 +272,11 @@ mod tests {
         let three = places.take().unwrap();
         assert!(!is_evicted(&one) && is_evicted(&two) && !is_evicted(&three));
         drop(two);
-        assert_eq!(places.taken(), 2, "the evicted connection's slot was already reused");
+        assert_eq!(
+            places.taken(),
+            2,
+            "the evicted connection's slot was already reused"
+        );
         drop((one, three));
         assert_eq!(places.taken(), 0);
 
@@ -249,7 +284,10 @@ mod tests {
         let one = places.take().unwrap();
         assert!(!places.refused_within(Duration::MAX));
         assert!(places.take().is_none());
-        assert!(!is_evicted(&one), "a recently active connection is not evicted");
+        assert!(
+            !is_evicted(&one),
+            "a recently active connection is not evicted"
+        );
         assert!(places.refused_within(Duration::MAX) && !places.refused_within(Duration::ZERO));
     }
 }

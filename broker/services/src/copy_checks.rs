@@ -76,7 +76,9 @@ impl CopyChecks {
     }
 
     async fn verify_copies(self: Arc<Self>, check: CopyCheck, requests: Arc<Semaphore>) {
-        let CopyCheck { group, assignment, .. } = check;
+        let CopyCheck {
+            group, assignment, ..
+        } = check;
         let (mut unverified, mut pause) = (check.nodes.clone(), PAUSE_MIN);
         while self.is_awaited(&check) {
             let permit = requests.acquire().await;
@@ -95,10 +97,14 @@ impl CopyChecks {
                 }
             }
             drop(permit);
-            let is_down = |node: &NodeId| *node != self.identity.node() && !self.view.is_alive(*node);
+            let is_down =
+                |node: &NodeId| *node != self.identity.node() && !self.view.is_alive(*node);
             if unverified.len() * 2 < check.nodes.len() && unverified.iter().all(is_down) {
                 // This fails only when the broker is stopping.
-                let _ = self.shards.submit_when_room(Event::CopiesVerified { group, assignment }).await;
+                let _ = self
+                    .shards
+                    .submit_when_room(Event::CopiesVerified { group, assignment })
+                    .await;
             }
             sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
@@ -116,20 +122,29 @@ impl CopyChecks {
         if node == self.identity.node() {
             return Ok(self.scrub_state(group, assignment).await);
         }
-        let inquiry = Inquiry::Scrub { group: group.0, assignment };
-        self.forwarder.inquire(node, &inquiry).await.map(|(state, _)| state)
+        let inquiry = Inquiry::Scrub {
+            group: group.0,
+            assignment,
+        };
+        self.forwarder
+            .inquire(node, &inquiry)
+            .await
+            .map(|(state, _)| state)
     }
 
     /// Returns true while a requested checksum check is still needed: this broker leads the partition in the same term,
     /// and the reassignment that lowers its replication factor is unfinished.
     fn is_awaited(&self, check: &CopyCheck) -> bool {
         let image = self.view.image();
-        let partition =
-            image.topics.get(check.topic).and_then(|topic| topic.partitions.get(check.index.0 as usize));
+        let partition = image
+            .topics
+            .get(check.topic)
+            .and_then(|topic| topic.partitions.get(check.index.0 as usize));
         // Another shard may act on new metadata a moment before the view has it.
         let is_current = |partition: &PartitionRecord| {
             let assignment = partition.changes.as_ref().map_or(0, |changes| changes.wish);
-            assignment < check.assignment || (assignment == check.assignment && partition.is_moving())
+            assignment < check.assignment
+                || (assignment == check.assignment && partition.is_moving())
         };
         partition.is_some_and(is_current)
             && self
@@ -140,17 +155,35 @@ impl CopyChecks {
 
     /// Starts verifying the checksums of this broker's replica, unless that was already started for this reassignment.
     /// Waits briefly for the result.
-    pub(crate) async fn scrub_state(self: &Arc<Self>, group: GroupId, assignment: u64) -> ScrubState {
+    pub(crate) async fn scrub_state(
+        self: &Arc<Self>,
+        group: GroupId,
+        assignment: u64,
+    ) -> ScrubState {
         if self.view.failure(group).is_some() {
             return ScrubState::Failed;
         }
         let key = (group, assignment);
-        let mut state = self.states.lock().entry(key).or_insert_with(|| self.start_scrub(key)).clone();
-        let finished = timeout(RESULT_WAIT, state.wait_for(|state| *state != ScrubState::Running)).await;
-        finished.map_or(ScrubState::Running, |state| state.map_or(ScrubState::Failed, |state| *state))
+        let mut state = self
+            .states
+            .lock()
+            .entry(key)
+            .or_insert_with(|| self.start_scrub(key))
+            .clone();
+        let finished = timeout(
+            RESULT_WAIT,
+            state.wait_for(|state| *state != ScrubState::Running),
+        )
+        .await;
+        finished.map_or(ScrubState::Running, |state| {
+            state.map_or(ScrubState::Failed, |state| *state)
+        })
     }
 
-    fn start_scrub(self: &Arc<Self>, key @ (group, _): (GroupId, u64)) -> watch::Receiver<ScrubState> {
+    fn start_scrub(
+        self: &Arc<Self>,
+        key @ (group, _): (GroupId, u64),
+    ) -> watch::Receiver<ScrubState> {
         let ((sender, state), checks) = (watch::channel(ScrubState::Running), Arc::clone(self));
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(async move {
             match checks.scrub(group).await {
@@ -172,8 +205,9 @@ impl CopyChecks {
     async fn scrub(&self, group: GroupId) -> io::Result<bool> {
         let _turn = self.disk.acquire().await;
         let directory = self.identity.directory().to_owned();
-        let open =
-            move || RealDisk::new(&directory).map(|disk| Scrub::of_group(disk, logs_dir(&directory), group));
+        let open = move || {
+            RealDisk::new(&directory).map(|disk| Scrub::of_group(disk, logs_dir(&directory), group))
+        };
         let mut scrub = spawn_blocking(open).await??;
         loop {
             let (returned, step) = spawn_blocking(move || {
@@ -184,7 +218,11 @@ impl CopyChecks {
             let step = step?;
             scrub = returned;
             // No segment has sequence 0, so the final query only checks that the log is open.
-            let suspect = step.suspect.or(step.is_end.then_some(Suspect { group, sequence: 0, at: 0 }));
+            let suspect = step.suspect.or(step.is_end.then_some(Suspect {
+                group,
+                sequence: 0,
+                at: 0,
+            }));
             if let Some(suspect) = suspect
                 && !self.shards.is_intact_at(suspect).await
             {

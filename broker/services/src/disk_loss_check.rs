@@ -61,16 +61,26 @@ impl DiskLossCheck {
         // Check locally first: that error is more useful than "there is no controller".
         self.until_others_lead(disk).await?;
         // A broker that has just started may not yet know a partition whose last copy is on the disk.
-        self.cluster.confirmed_image(deadline).await?.ok_or(ControllerError::Busy)?;
+        self.cluster
+            .confirmed_image(deadline)
+            .await?
+            .ok_or(ControllerError::Busy)?;
         self.until_others_lead(disk).await
     }
 
-    async fn until_others_lead(&self, (node, incarnation): (NodeId, Incarnation)) -> Result<(), Refused> {
+    async fn until_others_lead(
+        &self,
+        (node, incarnation): (NodeId, Incarnation),
+    ) -> Result<(), Refused> {
         let until = self.clock.after(LEADERS_WAIT);
         while let Some(why) = self.why_irreplaceable(node, incarnation).await {
             // If the controller would reject the removal anyway, its error is more useful.
             let removal = Removal::LostWithRecords;
-            self.cluster.validate(&ControllerCommand::RemoveBroker { node, incarnation, removal })?;
+            self.cluster.validate(&ControllerCommand::RemoveBroker {
+                node,
+                incarnation,
+                removal,
+            })?;
             if self.clock.monotonic() >= until {
                 return Err(ControllerError::InvalidRemoval { node, why }.into());
             }
@@ -84,13 +94,28 @@ impl DiskLossCheck {
     /// lead a partition that the lost broker has led since.
     async fn why_irreplaceable(&self, node: NodeId, incarnation: Incarnation) -> Option<String> {
         let image = self.view.image();
-        image.brokers.get(&node).filter(|broker| broker.incarnation == incarnation)?;
+        image
+            .brokers
+            .get(&node)
+            .filter(|broker| broker.incarnation == incarnation)?;
         let mut survey = Survey::default();
-        let others =
-            self.replicas.terms_on(self.view.alive().into_iter().filter(|other| *other != node)).await;
-        let others = others.into_iter().filter_map(|(other, told)| Some((other, told.ok()?)));
-        let own = self.replicas.terms_here(Index::ZERO).await.map(|told| (self.identity.node(), told));
-        others.chain(own).for_each(|(from, told)| survey.add(from, told));
-        why_irreplaceable(&image, node, |partition| survey.is_led_without(partition.group, node))
+        let others = self
+            .replicas
+            .terms_on(self.view.alive().into_iter().filter(|other| *other != node))
+            .await;
+        let others = others
+            .into_iter()
+            .filter_map(|(other, told)| Some((other, told.ok()?)));
+        let own = self
+            .replicas
+            .terms_here(Index::ZERO)
+            .await
+            .map(|told| (self.identity.node(), told));
+        others
+            .chain(own)
+            .for_each(|(from, told)| survey.add(from, told));
+        why_irreplaceable(&image, node, |partition| {
+            survey.is_led_without(partition.group, node)
+        })
     }
 }

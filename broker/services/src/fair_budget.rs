@@ -23,19 +23,40 @@ pub(crate) struct Reservation {
 
 impl FairBudget {
     pub(crate) fn new(capacity: usize, share: usize) -> Self {
-        Self { total: Arc::new(Semaphore::new(capacity)), capacity, share, shares: Mutex::default() }
+        Self {
+            total: Arc::new(Semaphore::new(capacity)),
+            capacity,
+            share,
+            shares: Mutex::default(),
+        }
     }
 
     /// Waits for `permits`, which must not exceed the limit for one principal. Without a principal only the total limit
     /// applies.
-    pub(crate) async fn reserve(&self, principal: Option<&Arc<str>>, permits: usize) -> Reservation {
+    pub(crate) async fn reserve(
+        &self,
+        principal: Option<&Arc<str>>,
+        permits: usize,
+    ) -> Reservation {
         let permits = u32::try_from(permits).unwrap_or(u32::MAX);
         // The semaphores are never closed, so acquiring cannot fail.
         let own = match principal {
-            Some(principal) => self.share_of(principal).acquire_many_owned(permits).await.ok(),
+            Some(principal) => self
+                .share_of(principal)
+                .acquire_many_owned(permits)
+                .await
+                .ok(),
             None => None,
         };
-        Reservation { _permits: [own, Arc::clone(&self.total).acquire_many_owned(permits).await.ok()] }
+        Reservation {
+            _permits: [
+                own,
+                Arc::clone(&self.total)
+                    .acquire_many_owned(permits)
+                    .await
+                    .ok(),
+            ],
+        }
     }
 
     pub(crate) const fn capacity(&self) -> usize {
@@ -48,12 +69,15 @@ impl FairBudget {
 
     fn share_of(&self, principal: &Arc<str>) -> Arc<Semaphore> {
         let mut shares = self.shares.lock();
-        shares.get(principal).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let share = Arc::new(Semaphore::new(self.share));
-            shares.retain(|_, other| other.strong_count() > 0);
-            shares.insert(Arc::clone(principal), Arc::downgrade(&share));
-            share
-        })
+        shares
+            .get(principal)
+            .and_then(Weak::upgrade)
+            .unwrap_or_else(|| {
+                let share = Arc::new(Semaphore::new(self.share));
+                shares.retain(|_, other| other.strong_count() > 0);
+                shares.insert(Arc::clone(principal), Arc::downgrade(&share));
+                share
+            })
     }
 }
 
@@ -66,7 +90,9 @@ mod tests {
     async fn one_principal_cannot_take_the_whole_budget() {
         let budget = FairBudget::new(5, 2);
         let reserve = async |principal: &str| {
-            tokio::time::timeout(Duration::ZERO, budget.reserve(Some(&principal.into()), 2)).await.ok()
+            tokio::time::timeout(Duration::ZERO, budget.reserve(Some(&principal.into()), 2))
+                .await
+                .ok()
         };
         let first = reserve("a").await.unwrap();
         assert!(reserve("a").await.is_none(), "its share is used up");

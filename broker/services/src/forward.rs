@@ -46,7 +46,11 @@ impl Forwarder {
 
     /// Returns the location of the Raft group's leader. If there is none, waits for an election for up to `at_most`,
     /// capped by a fixed limit.
-    pub(crate) async fn leader(&self, group: GroupId, at_most: Duration) -> Result<LeaderRoute, Refused> {
+    pub(crate) async fn leader(
+        &self,
+        group: GroupId,
+        at_most: Duration,
+    ) -> Result<LeaderRoute, Refused> {
         let mut changes = self.view.changes();
         let known = async {
             loop {
@@ -69,8 +73,18 @@ impl Forwarder {
 
     /// Returns a connection to the broker's registered address, or to its configured address if it is not registered.
     pub(crate) async fn connection(&self, node: NodeId) -> Result<RemoteBroker, Refused> {
-        let address = self.view.image().brokers.get(&node).map(|record| record.grpc_address.clone());
-        let address = address.or_else(|| self.peers.states().get(&node).map(|(address, _)| address.clone()));
+        let address = self
+            .view
+            .image()
+            .brokers
+            .get(&node)
+            .map(|record| record.grpc_address.clone());
+        let address = address.or_else(|| {
+            self.peers
+                .states()
+                .get(&node)
+                .map(|(address, _)| address.clone())
+        });
         let Some(address) = address else {
             return Err(ControllerError::NotLeader { leader: Some(node) }.into());
         };
@@ -87,12 +101,18 @@ impl Forwarder {
             ),
             leader: None,
         })?;
-        self.connected.lock().insert(node, (address, broker.clone()));
+        self.connected
+            .lock()
+            .insert(node, (address, broker.clone()));
         Ok(broker)
     }
 
     /// Awaits `call`. Returns `None` if the broker's heartbeats stop first, so that the caller can try another broker.
-    pub(crate) async fn unless_down<T>(&self, node: NodeId, call: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn unless_down<T>(
+        &self,
+        node: NodeId,
+        call: impl Future<Output = T>,
+    ) -> Option<T> {
         let mut changes = self.view.changes();
         let down = async {
             // A broker that has not sent a heartbeat yet may still be reachable, so it gets the full timeout.
@@ -118,17 +138,26 @@ impl Forwarder {
         node: NodeId,
         inquiry: &Inquiry,
     ) -> Result<(T, Vec<Bytes>), String> {
-        let down =
-            || format!("broker {node} is down. Try again when it is back or another broker has taken over");
+        let down = || {
+            format!(
+                "broker {node} is down. Try again when it is back or another broker has taken over"
+            )
+        };
         let asked = async {
             if !self.view.is_alive(node) {
                 return Err(down());
             }
             let other = self.connection(node).await.map_err(|_| {
-                format!("the connection to broker {node} failed. Check the network between the brokers")
+                format!(
+                    "the connection to broker {node} failed. Check the network between the brokers"
+                )
             })?;
-            let answer = self.unless_down(node, other.inspect(json_text(inquiry))).await;
-            answer.ok_or_else(down)?.map_err(|status| status.message().to_owned())
+            let answer = self
+                .unless_down(node, other.inspect(json_text(inquiry)))
+                .await;
+            answer
+                .ok_or_else(down)?
+                .map_err(|status| status.message().to_owned())
         };
         decoded(inquiry.timeout(), asked).await
     }

@@ -52,31 +52,52 @@ fn kind(config: &GroupsConfig) -> MachineKind<Groups> {
 
 impl GroupCoordinators {
     /// Creates the service without coordinators. [`GroupCoordinators::follow_metadata`] starts them.
-    pub(crate) fn new(links: EngineHandles, config: GroupsConfig, threads: &Arc<MachineThreads>) -> Self {
+    pub(crate) fn new(
+        links: EngineHandles,
+        config: GroupsConfig,
+        threads: &Arc<MachineThreads>,
+    ) -> Self {
         let (view, own) = (Arc::clone(&links.view), links.own);
         let machines = Arc::new(Machines::new(links, kind(&config), threads));
-        Self { config, view, own, machines, commits: Commits::default() }
+        Self {
+            config,
+            view,
+            own,
+            machines,
+            commits: Commits::default(),
+        }
     }
 
     /// Starts and stops coordinators as this broker gains and loses replicas, until the process stops.
-    pub(crate) fn follow_metadata(&self, stop: CancellationToken) -> impl Future<Output = ()> + use<> {
+    pub(crate) fn follow_metadata(
+        &self,
+        stop: CancellationToken,
+    ) -> impl Future<Output = ()> + use<> {
         Arc::clone(&self.machines).follow_metadata(stop)
     }
 
     fn topic(&self) -> Option<Arc<TopicImage>> {
-        self.view.with_image(|image| image.topics.named(GROUPS.name).cloned())
+        self.view
+            .with_image(|image| image.topics.named(GROUPS.name).cloned())
     }
 
     /// Returns the partition of `__consumer_offsets` that stores a group, or `None` if that topic does not exist yet.
     pub fn partition_of(&self, group: &str) -> Option<PartitionRecord> {
         let topic = self.topic()?;
-        let count = u32::try_from(topic.partitions.len()).ok().filter(|count| *count > 0)?;
-        topic.partitions.get(usize::try_from(coordinator_partition(group, count)).ok()?).cloned()
+        let count = u32::try_from(topic.partitions.len())
+            .ok()
+            .filter(|count| *count > 0)?;
+        topic
+            .partitions
+            .get(usize::try_from(coordinator_partition(group, count)).ok()?)
+            .cloned()
     }
 
     /// Sends a request to its group's coordinator, which must be on this broker.
     pub async fn ask(&self, request: GroupRequest) -> Answer {
-        if let GroupRequest::OffsetCommit(commit) | GroupRequest::TransactionalCommit(commit, _) = &request {
+        if let GroupRequest::OffsetCommit(commit) | GroupRequest::TransactionalCommit(commit, _) =
+            &request
+        {
             self.commits.count(&commit.group);
         }
         self.ask_with(request.freshness(), request).await
@@ -101,7 +122,14 @@ impl GroupCoordinators {
             if self.leader_of(partition) != Some(self.own) {
                 continue;
             }
-            match self.ask_one(partition.group, GroupRequest::List(list.clone()), Freshness::Local).await {
+            match self
+                .ask_one(
+                    partition.group,
+                    GroupRequest::List(list.clone()),
+                    Freshness::Local,
+                )
+                .await
+            {
                 Ok(GroupResponse::Listed(groups)) => {
                     found.groups.extend(groups);
                     found.partitions.push(number);
@@ -111,7 +139,9 @@ impl GroupCoordinators {
                 Err(error) => refused = Some(error),
             }
         }
-        found.groups.sort_by(|left, right| left.group.cmp(&right.group));
+        found
+            .groups
+            .sort_by(|left, right| left.group.cmp(&right.group));
         (found, refused)
     }
 
@@ -131,7 +161,9 @@ impl GroupCoordinators {
 
     /// Returns the number of partitions of `__consumer_offsets`, or 0 before the first group creates it.
     pub(crate) fn partitions(&self) -> u32 {
-        self.topic().map_or(0, |topic| u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX))
+        self.topic().map_or(0, |topic| {
+            u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX)
+        })
     }
 
     pub const fn config(&self) -> &GroupsConfig {
@@ -140,6 +172,8 @@ impl GroupCoordinators {
 
     /// Returns the leader of a partition of `__consumer_offsets`, as far as this broker knows.
     pub fn leader_of(&self, partition: &PartitionRecord) -> Option<NodeId> {
-        self.view.leader(partition.group).and_then(|known| known.leader)
+        self.view
+            .leader(partition.group)
+            .and_then(|known| known.leader)
     }
 }

@@ -103,14 +103,20 @@ impl Health {
                     .into(),
             );
         }
-        let leader = self.view.leader(GroupId::COORDINATOR).and_then(|known| known.leader);
-        if image.cluster.is_some() && !leader.is_some_and(|leader| self.liveness.snapshot().is_up(leader)) {
+        let leader = self
+            .view
+            .leader(GroupId::COORDINATOR)
+            .and_then(|known| known.leader);
+        if image.cluster.is_some()
+            && !leader.is_some_and(|leader| self.liveness.snapshot().is_up(leader))
+        {
             reasons.push(
                 "this broker has no contact with a controller: a majority of the brokers must be up".into(),
             );
         }
         match &*self.behind.lock() {
-            None => reasons.push("the broker has just started and has not checked its partitions yet".into()),
+            None => reasons
+                .push("the broker has just started and has not checked its partitions yet".into()),
             Some(behind) if !behind.is_empty() => {
                 let places: Vec<&String> = behind.values().collect();
                 reasons.push(format!(
@@ -151,14 +157,23 @@ impl Health {
     /// Returns whether a listener has recently refused a connection because of its connection limit or a lack of file
     /// descriptors.
     pub fn has_refused_connections(&self) -> bool {
-        self.slots.by_api().iter().any(|(_, slots)| slots.refused_within(TROUBLE_KEPT))
+        self.slots
+            .by_api()
+            .iter()
+            .any(|(_, slots)| slots.refused_within(TROUBLE_KEPT))
     }
 
     /// Returns the reasons against stopping this broker: the partitions that would be left with too few replicas.
     pub async fn not_safe_to_stop(&self) -> Vec<String> {
-        let (votes, coordinator) =
-            (self.votes_elsewhere().await, self.replicas.report(GroupId::COORDINATOR).await);
-        let (own, outlook, image) = (self.identity.node(), self.liveness.snapshot(), self.view.image());
+        let (votes, coordinator) = (
+            self.votes_elsewhere().await,
+            self.replicas.report(GroupId::COORDINATOR).await,
+        );
+        let (own, outlook, image) = (
+            self.identity.node(),
+            self.liveness.snapshot(),
+            self.view.image(),
+        );
         let (mut last, mut majority, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
         let mut judge = |record: &PartitionRecord, name: &dyn Fn() -> String| {
             // A replica that is closed here is already unavailable.
@@ -168,12 +183,17 @@ impl Health {
             if record.group != GroupId::COORDINATOR && self.view.in_sync(record.group).is_none() {
                 return unknown.push(name());
             }
-            let leader = self.view.leader(record.group).and_then(|known| known.leader);
+            let leader = self
+                .view
+                .leader(record.group)
+                .and_then(|known| known.leader);
             let leader = leader.filter(|leader| outlook.is_up(*leader));
             let in_sync = outlook.replicas(&self.view, record, leader).in_sync;
-            let can_vote = |node: &NodeId| votes.get(node).is_some_and(|votes| votes.has(record.group));
+            let can_vote =
+                |node: &NodeId| votes.get(node).is_some_and(|votes| votes.has(record.group));
             let serves_on = |node: &NodeId| in_sync.contains(node) && can_vote(node);
-            let needs_own = |voters: Vec<NodeId>| voters.contains(&own) && !is_majority(&voters, serves_on);
+            let needs_own =
+                |voters: Vec<NodeId>| voters.contains(&own) && !is_majority(&voters, serves_on);
             if !in_sync.iter().any(serves_on) {
                 last.push(name());
             } else if in_sync.contains(&own) && record.quorums().any(needs_own) {
@@ -187,7 +207,11 @@ impl Health {
             quorums.extend([replica.membership.voters, replica.voters_before]);
         }
         for replicas in quorums.into_iter().filter(|voters| !voters.is_empty()) {
-            let record = PartitionRecord { group: GroupId::COORDINATOR, replicas, changes: None };
+            let record = PartitionRecord {
+                group: GroupId::COORDINATOR,
+                replicas,
+                changes: None,
+            };
             judge(&record, &|| "the metadata log".into());
         }
         for topic in image.topics.iter() {
@@ -225,10 +249,15 @@ impl Health {
     /// Raft votes were lost, and the metadata group has no in-sync list.
     async fn votes_elsewhere(&self) -> BTreeMap<NodeId, Votes> {
         let goes_on = |node: &NodeId| self.view.condition(*node).stuck.is_empty();
-        let told = self.replicas.terms_on(self.view.alive().into_iter().filter(goes_on)).await;
+        let told = self
+            .replicas
+            .terms_on(self.view.alive().into_iter().filter(goes_on))
+            .await;
         let votes = told.into_iter().filter_map(|(node, told)| match told {
             Ok(told) => Some((node, Votes::In(told.voting()))),
-            Err(status) => (status.code() == Code::Unimplemented).then_some((node, Votes::NeverLost)),
+            Err(status) => {
+                (status.code() == Code::Unimplemented).then_some((node, Votes::NeverLost))
+            }
         });
         votes.collect()
     }
@@ -253,8 +282,13 @@ impl Health {
             let image = self.view.image();
             for (group, (topic, at, name)) in behind {
                 // The topic may have been deleted, or the replica moved away.
-                let record = image.topics.get(topic).and_then(|topic| topic.partitions.get::<usize>(at));
-                let Some(record) = record.filter(|record| record.replicas.contains(&own)) else { continue };
+                let record = image
+                    .topics
+                    .get(topic)
+                    .and_then(|topic| topic.partitions.get::<usize>(at));
+                let Some(record) = record.filter(|record| record.replicas.contains(&own)) else {
+                    continue;
+                };
                 match self.progress(record).await {
                     Progress::CaughtUp => continue,
                     Progress::Behind => drop(names.insert(group, name.clone())),
@@ -278,7 +312,9 @@ impl Health {
         if self.view.failure(group).is_some() {
             return Progress::CaughtUp;
         }
-        let ReplicaReport::Open(replica) = self.replicas.report(group).await else { return Progress::Behind };
+        let ReplicaReport::Open(replica) = self.replicas.report(group).await else {
+            return Progress::Behind;
+        };
         let outlook = self.liveness.snapshot();
         let leader = self.view.leader(group).and_then(|known| known.leader);
         let is_open = |node: &NodeId| outlook.is_up(*node) && !self.view.is_closed_on(*node, group);
@@ -286,14 +322,19 @@ impl Health {
             Some(leader) if leader == own => Progress::CaughtUp,
             Some(_)
                 if !replica.is_joining
-                    && self.view.in_sync(group).is_some_and(|in_sync| in_sync.contains(&own)) =>
+                    && self
+                        .view
+                        .in_sync(group)
+                        .is_some_and(|in_sync| in_sync.contains(&own)) =>
             {
                 Progress::CaughtUp
             }
             // An adding replica is not in sync until the move finishes, which may depend on other brokers.
             Some(_) if record.adding().any(|node| node == own) => Progress::CaughtUp,
             Some(_) => Progress::Behind,
-            None if record.quorums().all(|voters| is_majority(&voters, is_open)) => Progress::Behind,
+            None if record.quorums().all(|voters| is_majority(&voters, is_open)) => {
+                Progress::Behind
+            }
             None => Progress::Leaderless,
         }
     }
@@ -329,7 +370,12 @@ fn is_majority(voters: &[NodeId], counts: impl Fn(&NodeId) -> bool) -> bool {
 }
 
 fn named(places: &[impl AsRef<str>]) -> String {
-    let first = places.iter().take(PARTITIONS_NAMED_MAX).map(AsRef::as_ref).collect::<Vec<_>>().join(", ");
+    let first = places
+        .iter()
+        .take(PARTITIONS_NAMED_MAX)
+        .map(AsRef::as_ref)
+        .collect::<Vec<_>>()
+        .join(", ");
     match places.len().saturating_sub(PARTITIONS_NAMED_MAX) {
         0 => first,
         more => format!("{first} and {more} more"),

@@ -16,7 +16,9 @@ pub struct DiskUsage {
 
 /// Returns the space on the file system that holds `directory`.
 pub fn disk(directory: &Path) -> DiskUsage {
-    let Ok(facts) = rustix::fs::statvfs(directory) else { return DiskUsage::default() };
+    let Ok(facts) = rustix::fs::statvfs(directory) else {
+        return DiskUsage::default();
+    };
     DiskUsage {
         size_bytes: facts.f_blocks.saturating_mul(facts.f_frsize),
         free_bytes: facts.f_bavail.saturating_mul(facts.f_frsize),
@@ -27,7 +29,9 @@ pub fn disk(directory: &Path) -> DiskUsage {
 
 /// Returns the number of open file descriptors and their limit, or zeros if they are unavailable.
 pub fn descriptors() -> (u64, u64) {
-    let max = rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(0);
+    let max = rustix::process::getrlimit(rustix::process::Resource::Nofile)
+        .current
+        .unwrap_or(0);
     // Since Linux 6.2, the directory's size is the count. Listing it takes longer than all other metrics together.
     let told = std::fs::metadata("/proc/self/fd").map_or(0, |folder| folder.len());
     if told > 0 {
@@ -58,21 +62,34 @@ pub(crate) struct ProcessUsage {
 
 /// Returns the CPU time of all threads of this process, with nanosecond resolution.
 pub fn cpu_time() -> std::time::Duration {
-    rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime).try_into().unwrap_or_default()
+    rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime)
+        .try_into()
+        .unwrap_or_default()
 }
 
 pub(crate) fn process() -> ProcessUsage {
     let text = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    read_stat(&text, rustix::param::clock_ticks_per_second(), rustix::param::page_size() as u64)
+    read_stat(
+        &text,
+        rustix::param::clock_ticks_per_second(),
+        rustix::param::page_size() as u64,
+    )
 }
 
 /// Parses `/proc/PID/stat` (proc_pid_stat(5)).
 #[allow(clippy::cast_precision_loss, reason = "for people")]
 fn read_stat(text: &str, ticks_per_second: u64, page_bytes: u64) -> ProcessUsage {
     // Field 2 is the program's name and can contain anything. Field 3 follows the last closing parenthesis.
-    let fields: Vec<&str> =
-        text.rsplit_once(')').map(|(_, rest)| rest.split_whitespace().collect()).unwrap_or_default();
-    let field = |number: usize| fields.get(number - 3).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
+    let fields: Vec<&str> = text
+        .rsplit_once(')')
+        .map(|(_, rest)| rest.split_whitespace().collect())
+        .unwrap_or_default();
+    let field = |number: usize| {
+        fields
+            .get(number - 3)
+            .and_then(|text| text.parse::<u64>().ok())
+            .unwrap_or(0)
+    };
     ProcessUsage {
         cpu_seconds: (field(14) + field(15)) as f64 / ticks_per_second.max(1) as f64,
         threads: field(20),
@@ -83,9 +100,15 @@ fn read_stat(text: &str, ticks_per_second: u64, page_bytes: u64) -> ProcessUsage
 
 /// Returns the memory limit of this process's cgroup in bytes, or 0 if there is none.
 pub(crate) fn memory_limit() -> u64 {
-    let limit = |path| std::fs::read_to_string(path).ok()?.trim().parse::<u64>().ok();
-    let found =
-        limit("/sys/fs/cgroup/memory.max").or_else(|| limit("/sys/fs/cgroup/memory/memory.limit_in_bytes"));
+    let limit = |path| {
+        std::fs::read_to_string(path)
+            .ok()?
+            .trim()
+            .parse::<u64>()
+            .ok()
+    };
+    let found = limit("/sys/fs/cgroup/memory.max")
+        .or_else(|| limit("/sys/fs/cgroup/memory/memory.limit_in_bytes"));
     // cgroup v1 reports a huge number when there is no limit.
     found.filter(|bytes| *bytes < 1 << 60).unwrap_or(0)
 }
@@ -93,7 +116,8 @@ pub(crate) fn memory_limit() -> u64 {
 /// Returns the machine's memory in bytes, or the cgroup's limit if that is lower.
 pub(crate) fn usable_memory() -> u64 {
     let facts = rustix::system::sysinfo();
-    let total = u64::try_from(u128::from(facts.totalram) * u128::from(facts.mem_unit)).unwrap_or(u64::MAX);
+    let total =
+        u64::try_from(u128::from(facts.totalram) * u128::from(facts.mem_unit)).unwrap_or(u64::MAX);
     match memory_limit() {
         0 => total,
         limit => limit.min(total),
@@ -103,7 +127,9 @@ pub(crate) fn usable_memory() -> u64 {
 /// Returns the bytes read from disk since the start, excluding page cache hits, or 0 if unavailable (proc_pid_io(5)).
 pub(crate) fn bytes_read_from_disk() -> u64 {
     let text = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
-    text.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok()).unwrap_or(0)
+    text.lines()
+        .find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok())
+        .unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -114,14 +140,23 @@ mod tests {
     #[test]
     fn a_failure_to_list_descriptors_counts_as_all_in_use() {
         assert_eq!(open_descriptors(Ok(7), 100), 7);
-        assert_eq!(open_descriptors(Err(io::Error::from_raw_os_error(24)), 100), 100);
-        assert_eq!(open_descriptors(Err(io::ErrorKind::NotFound.into()), 100), 0, "the system has no /proc");
+        assert_eq!(
+            open_descriptors(Err(io::Error::from_raw_os_error(24)), 100),
+            100
+        );
+        assert_eq!(
+            open_descriptors(Err(io::ErrorKind::NotFound.into()), 100),
+            0,
+            "the system has no /proc"
+        );
     }
 
     #[test]
     fn descriptors_are_counted() {
         let before = descriptors().0;
-        let more: Vec<_> = (0..50).map(|_| File::open("/proc/self/stat").unwrap()).collect();
+        let more: Vec<_> = (0..50)
+            .map(|_| File::open("/proc/self/stat").unwrap())
+            .collect();
         assert!(
             descriptors().0 >= before.saturating_sub(20) + more.len() as u64,
             "the margin allows for other tests that close files"

@@ -109,7 +109,11 @@ pub(crate) async fn decoded<T: DeserializeOwned>(
     timeout: Duration,
     asked: impl Future<Output = Result<(String, Vec<Bytes>), String>>,
 ) -> Result<(T, Vec<Bytes>), String> {
-    let (answer, batches) =
-        tokio::time::timeout(timeout, Box::pin(asked)).await.map_err(|_| "the request timed out")??;
-    Ok((serde_json::from_str(&answer).map_err(|_| OTHER_VERSION)?, batches))
+    let (answer, batches) = tokio::time::timeout(timeout, Box::pin(asked))
+        .await
+        .map_err(|_| "the request timed out")??;
+    Ok((
+        serde_json::from_str(&answer).map_err(|_| OTHER_VERSION)?,
+        batches,
+    ))
 }

@@ -118,7 +118,10 @@ impl Inspection {
         if node != self.identity.node() {
             return self.forwarder.inquire(node, &inquiry).await;
         }
-        decoded(inquiry.timeout(), async { Ok(self.answer_inquiry(inquiry).await) }).await
+        decoded(inquiry.timeout(), async {
+            Ok(self.answer_inquiry(inquiry).await)
+        })
+        .await
     }
 
     /// Sends a query to several brokers concurrently.
@@ -130,9 +133,15 @@ impl Inspection {
         let (mut asked, mut answers) = (JoinSet::new(), BTreeMap::new());
         for node in nodes {
             let (inspection, inquiry) = (Arc::clone(self), inquiry.clone());
-            asked.spawn(
-                async move { (node, inspection.inquire(node, inquiry).await.map(|(answer, _)| answer)) },
-            );
+            asked.spawn(async move {
+                (
+                    node,
+                    inspection
+                        .inquire(node, inquiry)
+                        .await
+                        .map(|(answer, _)| answer),
+                )
+            });
         }
         while let Some(answer) = asked.join_next().await {
             answers.extend(answer);
@@ -146,32 +155,62 @@ impl Inspection {
             Inquiry::Broker => (json_text(&self.own_report()), Vec::new()),
             Inquiry::History => (json_text(&self.history.lock().samples), Vec::new()),
             Inquiry::Usage => (json_text(&self.own_usage().await), Vec::new()),
-            Inquiry::Offsets { places, only_committed } => {
-                let end = if only_committed { OffsetQuery::LastStable } else { OffsetQuery::Latest };
+            Inquiry::Offsets {
+                places,
+                only_committed,
+            } => {
+                let end = if only_committed {
+                    OffsetQuery::LastStable
+                } else {
+                    OffsetQuery::Latest
+                };
                 (json_text(&self.own_offsets(&places, end).await), Vec::new())
             }
-            Inquiry::Append { topic, group, batch } => {
-                (json_text(&Box::pin(self.append_here(&topic, GroupId(group), &batch)).await), Vec::new())
-            }
+            Inquiry::Append {
+                topic,
+                group,
+                batch,
+            } => (
+                json_text(&Box::pin(self.append_here(&topic, GroupId(group), &batch)).await),
+                Vec::new(),
+            ),
             Inquiry::DeleteRecords { topic, ends } => {
                 (json_text(&self.delete_here(&topic, ends).await), Vec::new())
             }
             Inquiry::EtcdUrl => (json_text(&self.etcd_url), Vec::new()),
             Inquiry::RedisListener => (json_text(&self.redis_listener), Vec::new()),
             Inquiry::Replicas(groups) => (json_text(&self.own_replicas(groups).await), Vec::new()),
-            Inquiry::Excerpts { places, records_max, only_committed } => {
-                let isolation =
-                    if only_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted };
+            Inquiry::Excerpts {
+                places,
+                records_max,
+                only_committed,
+            } => {
+                let isolation = if only_committed {
+                    Isolation::ReadCommitted
+                } else {
+                    Isolation::ReadUncommitted
+                };
                 let (excerpts, batches) = self.own_excerpts(&places, records_max, isolation).await;
                 (json_text(&excerpts), batches)
             }
-            Inquiry::Scrub { group, assignment } => {
-                (json_text(&self.copy_checks.scrub_state(GroupId(group), assignment).await), Vec::new())
-            }
-            Inquiry::Copy(group) => {
-                (json_text(&self.recovery.own_copy_state(GroupId(group)).await), Vec::new())
-            }
-            Inquiry::Recovery { topic, partition, survivor } => {
+            Inquiry::Scrub { group, assignment } => (
+                json_text(
+                    &self
+                        .copy_checks
+                        .scrub_state(GroupId(group), assignment)
+                        .await,
+                ),
+                Vec::new(),
+            ),
+            Inquiry::Copy(group) => (
+                json_text(&self.recovery.own_copy_state(GroupId(group)).await),
+                Vec::new(),
+            ),
+            Inquiry::Recovery {
+                topic,
+                partition,
+                survivor,
+            } => {
                 let objection = self
                     .recovery
                     .objection_to_recovery(&topic, PartitionIndex(partition), NodeId(survivor))
@@ -183,25 +222,32 @@ impl Inspection {
 
     async fn own_replicas(&self, groups: Vec<u64>) -> Vec<Option<ReplicaLogState>> {
         let groups: Vec<GroupId> = groups.into_iter().take(ROWS_MAX).map(GroupId).collect();
-        let replies =
-            self.shards.ask_each(&groups, |request, group| Event::Describe { request, group }).await;
-        let told =
-            groups.iter().zip(replies).map(|(group, reply)| match (self.view.failure(*group), reply) {
+        let replies = self
+            .shards
+            .ask_each(&groups, |request, group| Event::Describe { request, group })
+            .await;
+        let told = groups.iter().zip(replies).map(|(group, reply)| {
+            match (self.view.failure(*group), reply) {
                 (Some(closed), _) => Some(ReplicaLogState::Closed { closed }),
-                (None, Ok(OutReply::Described { description: it, log_bytes })) => {
-                    Some(ReplicaLogState::Open {
-                        term: it.term.0,
-                        last: it.last.index.0,
-                        commit: it.commit.0,
-                        durable: it.durable.0,
-                        start: it.start_offset.0,
-                        end: it.high_watermark.0,
-                        stable: Some(it.last_stable_offset().0),
-                        bytes: log_bytes,
-                    })
-                }
+                (
+                    None,
+                    Ok(OutReply::Described {
+                        description: it,
+                        log_bytes,
+                    }),
+                ) => Some(ReplicaLogState::Open {
+                    term: it.term.0,
+                    last: it.last.index.0,
+                    commit: it.commit.0,
+                    durable: it.durable.0,
+                    start: it.start_offset.0,
+                    end: it.high_watermark.0,
+                    stable: Some(it.last_stable_offset().0),
+                    bytes: log_bytes,
+                }),
                 (None, _) => None,
-            });
+            }
+        });
         told.collect()
     }
 }

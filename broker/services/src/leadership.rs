@@ -68,14 +68,26 @@ impl LeaderTransfers {
                 json!({ "to": to.map(|node| node.0) }),
             )
         };
-        audit::recorded(change, Box::pin(self.request_transfer(group, to)), changes::outcome).await
+        audit::recorded(
+            change,
+            Box::pin(self.request_transfer(group, to)),
+            changes::outcome,
+        )
+        .await
     }
 
-    async fn request_transfer(&self, group: GroupId, to: Option<NodeId>) -> Result<NodeId, TransferFailure> {
+    async fn request_transfer(
+        &self,
+        group: GroupId,
+        to: Option<NodeId>,
+    ) -> Result<NodeId, TransferFailure> {
         if let Some(to) = to {
             self.check_replica(group, to)?;
         }
-        let route = self.forwarder.leader(group, limits::FORWARD_LEADER_WAIT).await;
+        let route = self
+            .forwarder
+            .leader(group, limits::FORWARD_LEADER_WAIT)
+            .await;
         let route = route.map_err(|_| TransferFailure::NotLeader(None))?;
         let leader = match &route {
             LeaderRoute::Here => self.identity.node(),
@@ -88,7 +100,11 @@ impl LeaderTransfers {
             LeaderRoute::Here => Some(self.transfer_local(group, to).await),
             LeaderRoute::There(node, other) => {
                 let asked = other.transfer_leadership(group, to);
-                let answer = self.forwarder.unless_down(node, asked).await.and_then(Result::ok);
+                let answer = self
+                    .forwarder
+                    .unless_down(node, asked)
+                    .await
+                    .and_then(Result::ok);
                 if answer.is_none() {
                     self.forwarder.forget(node);
                 }
@@ -98,7 +114,9 @@ impl LeaderTransfers {
         match done {
             Some(TransferOutcome::Begun) => Ok(leader),
             Some(TransferOutcome::NoCandidate) => Err(TransferFailure::NoCandidate),
-            Some(TransferOutcome::NotLeader) | None => Err(TransferFailure::NotLeader(Some(leader))),
+            Some(TransferOutcome::NotLeader) | None => {
+                Err(TransferFailure::NotLeader(Some(leader)))
+            }
             Some(TransferOutcome::Busy) => Err(TransferFailure::Busy),
         }
     }
@@ -132,9 +150,16 @@ impl LeaderTransfers {
             return Err(TransferFailure::NoReplica(partition.replicas.clone()));
         }
         if node == self.identity.node() {
-            return self.view.failure(group).map_or(Ok(()), |why| Err(TransferFailure::Closed(Some(why))));
+            return self
+                .view
+                .failure(group)
+                .map_or(Ok(()), |why| Err(TransferFailure::Closed(Some(why))));
         }
-        if self.view.is_closed_on(node, group) { Err(TransferFailure::Closed(None)) } else { Ok(()) }
+        if self.view.is_closed_on(node, group) {
+            Err(TransferFailure::Closed(None))
+        } else {
+            Ok(())
+        }
     }
 
     /// Starts a transfer of a leadership that this broker holds.
@@ -143,7 +168,15 @@ impl LeaderTransfers {
         if leader != Some(self.identity.node()) {
             return TransferOutcome::NotLeader;
         }
-        match self.shards.ask(|request| Event::Transfer { request, group: Some(group), to }).await {
+        match self
+            .shards
+            .ask(|request| Event::Transfer {
+                request,
+                group: Some(group),
+                to,
+            })
+            .await
+        {
             Ok(OutReply::Shard(Reply::Transferring(0))) => TransferOutcome::NoCandidate,
             Ok(OutReply::Shard(Reply::Transferring(_))) => {
                 self.view.counts.transfers.add(1);

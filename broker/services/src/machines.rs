@@ -49,7 +49,8 @@ pub(crate) struct MachineKind<M> {
 pub(crate) type MachineFactory<M> = Box<dyn Fn(&MetadataImage, PartitionIndex) -> M + Send + Sync>;
 
 /// A function that starts one attempt of a call. It sends the ticket, and whether the call succeeded, to the channel.
-pub(crate) type Caller = Arc<dyn Fn(Call, Ticket, mpsc::UnboundedSender<(Ticket, bool)>) + Send + Sync>;
+pub(crate) type Caller =
+    Arc<dyn Fn(Call, Ticket, mpsc::UnboundedSender<(Ticket, bool)>) + Send + Sync>;
 
 /// The running state machines of one type on this broker.
 pub(crate) struct Machines<M: Machine> {
@@ -111,7 +112,11 @@ where
     M::Cursor: Send,
 {
     /// Creates the set with no running state machines. [`Machines::follow_metadata`] starts them.
-    pub(crate) fn new(links: EngineHandles, kind: MachineKind<M>, threads: &Arc<MachineThreads>) -> Self {
+    pub(crate) fn new(
+        links: EngineHandles,
+        kind: MachineKind<M>,
+        threads: &Arc<MachineThreads>,
+    ) -> Self {
         Self {
             links,
             kind,
@@ -136,7 +141,11 @@ where
         let (view, mut topics) = (&self.links.view, self.bound.lock());
         let image = view.image();
         for id in image.topics.changed_since(&topics.examined) {
-            match image.topics.get(id).filter(|topic| (self.kind.is_bound_to)(topic)) {
+            match image
+                .topics
+                .get(id)
+                .filter(|topic| (self.kind.is_bound_to)(topic))
+            {
                 Some(topic) => topics.bound.insert(id, Arc::clone(topic)),
                 None => topics.bound.remove(&id),
             };
@@ -146,35 +155,63 @@ where
         for topic in topics.bound.values() {
             for partition in &topic.partitions {
                 // A replica that is being turned into a witness can still be the leader.
-                let leads = view.leader(partition.group).is_some_and(|known| known.role == Role::Leader);
+                let leads = view
+                    .leader(partition.group)
+                    .is_some_and(|known| known.role == Role::Leader);
                 if leads || stores_records(partition, self.links.own) {
                     wanted.insert(partition.group, topic);
                 }
             }
         }
         let mut running = self.running.write();
-        running.retain(|group, machine| wanted.contains_key(group) && !machine.requests.is_closed());
+        running
+            .retain(|group, machine| wanted.contains_key(group) && !machine.requests.is_closed());
         for (group, topic) in wanted {
             if !running.contains_key(&group) {
-                running.extend(self.start(group, topic, &image).map(|machine| (group, machine)));
+                running.extend(
+                    self.start(group, topic, &image)
+                        .map(|machine| (group, machine)),
+                );
             }
         }
     }
 
-    fn start(&self, group: GroupId, topic: &TopicImage, image: &MetadataImage) -> Option<RunningMachine<M>> {
+    fn start(
+        &self,
+        group: GroupId,
+        topic: &TopicImage,
+        image: &MetadataImage,
+    ) -> Option<RunningMachine<M>> {
         let (requests, inbox) = mpsc::channel(limits::MACHINE_REQUESTS_MAX);
-        let (partition, _) =
-            (0..).map(PartitionIndex).zip(&topic.partitions).find(|(_, it)| it.group == group)?;
+        let (partition, _) = (0..)
+            .map(PartitionIndex)
+            .zip(&topic.partitions)
+            .find(|(_, it)| it.group == group)?;
         let machine = (self.kind.make)(image, partition);
-        let driver = MachineDriver::new((topic.id, group), self.links.clone(), &self.kind, machine, inbox);
+        let driver = MachineDriver::new(
+            (topic.id, group),
+            self.links.clone(),
+            &self.kind,
+            machine,
+            inbox,
+        );
         let status = Arc::clone(&driver.status);
         let task = self.threads.spawn(group, driver.run())?;
-        Some(RunningMachine { topic: topic.name.clone(), requests, status, task })
+        Some(RunningMachine {
+            topic: topic.name.clone(),
+            requests,
+            status,
+            task,
+        })
     }
 
     /// Returns the topic name and Raft group of each running machine.
     pub(crate) fn running(&self) -> Vec<(String, GroupId)> {
-        self.running.read().iter().map(|(group, machine)| (machine.topic.clone(), *group)).collect()
+        self.running
+            .read()
+            .iter()
+            .map(|(group, machine)| (machine.topic.clone(), *group))
+            .collect()
     }
 
     /// Returns the status of each running machine, with the name of its topic.
@@ -200,7 +237,11 @@ where
         let (answer, answered) = oneshot::channel();
         let running = self.running.read();
         let machine = running.get(&group).ok_or(NotSubmitted::NoMachine)?;
-        match machine.requests.try_send(QueuedRequest { request, freshness, answer }) {
+        match machine.requests.try_send(QueuedRequest {
+            request,
+            freshness,
+            answer,
+        }) {
             Ok(()) => Ok(answered),
             Err(mpsc::error::TrySendError::Full(_)) => Err(NotSubmitted::Busy),
             Err(mpsc::error::TrySendError::Closed(_)) => Err(NotSubmitted::NoMachine),
@@ -214,7 +255,9 @@ where
         request: M::Request,
         freshness: Freshness,
     ) -> Result<M::Answer, Unanswered> {
-        let answered = self.submit(group, request, freshness).or(Err(Unanswered::NotDelivered))?;
+        let answered = self
+            .submit(group, request, freshness)
+            .or(Err(Unanswered::NotDelivered))?;
         answered.await.or(Err(Unanswered::OutcomeUnknown))
     }
 }

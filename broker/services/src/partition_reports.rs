@@ -22,7 +22,12 @@ pub(crate) async fn deliver_all(cluster: Arc<Cluster>) {
 }
 
 async fn deliver(cluster: Arc<Cluster>, report: ControllerCommand) {
-    if let ControllerCommand::ReportReplica(RebuildStep { id, index, fate: ReplicaFate::Gone, .. }) = report
+    if let ControllerCommand::ReportReplica(RebuildStep {
+        id,
+        index,
+        fate: ReplicaFate::Gone,
+        ..
+    }) = report
         && let Some(topic) = cluster.view.image().topics.get(id)
     {
         tracing::info!(
@@ -33,7 +38,10 @@ async fn deliver(cluster: Arc<Cluster>, report: ControllerCommand) {
     }
     let (partition, change) = describe(&cluster, &report);
     loop {
-        match cluster.attempt(report.clone(), limits::FORWARD_LEADER_WAIT).await {
+        match cluster
+            .attempt(report.clone(), limits::FORWARD_LEADER_WAIT)
+            .await
+        {
             Ok(_) => return,
             Err(refused) if refused.is_retriable() => {
                 tracing::debug!(
@@ -62,7 +70,9 @@ async fn deliver(cluster: Arc<Cluster>, report: ControllerCommand) {
 /// Returns the partition that a command concerns, if it is known, and the requested change in words.
 fn describe(cluster: &Cluster, report: &ControllerCommand) -> (Option<String>, &'static str) {
     let (id, index, change) = match report {
-        ControllerCommand::ReportReplica(RebuildStep { id, index, fate, .. }) => {
+        ControllerCommand::ReportReplica(RebuildStep {
+            id, index, fate, ..
+        }) => {
             let change = match fate {
                 ReplicaFate::Damaged => "replace a corrupt replica",
                 ReplicaFate::Outdated => "replace a replica whose log is too old to catch up",
@@ -70,10 +80,20 @@ fn describe(cluster: &Cluster, report: &ControllerCommand) -> (Option<String>, &
             };
             (*id, *index, change)
         }
-        ControllerCommand::SettlePartition { id, index, .. } => (*id, *index, "finish a change of replicas"),
+        ControllerCommand::SettlePartition { id, index, .. } => {
+            (*id, *index, "finish a change of replicas")
+        }
         _ => return (None, "update a partition"),
     };
-    (cluster.view.image().topics.get(id).map(|topic| format!("{}/{index}", topic.name)), change)
+    (
+        cluster
+            .view
+            .image()
+            .topics
+            .get(id)
+            .map(|topic| format!("{}/{index}", topic.name)),
+        change,
+    )
 }
 
 const AT_ONCE: usize = 16;

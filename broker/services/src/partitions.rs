@@ -61,7 +61,9 @@ impl<'a> Writable<'a> {
     pub fn of(topic: &'a TopicImage) -> Result<Self, String> {
         let name = &topic.name;
         if is_internal(name) {
-            Err(format!("`{name}` is an internal topic: only brokers can write to it"))
+            Err(format!(
+                "`{name}` is an internal topic: only brokers can write to it"
+            ))
         } else if is_table(&topic.configs) {
             Err(format!(
                 "`{name}` is a table of keys and values, so its records are read-only: change it with \
@@ -180,22 +182,49 @@ impl Partitions {
         topic: &'a TopicImage,
         index: impl TryInto<usize>,
     ) -> Result<&'a PartitionRecord, NotHosted<'a>> {
-        let found =
-            index.try_into().ok().and_then(|at| topic.partitions.get(at)).ok_or(NotHosted::Unknown)?;
-        if found.replicas.contains(&self.node) { Ok(found) } else { Err(NotHosted::Elsewhere(found)) }
+        let found = index
+            .try_into()
+            .ok()
+            .and_then(|at| topic.partitions.get(at))
+            .ok_or(NotHosted::Unknown)?;
+        if found.replicas.contains(&self.node) {
+            Ok(found)
+        } else {
+            Err(NotHosted::Elsewhere(found))
+        }
     }
 
     /// Submits a batch to its partition. The reply goes to `sink`, and [`produced`] interprets it.
     ///
     /// # Errors
     /// Returns [`Busy`] if the process is stopping.
-    pub async fn append(&self, topic: Writable<'_>, append: Append, sink: ReplySink) -> Result<(), Busy> {
-        let Append { group, bytes, info, precondition, durability, deadline, arrival } = append;
+    pub async fn append(
+        &self,
+        topic: Writable<'_>,
+        append: Append,
+        sink: ReplySink,
+    ) -> Result<(), Busy> {
+        let Append {
+            group,
+            bytes,
+            info,
+            precondition,
+            durability,
+            deadline,
+            arrival,
+        } = append;
         let (bytes, batch) = stamp(&topic.0.configs, &self.clock, bytes, info);
         let payload = Payload::Batch(bytes);
         let event = |request| {
-            let produce =
-                ProduceRequest { request, group, in_term: None, batch, precondition, durability, deadline };
+            let produce = ProduceRequest {
+                request,
+                group,
+                in_term: None,
+                batch,
+                precondition,
+                durability,
+                deadline,
+            };
             Event::Produce { produce, payload }
         };
         let partition = self.traffic.received(
@@ -205,11 +234,17 @@ impl Partitions {
             self.clock,
         );
         // Only the first batch of a request is traced.
-        let trace =
-            arrival.trace.filter(|it| it.advance(trace::API_STAGE, tracer::QUEUE, self.clock.monotonic()));
-        let timer =
-            BatchTimer { partition, arrived: arrival.at, trace_id: trace.as_ref().map(|trace| trace.id) };
-        self.shards.request_traced(ReplySink::Timed(Box::new((sink, timer))), trace, event).await
+        let trace = arrival
+            .trace
+            .filter(|it| it.advance(trace::API_STAGE, tracer::QUEUE, self.clock.monotonic()));
+        let timer = BatchTimer {
+            partition,
+            arrived: arrival.at,
+            trace_id: trace.as_ref().map(|trace| trace.id),
+        };
+        self.shards
+            .request_traced(ReplySink::Timed(Box::new((sink, timer))), trace, event)
+            .await
     }
 
     /// Submits a fetch. The reply goes to `sink`, and [`fetched`] interprets it.
@@ -217,7 +252,8 @@ impl Partitions {
     /// # Errors
     /// Returns [`Busy`] if the shard's inbox is full or the process is stopping.
     pub(crate) fn begin_fetch(&self, fetch: Fetch, sink: ReplySink) -> Result<RequestId, Busy> {
-        self.shards.request(sink, |request| fetch_event(request, fetch))
+        self.shards
+            .request(sink, |request| fetch_event(request, fetch))
     }
 
     /// Makes a fetch that is waiting for records respond now with the records that are available.
@@ -230,7 +266,10 @@ impl Partitions {
     /// because a single request for thousands of partitions can fill that queue.
     pub(crate) async fn end_wait_with_backpressure(&self, group: GroupId, request: RequestId) {
         // This fails only when the process is stopping.
-        let _ = self.shards.submit_when_room(Event::CompleteFetch { group, request }).await;
+        let _ = self
+            .shards
+            .submit_when_room(Event::CompleteFetch { group, request })
+            .await;
     }
 
     /// Fetches records for a consumer. Waits for a new leader to learn its commit index. Markers and, for
@@ -239,7 +278,9 @@ impl Partitions {
     /// # Errors
     /// Returns the partition's error.
     pub async fn fetch(&self, fetch: Fetch) -> Result<FetchedBatches, FetchError> {
-        self.peek(fetch).await.inspect(|found| self.traffic.sent(fetch.group, &found.batches))
+        self.peek(fetch)
+            .await
+            .inspect(|found| self.traffic.sent(fetch.group, &found.batches))
     }
 
     /// Fetches records without counting them as consumer traffic.
@@ -263,7 +304,9 @@ impl Partitions {
         query: OffsetQuery,
     ) -> Result<FoundOffset, FetchError> {
         self.retry_for_new_leader(|| async {
-            self.offset(group, query).await.unwrap_or(Err(FetchError::Busy))
+            self.offset(group, query)
+                .await
+                .unwrap_or(Err(FetchError::Busy))
         })
         .await
     }
@@ -296,8 +339,19 @@ impl Partitions {
     }
 
     /// Looks up an offset in this broker's replica, even if it is a follower.
-    pub async fn peek_offset(&self, group: GroupId, query: OffsetQuery) -> Result<FoundOffset, FetchError> {
-        let reply = self.shards.ask(|request| Event::PeekOffset { request, group, query }).await;
+    pub async fn peek_offset(
+        &self,
+        group: GroupId,
+        query: OffsetQuery,
+    ) -> Result<FoundOffset, FetchError> {
+        let reply = self
+            .shards
+            .ask(|request| Event::PeekOffset {
+                request,
+                group,
+                query,
+            })
+            .await;
         found_offset(reply.map_err(|Busy| FetchError::Busy)?)
     }
 
@@ -308,15 +362,36 @@ impl Partitions {
         groups: &[GroupId],
         query: OffsetQuery,
     ) -> Vec<Result<FoundOffset, FetchError>> {
-        let replies =
-            self.shards.ask_each(groups, |request, group| Event::PeekOffset { request, group, query }).await;
-        replies.into_iter().map(|reply| found_offset(reply.map_err(|Busy| FetchError::Busy)?)).collect()
+        let replies = self
+            .shards
+            .ask_each(groups, |request, group| Event::PeekOffset {
+                request,
+                group,
+                query,
+            })
+            .await;
+        replies
+            .into_iter()
+            .map(|reply| found_offset(reply.map_err(|Busy| FetchError::Busy)?))
+            .collect()
     }
 
     /// Waits until this broker's replica has every entry that is committed now (a read barrier). Returns how that was
     /// established: by a leader lease, or by a majority's confirmation. It also works for the metadata group.
-    pub async fn barrier(&self, group: GroupId, assurance: Assurance) -> Result<Assurance, FetchError> {
-        match self.shards.ask(|request| Event::Barrier { request, group, assurance }).await {
+    pub async fn barrier(
+        &self,
+        group: GroupId,
+        assurance: Assurance,
+    ) -> Result<Assurance, FetchError> {
+        match self
+            .shards
+            .ask(|request| Event::Barrier {
+                request,
+                group,
+                assurance,
+            })
+            .await
+        {
             Ok(OutReply::Shard(Reply::Assured(assured))) => assured.map(|(assurance, _)| assurance),
             Ok(other) => Err(fetch_error(other)),
             Err(Busy) => Err(FetchError::Busy),
@@ -327,9 +402,16 @@ impl Partitions {
     ///
     /// # Errors
     /// Fails like [`Partitions::offset`].
-    pub async fn end_of_term(&self, group: GroupId, term: Term) -> Result<Result<TermEnd, FetchError>, Busy> {
+    pub async fn end_of_term(
+        &self,
+        group: GroupId,
+        term: Term,
+    ) -> Result<Result<TermEnd, FetchError>, Busy> {
         Ok(match self.ask(group, OffsetQuery::EndOfTerm(term)).await? {
-            OutReply::EndOfTerm { found: Some((term, end)), .. } => Ok(TermEnd::At(term, end)),
+            OutReply::EndOfTerm {
+                found: Some((term, end)),
+                ..
+            } => Ok(TermEnd::At(term, end)),
             OutReply::EndOfTerm { found: None, start } => Ok(TermEnd::Before(start)),
             other => Err(fetch_error(other)),
         })
@@ -347,10 +429,22 @@ impl Partitions {
         up_to: DeleteUpTo,
         deadline: Monotonic,
     ) -> Result<Result<Offset, DeleteError>, Busy> {
-        let event = |request| Event::DeleteRecords { request, group, up_to, deadline };
+        let event = |request| Event::DeleteRecords {
+            request,
+            group,
+            up_to,
+            deadline,
+        };
         let change = || {
-            let partition = topic.partitions.iter().position(|partition| partition.group == group);
-            let below = if let DeleteUpTo::Offset(offset) = up_to { Some(offset.0) } else { None };
+            let partition = topic
+                .partitions
+                .iter()
+                .position(|partition| partition.group == group);
+            let below = if let DeleteUpTo::Offset(offset) = up_to {
+                Some(offset.0)
+            } else {
+                None
+            };
             changes::one(
                 "delete-records",
                 format!("topic:{}", topic.name),
@@ -364,17 +458,25 @@ impl Partitions {
             )))) => Outcome::Unknown,
             _ => Outcome::Failed,
         };
-        Ok(match audit::recorded(change, self.shards.ask(event), outcome).await? {
-            OutReply::Shard(Reply::RecordsDeleted(deleted)) => deleted,
-            other => {
-                unexpected(&other);
-                Err(DeleteError::LeadershipLost { leader: None })
-            }
-        })
+        Ok(
+            match audit::recorded(change, self.shards.ask(event), outcome).await? {
+                OutReply::Shard(Reply::RecordsDeleted(deleted)) => deleted,
+                other => {
+                    unexpected(&other);
+                    Err(DeleteError::LeadershipLost { leader: None })
+                }
+            },
+        )
     }
 
     async fn ask(&self, group: GroupId, query: OffsetQuery) -> Result<OutReply, Busy> {
-        self.shards.ask(|request| Event::ListOffset { request, group, query }).await
+        self.shards
+            .ask(|request| Event::ListOffset {
+                request,
+                group,
+                query,
+            })
+            .await
     }
 }
 
@@ -392,7 +494,13 @@ fn stamp(
         TimestampType::CreateTime => (batch, info),
         TimestampType::LogAppendTime => {
             let max_timestamp = clock.now().wall;
-            (append_time_stamped(batch, max_timestamp), BatchInfo { max_timestamp, ..info })
+            (
+                append_time_stamped(batch, max_timestamp),
+                BatchInfo {
+                    max_timestamp,
+                    ..info
+                },
+            )
         }
     }
 }
@@ -400,16 +508,31 @@ fn stamp(
 fn found_offset(reply: OutReply) -> Result<FoundOffset, FetchError> {
     match reply {
         OutReply::Shard(Reply::Offset(Ok(offset))) => Ok(FoundOffset::End(offset)),
-        OutReply::FoundOffset { found: Some((offset, time)), .. } => Ok(FoundOffset::Record(offset, time)),
-        OutReply::FoundOffset { found: None, high_watermark } => {
-            Ok(FoundOffset::None { next: high_watermark })
-        }
+        OutReply::FoundOffset {
+            found: Some((offset, time)),
+            ..
+        } => Ok(FoundOffset::Record(offset, time)),
+        OutReply::FoundOffset {
+            found: None,
+            high_watermark,
+        } => Ok(FoundOffset::None {
+            next: high_watermark,
+        }),
         other => Err(fetch_error(other)),
     }
 }
 
 fn fetch_event(request: RequestId, fetch: Fetch) -> Event<Payload> {
-    let Fetch { group, from, bytes_min, bytes_max, deadline, served_by, isolation, known_term } = fetch;
+    let Fetch {
+        group,
+        from,
+        bytes_min,
+        bytes_max,
+        deadline,
+        served_by,
+        isolation,
+        known_term,
+    } = fetch;
     Event::Fetch(FetchRequest {
         request,
         group,

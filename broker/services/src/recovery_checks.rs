@@ -66,12 +66,24 @@ impl RecoveryCheck {
     /// # Errors
     /// Fails if the controller objects or cannot be reached.
     pub async fn check_recovery(&self, command: &ControllerCommand) -> Result<(), Refused> {
-        let ControllerCommand::RecoverPartition { name, index, survivor, .. } = command else {
+        let ControllerCommand::RecoverPartition {
+            name,
+            index,
+            survivor,
+            ..
+        } = command
+        else {
             return Ok(());
         };
-        let Err(refused) = self.ask_controller(name, *index, *survivor).await else { return Ok(()) };
-        audit::recorded(|| changes::of_command(command), async { Err(refused) }, changes::command_outcome)
-            .await
+        let Err(refused) = self.ask_controller(name, *index, *survivor).await else {
+            return Ok(());
+        };
+        audit::recorded(
+            || changes::of_command(command),
+            async { Err(refused) },
+            changes::command_outcome,
+        )
+        .await
     }
 
     async fn ask_controller(
@@ -81,21 +93,39 @@ impl RecoveryCheck {
         survivor: NodeId,
     ) -> Result<(), Refused> {
         // A broker that has just started may still name an earlier controller.
-        self.cluster.confirmed_image(None).await?.ok_or(ControllerError::Busy)?;
-        let controller = self.view.leader(GroupId::COORDINATOR).and_then(|known| known.leader);
+        self.cluster
+            .confirmed_image(None)
+            .await?
+            .ok_or(ControllerError::Busy)?;
+        let controller = self
+            .view
+            .leader(GroupId::COORDINATOR)
+            .and_then(|known| known.leader);
         let controller = controller.ok_or(ControllerError::NotLeader { leader: None })?;
-        let inquiry = Inquiry::Recovery { topic: topic.to_owned(), partition: index.0, survivor: survivor.0 };
+        let inquiry = Inquiry::Recovery {
+            topic: topic.to_owned(),
+            partition: index.0,
+            survivor: survivor.0,
+        };
         let check_here = || Box::pin(self.objection_to_recovery(topic, index, survivor));
         let objection = if controller == self.identity.node() {
-            tokio::time::timeout(inquiry.timeout(), check_here()).await.map_err(|_| ControllerError::Busy)?
+            tokio::time::timeout(inquiry.timeout(), check_here())
+                .await
+                .map_err(|_| ControllerError::Busy)?
         } else {
-            match self.forwarder.inquire::<Option<String>>(controller, &inquiry).await {
+            match self
+                .forwarder
+                .inquire::<Option<String>>(controller, &inquiry)
+                .await
+            {
                 Ok((objection, _)) => objection,
                 Err(why) if why == OTHER_VERSION => check_here().await,
                 Err(_) => return Err(ControllerError::Busy.into()),
             }
         };
-        objection.map_or(Ok(()), |why| Err(ControllerError::InvalidRecovery { why }.into()))
+        objection.map_or(Ok(()), |why| {
+            Err(ControllerError::InvalidRecovery { why }.into())
+        })
     }
 
     /// Queries the partition's replicas on all brokers that are up. Returns the reason to reject the unsafe recovery,
@@ -106,13 +136,25 @@ impl RecoveryCheck {
         index: PartitionIndex,
         survivor: NodeId,
     ) -> Option<String> {
-        let record = self.cluster.topic(topic)?.partitions.get(index.0 as usize)?.clone();
+        let record = self
+            .cluster
+            .topic(topic)?
+            .partitions
+            .get(index.0 as usize)?
+            .clone();
         let mut copies = BTreeMap::new();
-        for &node in record.replicas.iter().filter(|node| !record.witnesses().contains(node)) {
+        for &node in record
+            .replicas
+            .iter()
+            .filter(|node| !record.witnesses().contains(node))
+        {
             if node == self.identity.node() {
                 copies.insert(node, self.own_copy_state(record.group).await);
             } else if self.view.is_alive(node) {
-                let answer = self.forwarder.inquire(node, &Inquiry::Copy(record.group.0)).await;
+                let answer = self
+                    .forwarder
+                    .inquire(node, &Inquiry::Copy(record.group.0))
+                    .await;
                 copies.insert(
                     node,
                     match answer {
@@ -125,8 +167,12 @@ impl RecoveryCheck {
             }
         }
         // A replica that an unfinished recovery has dropped may still win elections among its former peers.
-        let is_recovering = record.recovery().is_some_and(|recovery| recovery.survivor.is_some());
-        let leader = copies.iter().find(|(_, copy)| matches!(copy, CopyState::Readable { leads: true, .. }));
+        let is_recovering = record
+            .recovery()
+            .is_some_and(|recovery| recovery.survivor.is_some());
+        let leader = copies
+            .iter()
+            .find(|(_, copy)| matches!(copy, CopyState::Readable { leads: true, .. }));
         let reason = match leader.filter(|_| !is_recovering) {
             Some((node, _)) => format!(
                 "it has a leader, broker {node}, and needs no recovery. If the partition looks unavailable \
@@ -134,12 +180,17 @@ impl RecoveryCheck {
             ),
             None => better_copy(&copies, survivor)?,
         };
-        Some(format!("{topic}/{index} was not recovered, because {reason}"))
+        Some(format!(
+            "{topic}/{index} was not recovered, because {reason}"
+        ))
     }
 
     pub(crate) async fn own_copy_state(&self, group: GroupId) -> CopyState {
         if let Some(Some(log)) = self.view.waiting_logs.read().get(&group) {
-            return CopyState::Readable { last: (log.last.term.0, log.last.index.0), leads: false };
+            return CopyState::Readable {
+                last: (log.last.term.0, log.last.index.0),
+                leads: false,
+            };
         }
         // Read this first: while its log is replayed, a replica describes only the part that was read.
         let is_open = self.view.leaderships().has_own(group);
@@ -149,9 +200,10 @@ impl RecoveryCheck {
                 last: (replica.last.term.0, replica.last.index.0),
                 leads: replica.role == Role::Leader,
             },
-            ReplicaReport::Open(_) | ReplicaReport::Opening | ReplicaReport::Stuck | ReplicaReport::Busy => {
-                CopyState::Unknown
-            }
+            ReplicaReport::Open(_)
+            | ReplicaReport::Opening
+            | ReplicaReport::Stuck
+            | ReplicaReport::Busy => CopyState::Unknown,
         }
     }
 }
@@ -191,16 +243,34 @@ mod tests {
 
     #[test]
     fn a_recovery_must_keep_the_most_complete_copy() {
-        let readable = |term, index| CopyState::Readable { last: (term, index), leads: false };
+        let readable = |term, index| CopyState::Readable {
+            last: (term, index),
+            leads: false,
+        };
         let blamed = |copies: &[CopyState], survivor| {
             let copies = (1..).map(NodeId).zip(copies.iter().copied()).collect();
             better_copy(&copies, NodeId(survivor)).map(|reason| reason[..8].to_owned())
         };
-        assert_eq!(blamed(&[readable(2, 5), readable(1, 9), CopyState::Unsupported], 1), None);
-        assert_eq!(blamed(&[readable(2, 5), readable(1, 9)], 2).as_deref(), Some("broker 1"));
+        assert_eq!(
+            blamed(&[readable(2, 5), readable(1, 9), CopyState::Unsupported], 1),
+            None
+        );
+        assert_eq!(
+            blamed(&[readable(2, 5), readable(1, 9)], 2).as_deref(),
+            Some("broker 1")
+        );
         assert_eq!(blamed(&[CopyState::Unusable, readable(0, 0)], 9), None);
-        assert_eq!(blamed(&[CopyState::Unusable, readable(1, 1)], 9).as_deref(), Some("broker 2"));
-        assert_eq!(blamed(&[readable(2, 5), CopyState::Unknown], 1).as_deref(), Some("broker 2"));
-        assert_eq!(blamed(&[CopyState::Unsupported], 9).as_deref(), Some("broker 1"));
+        assert_eq!(
+            blamed(&[CopyState::Unusable, readable(1, 1)], 9).as_deref(),
+            Some("broker 2")
+        );
+        assert_eq!(
+            blamed(&[readable(2, 5), CopyState::Unknown], 1).as_deref(),
+            Some("broker 2")
+        );
+        assert_eq!(
+            blamed(&[CopyState::Unsupported], 9).as_deref(),
+            Some("broker 1")
+        );
     }
 }

@@ -23,8 +23,18 @@ pub struct Addresses {
 impl Addresses {
     /// Builds the metadata record that registers this broker.
     pub fn record(&self, identity: &Identity) -> BrokerRecord {
-        let Self { grpc: grpc_address, kafka, rack } = self.clone();
-        BrokerRecord { node: identity.node(), incarnation: identity.incarnation(), grpc_address, kafka, rack }
+        let Self {
+            grpc: grpc_address,
+            kafka,
+            rack,
+        } = self.clone();
+        BrokerRecord {
+            node: identity.node(),
+            incarnation: identity.incarnation(),
+            grpc_address,
+            kafka,
+            rack,
+        }
     }
 }
 
@@ -42,14 +52,23 @@ pub async fn register(cluster: &Cluster, addresses: &Addresses) -> String {
             continue;
         }
         let record = addresses.record(&cluster.identity);
-        match cluster.attempt(ControllerCommand::RegisterBroker(record), limits::FORWARD_LEADER_WAIT).await {
+        match cluster
+            .attempt(
+                ControllerCommand::RegisterBroker(record),
+                limits::FORWARD_LEADER_WAIT,
+            )
+            .await
+        {
             Ok(_) => tracing::info!(
                 grpc = addresses.grpc,
                 kafka = ?addresses.kafka,
                 "registered with the controller"
             ),
             Err(refused) if refused.is_retriable() => {
-                tracing::debug!(why = refused.text, "this broker is not registered yet: retrying")
+                tracing::debug!(
+                    why = refused.text,
+                    "this broker is not registered yet: retrying"
+                )
             }
             Err(refused) => return refused.text,
         }
@@ -73,12 +92,15 @@ async fn wait_until(cluster: &Cluster, addresses: &Addresses) {
 
 fn is_registered(cluster: &Cluster, addresses: &Addresses) -> bool {
     let image = cluster.view.image();
-    image.brokers.get(&cluster.identity.node()).is_some_and(|record| {
-        record.incarnation == cluster.identity.incarnation()
-            && record.grpc_address == addresses.grpc
-            && record.kafka == addresses.kafka
-            && (record.rack == addresses.rack || image.feature_level < MOVES_LEVEL)
-    })
+    image
+        .brokers
+        .get(&cluster.identity.node())
+        .is_some_and(|record| {
+            record.incarnation == cluster.identity.incarnation()
+                && record.grpc_address == addresses.grpc
+                && record.kafka == addresses.kafka
+                && (record.rack == addresses.rack || image.feature_level < MOVES_LEVEL)
+        })
 }
 
 const RETRY_WAIT: Duration = Duration::from_millis(300);

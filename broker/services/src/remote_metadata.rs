@@ -43,13 +43,17 @@ pub(crate) async fn follow_controller(view: Arc<NodeView>, forwarder: Arc<Forwar
 
 async fn read(forwarder: &Forwarder) -> Option<(Index, Vec<SnapshotPart>)> {
     let leader = forwarder.leader(GroupId::COORDINATOR, limits::FORWARD_LEADER_WAIT);
-    let Ok(LeaderRoute::There(node, other)) = leader.await else { return None };
+    let Ok(LeaderRoute::There(node, other)) = leader.await else {
+        return None;
+    };
     match forwarder.unless_down(node, other.read_metadata()).await {
         Some(Ok(told)) => Some(told),
         failed => {
             forwarder.forget(node);
             let status = failed.and_then(Result::err);
-            let status = status.as_ref().map_or("no response", |status| status.message());
+            let status = status
+                .as_ref()
+                .map_or("no response", |status| status.message());
             tracing::debug!(%node, status, "the controller did not return its metadata: keeping the \
                 previous metadata, and retrying");
             None

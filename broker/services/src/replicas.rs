@@ -70,20 +70,34 @@ impl ReplicaQueries {
 
     /// Returns the state of this broker's replica of a Raft group.
     pub(crate) async fn report(&self, group: GroupId) -> ReplicaReport {
-        self.report_of(self.shards.ask(|request| Event::Describe { request, group }).await)
+        self.report_of(
+            self.shards
+                .ask(|request| Event::Describe { request, group })
+                .await,
+        )
     }
 
     /// Returns the states of many replicas, in order. The queries are submitted in batches, so that they wait in a busy
     /// shard's event queue together instead of one after another.
     pub async fn reports(&self, groups: &[GroupId]) -> Vec<ReplicaReport> {
-        self.reports_with_sizes(groups).await.into_iter().map(|(report, _)| report).collect()
+        self.reports_with_sizes(groups)
+            .await
+            .into_iter()
+            .map(|(report, _)| report)
+            .collect()
     }
 
     /// Returns the same states as [`Self::reports`], each with the size of the log in bytes if the replica is running.
-    pub async fn reports_with_sizes(&self, groups: &[GroupId]) -> Vec<(ReplicaReport, Option<u64>)> {
+    pub async fn reports_with_sizes(
+        &self,
+        groups: &[GroupId],
+    ) -> Vec<(ReplicaReport, Option<u64>)> {
         let mut reports = Vec::with_capacity(groups.len());
         for some in groups.chunks(QUERIES_AT_ONCE) {
-            for reply in self.shards.ask_each(some, |request, group| Event::Describe { request, group }).await
+            for reply in self
+                .shards
+                .ask_each(some, |request, group| Event::Describe { request, group })
+                .await
             {
                 let size = if let Ok(OutReply::Described { log_bytes, .. }) = &reply {
                     Some(*log_bytes)
@@ -98,9 +112,22 @@ impl ReplicaQueries {
 
     /// Returns the state of this broker's replica and the size of its log in bytes, or `None` if the replica is not
     /// running.
-    pub async fn describe_with_size(&self, group: GroupId) -> Option<(Box<ReplicaDescription>, u64)> {
-        let reply = self.shards.ask(|request| Event::Describe { request, group }).await.ok()?;
-        let OutReply::Described { description, log_bytes } = reply else { return None };
+    pub async fn describe_with_size(
+        &self,
+        group: GroupId,
+    ) -> Option<(Box<ReplicaDescription>, u64)> {
+        let reply = self
+            .shards
+            .ask(|request| Event::Describe { request, group })
+            .await
+            .ok()?;
+        let OutReply::Described {
+            description,
+            log_bytes,
+        } = reply
+        else {
+            return None;
+        };
         Some((description, log_bytes))
     }
 
@@ -108,7 +135,9 @@ impl ReplicaQueries {
         match reply {
             Ok(OutReply::Described { description, .. }) => ReplicaReport::Open(description),
             // Requests to a stalled shard are answered as if the group did not exist.
-            Ok(_) if self.view.condition(self.identity.node()).stuck.is_empty() => ReplicaReport::Opening,
+            Ok(_) if self.view.condition(self.identity.node()).stuck.is_empty() => {
+                ReplicaReport::Opening
+            }
             Ok(_) => ReplicaReport::Stuck,
             Err(_) => ReplicaReport::Busy,
         }
@@ -117,15 +146,19 @@ impl ReplicaQueries {
     /// Returns the Raft terms of this broker's running replicas. Returns `None` if this broker has not applied the
     /// metadata through the index `applied`.
     pub async fn terms_here(&self, applied: Index) -> Option<ReplicaTerms> {
-        let (image, own) =
-            (Some(self.view.image()).filter(|image| image.applied >= applied)?, self.identity.node());
+        let (image, own) = (
+            Some(self.view.image()).filter(|image| image.applied >= applied)?,
+            self.identity.node(),
+        );
         let here = image
             .topics
             .iter()
             .flat_map(|topic| &topic.partitions)
             .filter(|partition| partition.replicas.contains(&own));
         let groups: Vec<GroupId> = here.map(|partition| partition.group).collect();
-        let ReplicaReport::Open(metadata) = self.report(GroupId::COORDINATOR).await else { return None };
+        let ReplicaReport::Open(metadata) = self.report(GroupId::COORDINATOR).await else {
+            return None;
+        };
         let mut told = ReplicaTerms::default();
         told.add(own, GroupId::COORDINATOR, &metadata);
         for (group, report) in groups.iter().zip(self.reports(&groups).await) {
@@ -145,15 +178,32 @@ impl ReplicaQueries {
         for node in nodes {
             let forwarder = Arc::clone(&self.forwarder);
             let told = async move {
-                Some((node, forwarder.connection(node).await.ok()?.read_terms(Index::ZERO).await))
+                Some((
+                    node,
+                    forwarder
+                        .connection(node)
+                        .await
+                        .ok()?
+                        .read_terms(Index::ZERO)
+                        .await,
+                ))
             };
             asked.spawn(timeout(TERMS_WAIT, told));
         }
-        asked.join_all().await.into_iter().flatten().flatten().collect()
+        asked
+            .join_all()
+            .await
+            .into_iter()
+            .flatten()
+            .flatten()
+            .collect()
     }
 
     /// Returns the high watermarks of those partitions that have a running replica on this broker.
-    pub async fn ends_here(&self, partitions: impl Iterator<Item = GroupId>) -> Vec<(GroupId, Offset)> {
+    pub async fn ends_here(
+        &self,
+        partitions: impl Iterator<Item = GroupId>,
+    ) -> Vec<(GroupId, Offset)> {
         let (partitions, mut ends): (Vec<GroupId>, _) = (partitions.collect(), Vec::new());
         for report in self.reports(&partitions).await {
             if let ReplicaReport::Open(found) = report {
@@ -165,18 +215,31 @@ impl ReplicaQueries {
 
     /// Returns the high watermarks of partitions on any broker, omitting those that are not reported in time.
     pub async fn ends(&self, partitions: HashSet<GroupId>) -> HashMap<GroupId, Offset> {
-        let mut ends: HashMap<GroupId, Offset> =
-            self.ends_here(partitions.iter().copied()).await.into_iter().collect();
+        let mut ends: HashMap<GroupId, Offset> = self
+            .ends_here(partitions.iter().copied())
+            .await
+            .into_iter()
+            .collect();
         let mut elsewhere: BTreeMap<NodeId, Vec<GroupId>> = BTreeMap::new();
-        for partition in partitions.into_iter().filter(|partition| !ends.contains_key(partition)) {
+        for partition in partitions
+            .into_iter()
+            .filter(|partition| !ends.contains_key(partition))
+        {
             let leader = self.view.leader(partition).and_then(|known| known.leader);
             if let Some(leader) = leader.filter(|leader| self.view.is_alive(*leader)) {
                 elsewhere.entry(leader).or_default().push(partition);
             }
         }
         for (node, partitions) in elsewhere {
-            let asked =
-                async { self.forwarder.connection(node).await.ok()?.read_ends(&partitions).await.ok() };
+            let asked = async {
+                self.forwarder
+                    .connection(node)
+                    .await
+                    .ok()?
+                    .read_ends(&partitions)
+                    .await
+                    .ok()
+            };
             if let Ok(Some(told)) = tokio::time::timeout(limits::ENDS_WAIT, asked).await {
                 ends.extend(told);
             }
@@ -198,8 +261,10 @@ pub fn replicas(
         false => alive.contains(node) && !view.is_closed_on(*node, record.group),
     };
     let leads = |node: &NodeId| Some(*node) == leader;
-    let (mut in_sync, mut offline): (Vec<NodeId>, Vec<NodeId>) =
-        record.replicas.iter().partition(|node| leads(node) || is_open(node));
+    let (mut in_sync, mut offline): (Vec<NodeId>, Vec<NodeId>) = record
+        .replicas
+        .iter()
+        .partition(|node| leads(node) || is_open(node));
     offline.extend(record.awaited());
     // Until a leader has reported its in-sync replicas, every open replica counts as in sync.
     if let Some(caught_up) = view.in_sync(record.group) {
@@ -217,13 +282,22 @@ mod tests {
     fn the_leader_and_open_caught_up_replicas_are_in_sync() {
         let (view, group) = (NodeView::default(), GroupId(3));
         let nodes = |nodes: &[u32]| nodes.iter().copied().map(NodeId).collect::<Vec<_>>();
-        let record = PartitionRecord { group, replicas: nodes(&[4, 1, 2, 3]), changes: None };
+        let record = PartitionRecord {
+            group,
+            replicas: nodes(&[4, 1, 2, 3]),
+            changes: None,
+        };
         let alive = nodes(&[2, 3]).into_iter().collect();
         let known = |leader| {
-            let ReplicaSets { in_sync, offline } = replicas(&view, (NodeId(1), &alive), &record, leader);
+            let ReplicaSets { in_sync, offline } =
+                replicas(&view, (NodeId(1), &alive), &record, leader);
             (in_sync, offline)
         };
-        assert_eq!(known(None), (nodes(&[1, 2, 3]), nodes(&[4])), "no leader has reported yet");
+        assert_eq!(
+            known(None),
+            (nodes(&[1, 2, 3]), nodes(&[4])),
+            "no leader has reported yet"
+        );
         view.set_in_sync(group, Term(1), nodes(&[1, 2]));
         assert_eq!(known(Some(NodeId(1))), (nodes(&[1, 2]), nodes(&[4])));
         assert_eq!(

@@ -63,7 +63,8 @@ impl RequestContext {
 
     /// Returns the client's host in Kafka's format: a slash and the IP address.
     pub fn host(&self) -> String {
-        self.address.map_or_else(String::new, |address| format!("/{}", address.ip()))
+        self.address
+            .map_or_else(String::new, |address| format!("/{}", address.ip()))
     }
 }
 

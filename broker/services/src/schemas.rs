@@ -104,7 +104,10 @@ impl SchemaRegistry {
     ///
     /// # Errors
     /// Fails if the controller cannot confirm its commit index, or this broker does not catch up in time.
-    pub async fn current(&self, deadline: Option<Monotonic>) -> Result<Arc<MetadataImage>, SchemaRefusal> {
+    pub async fn current(
+        &self,
+        deadline: Option<Monotonic>,
+    ) -> Result<Arc<MetadataImage>, SchemaRefusal> {
         let deadline = self.clock.no_later_than(deadline, limits::FORWARD_TIMEOUT);
         let mut changes = self.view.changes();
         loop {
@@ -118,9 +121,14 @@ impl SchemaRegistry {
             }
             let left = deadline.since(self.clock.monotonic());
             let news = tokio::time::timeout(left, changes.changed()).await;
-            news.map_err(|_| stale_metadata())?.map_err(|_| stale_metadata())?;
+            news.map_err(|_| stale_metadata())?
+                .map_err(|_| stale_metadata())?;
         }
-        Ok(self.cluster.confirmed_image(Some(deadline)).await?.ok_or_else(stale_metadata)?)
+        Ok(self
+            .cluster
+            .confirmed_image(Some(deadline))
+            .await?
+            .ok_or_else(stale_metadata)?)
     }
 
     /// Returns the schema with this GUID, and its id in each schema context (namespace) that has it.
@@ -133,7 +141,10 @@ impl SchemaRegistry {
         deadline: Option<Monotonic>,
     ) -> Result<(Arc<Schema>, Vec<(Arc<str>, SchemaId)>), SchemaRefusal> {
         let find = |image: &MetadataImage| {
-            let places = image.schemas.with_digest(guid.0).map(|(context, id)| (Arc::clone(context), id));
+            let places = image
+                .schemas
+                .with_digest(guid.0)
+                .map(|(context, id)| (Arc::clone(context), id));
             let places: Vec<(Arc<str>, SchemaId)> = places.collect();
             let (context, id) = places.first()?;
             Some((Arc::clone(image.schemas.schema(context, *id)?), places))
@@ -159,7 +170,12 @@ impl SchemaRegistry {
         let (context, schema) = (context.to_owned(), Arc::clone(schema));
         let describe = move |_: &CancellationToken| {
             let others = referenced(&image.schemas, &context, &schema.references)?;
-            match parse(Language::Protobuf, &schema.text, &others, Validation::Lenient)? {
+            match parse(
+                Language::Protobuf,
+                &schema.text,
+                &others,
+                Validation::Lenient,
+            )? {
                 ParsedSchema::Protobuf(parsed) => Ok(parsed.descriptor_base64()),
                 ParsedSchema::Avro(_) | ParsedSchema::Json(_) | ParsedSchema::Unresolved { .. } => {
                     Ok(schema.text.clone())
@@ -178,7 +194,10 @@ impl SchemaRegistry {
     ) -> Result<(String, Vec<SchemaReference>), SchemaRefusal> {
         let image = self.view.image();
         let describe = move |_: &CancellationToken| {
-            let schema = image.schemas.schema("", id).ok_or(SchemaRefusal::SchemaNotFound(None))?;
+            let schema = image
+                .schemas
+                .schema("", id)
+                .ok_or(SchemaRefusal::SchemaNotFound(None))?;
             let others = referenced(&image.schemas, "", &schema.references)?;
             let used = others
                 .iter()
@@ -189,10 +208,15 @@ impl SchemaRegistry {
             let others = as_references(&others);
             let definition = match schema.language == Language::Protobuf.name() {
                 true => protobuf::outline(&protobuf::file(&schema.text, &others)?),
-                false => others.iter().map(|other| other.text).chain([&*schema.text]).collect(),
+                false => others
+                    .iter()
+                    .map(|other| other.text)
+                    .chain([&*schema.text])
+                    .collect(),
             };
             Ok((
-                serde_json::json!({ "language": schema.language, "definition": definition }).to_string(),
+                serde_json::json!({ "language": schema.language, "definition": definition })
+                    .to_string(),
                 used,
             ))
         };
@@ -212,9 +236,21 @@ impl SchemaRegistry {
     ) -> Result<RegisteredSchema, SchemaRefusal> {
         let (image, subject) = (self.current(deadline).await?, subject.to_owned());
         let search = move |cancelled: &CancellationToken| {
-            let numbers = versions(&image.schemas, &subject, deleted)?.into_keys().rev();
-            let version = |number| find(&image.schemas, &subject, WhichVersion::Number(number), deleted).ok();
-            let mut found = numbers.take_while(|_| !cancelled.is_cancelled()).filter_map(version);
+            let numbers = versions(&image.schemas, &subject, deleted)?
+                .into_keys()
+                .rev();
+            let version = |number| {
+                find(
+                    &image.schemas,
+                    &subject,
+                    WhichVersion::Number(number),
+                    deleted,
+                )
+                .ok()
+            };
+            let mut found = numbers
+                .take_while(|_| !cancelled.is_cancelled())
+                .filter_map(version);
             found
                 .find(|found| Details::of(&found.schema).has(&properties))
                 .ok_or(SchemaRefusal::SchemaNotFound(None))
@@ -230,9 +266,18 @@ impl SchemaRegistry {
         deadline: Option<Monotonic>,
     ) -> Result<ControllerReply, Refused> {
         let scopes = settings::scopes(subject);
-        let judged = scopes.iter().map(|name| ((*name).to_owned(), subject_of(schemas, name))).collect();
+        let judged = scopes
+            .iter()
+            .map(|name| ((*name).to_owned(), subject_of(schemas, name)))
+            .collect();
         self.cluster
-            .execute(ControllerCommand::ChangeSchemas { expected_subjects: judged, change }, deadline)
+            .execute(
+                ControllerCommand::ChangeSchemas {
+                    expected_subjects: judged,
+                    change,
+                },
+                deadline,
+            )
             .await
     }
 
@@ -250,13 +295,18 @@ impl SchemaRegistry {
             let _reader = reader;
             work(&left)
         };
-        tokio::task::spawn_blocking(work).await.map_err(|error| SchemaRefusal::Failed(error.to_string()))
+        tokio::task::spawn_blocking(work)
+            .await
+            .map_err(|error| SchemaRefusal::Failed(error.to_string()))
     }
 }
 
 /// Returns a copy of the subject's state, which is empty if the subject does not exist.
 fn subject_of(schemas: &Schemas, name: &str) -> SubjectImage {
-    schemas.subject(name).map(|subject| SubjectImage::clone(subject)).unwrap_or_default()
+    schemas
+        .subject(name)
+        .map(|subject| SubjectImage::clone(subject))
+        .unwrap_or_default()
 }
 
 /// Looks up one version of a subject.
@@ -271,13 +321,21 @@ pub fn find(
 ) -> Result<RegisteredSchema, SchemaRefusal> {
     let versions = versions(schemas, subject, deleted)?;
     let found = match which {
-        WhichVersion::Latest => versions.last_key_value().map(|(number, version)| (*number, *version)),
+        WhichVersion::Latest => versions
+            .last_key_value()
+            .map(|(number, version)| (*number, *version)),
         WhichVersion::Number(number) => versions.get(&number).map(|version| (number, *version)),
     };
-    let (version, SubjectVersion { id, .. }) = found.ok_or(SchemaRefusal::VersionNotFound(which))?;
+    let (version, SubjectVersion { id, .. }) =
+        found.ok_or(SchemaRefusal::VersionNotFound(which))?;
     let schema = schemas.schema(context_of(subject), id).cloned();
     let schema = schema.ok_or(SchemaRefusal::SchemaNotFound(Some(id)))?;
-    Ok(RegisteredSchema { subject: subject.to_owned(), version, id, schema })
+    Ok(RegisteredSchema {
+        subject: subject.to_owned(),
+        version,
+        id,
+        schema,
+    })
 }
 
 /// Returns the versions of a subject that pass the `deleted` filter.
@@ -289,12 +347,19 @@ pub fn versions(
     subject: &str,
     deleted: Deleted,
 ) -> Result<BTreeMap<u32, SubjectVersion>, SchemaRefusal> {
-    let found = schemas.subject(subject).into_iter().flat_map(|subject| &subject.versions);
+    let found = schemas
+        .subject(subject)
+        .into_iter()
+        .flat_map(|subject| &subject.versions);
     let found: BTreeMap<u32, SubjectVersion> = found
         .filter(|(_, version)| deleted.admits(version))
         .map(|(number, version)| (*number, *version))
         .collect();
-    if found.is_empty() { Err(SchemaRefusal::SubjectNotFound(subject.to_owned())) } else { Ok(found) }
+    if found.is_empty() {
+        Err(SchemaRefusal::SubjectNotFound(subject.to_owned()))
+    } else {
+        Ok(found)
+    }
 }
 
 /// Resolves references transitively. Returns each schema with its reference name, dependencies first.
@@ -305,8 +370,11 @@ fn referenced(
 ) -> Result<Vec<(String, Arc<Schema>)>, SchemaRefusal> {
     let (mut found, mut seen) = (Vec::new(), HashSet::new());
     // A depth-first stack. The flag is true once the reference's own dependencies have been pushed.
-    let mut waiting: Vec<(SchemaReference, bool)> =
-        references.iter().rev().map(|one| (one.clone(), false)).collect();
+    let mut waiting: Vec<(SchemaReference, bool)> = references
+        .iter()
+        .rev()
+        .map(|one| (one.clone(), false))
+        .collect();
     while let Some((reference, is_ready)) = waiting.pop() {
         let subject = qualified(context, &reference.subject);
         let version = WhichVersion::Number(reference.version);
@@ -325,7 +393,14 @@ fn referenced(
                 return Err(SchemaError::TooManyReferences { count: seen.len() }.into());
             }
             waiting.push((reference, true));
-            waiting.extend(schema.schema.references.iter().rev().map(|one| (one.clone(), false)));
+            waiting.extend(
+                schema
+                    .schema
+                    .references
+                    .iter()
+                    .rev()
+                    .map(|one| (one.clone(), false)),
+            );
         }
     }
     Ok(found)
@@ -341,12 +416,22 @@ fn parse(
 }
 
 fn as_references(others: &[(String, Arc<Schema>)]) -> Vec<Reference<'_>> {
-    others.iter().map(|(name, schema)| Reference { name, text: &schema.text }).collect()
+    others
+        .iter()
+        .map(|(name, schema)| Reference {
+            name,
+            text: &schema.text,
+        })
+        .collect()
 }
 
 fn stale_metadata() -> Refused {
     let text = "this broker's schema metadata is not current: try again in a moment, or use another broker";
-    Refused { reason: Reason::NotLeader, text: text.to_owned(), leader: None }
+    Refused {
+        reason: Reason::NotLeader,
+        text: text.to_owned(),
+        leader: None,
+    }
 }
 
 #[cfg(test)]
@@ -365,13 +450,19 @@ mod tests {
         let view = Arc::clone(&cluster.view);
         let image = |applied| {
             let (applied, feature_level) = (Index(applied), SCHEMAS_LEVEL);
-            Arc::new(MetadataImage { applied, feature_level, ..MetadataImage::default() })
+            Arc::new(MetadataImage {
+                applied,
+                feature_level,
+                ..MetadataImage::default()
+            })
         };
         view.set_image(image(8));
         let schemas = SchemaRegistry::new(cluster, Arc::clone(&view), Clock::start());
         let mut read = std::pin::pin!(schemas.current(None));
         assert!(
-            timeout(Duration::from_millis(200), read.as_mut()).await.is_err(),
+            timeout(Duration::from_millis(200), read.as_mut())
+                .await
+                .is_err(),
             "the image is one entry behind"
         );
         view.set_image(image(9));

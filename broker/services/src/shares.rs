@@ -38,7 +38,9 @@ use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::shares::call::Call;
 use raftline_proto::shares::reply::Response;
 use raftline_proto::shares::request::Operation;
-use raftline_proto::shares::{self as pb, Code, Empty, Failure, Message, Partition, Reply, Request};
+use raftline_proto::shares::{
+    self as pb, Code, Empty, Failure, Message, Partition, Reply, Request,
+};
 use raftline_shard::controller::internal_topics::SHARES;
 use raftline_shard::image::TopicImage;
 use raftline_shard::limits::SHARES_LEVEL;
@@ -107,29 +109,57 @@ impl ShareGroups {
 
     /// Handles a request that another broker forwarded for the Raft group `target`, and returns the encoded answer.
     /// Returns `None` if the request is malformed.
-    pub async fn answer_forwarded(self: Arc<Self>, target: GroupId, request: Bytes) -> Option<Bytes> {
+    pub async fn answer_forwarded(
+        self: Arc<Self>,
+        target: GroupId,
+        request: Bytes,
+    ) -> Option<Bytes> {
         let call = pb::Call::decode(request).ok()?.call?;
-        Some(Reply::from(self.answer(target, call).await).encode_to_vec().into())
+        Some(
+            Reply::from(self.answer(target, call).await)
+                .encode_to_vec()
+                .into(),
+        )
     }
 
     /// Sends a request to a group's coordinator, and retries for a few seconds while there is none.
-    async fn ask(self: &Arc<Self>, group: &str, operation: Operation, may_create: bool) -> ShareAnswer {
-        let request = Request { group: group.into(), may_create, operation: Some(operation) };
-        self.deliver(self.coordinator(group)?, &Call::Coordinator(request)).await
+    async fn ask(
+        self: &Arc<Self>,
+        group: &str,
+        operation: Operation,
+        may_create: bool,
+    ) -> ShareAnswer {
+        let request = Request {
+            group: group.into(),
+            may_create,
+            operation: Some(operation),
+        };
+        self.deliver(self.coordinator(group)?, &Call::Coordinator(request))
+            .await
     }
 
     /// Sends a request to a group's coordinator, without retrying.
     async fn ask_once(self: &Arc<Self>, group: &str, operation: Operation) -> ShareAnswer {
-        let request = Request { group: group.into(), may_create: false, operation: Some(operation) };
+        let request = Request {
+            group: group.into(),
+            may_create: false,
+            operation: Some(operation),
+        };
         let asking = self.ask_leader(self.coordinator(group)?, Call::Coordinator(request));
-        tokio::time::timeout(SHARE_REQUEST_TIMEOUT, asking).await.unwrap_or_else(|_| Err(unavailable()))
+        tokio::time::timeout(SHARE_REQUEST_TIMEOUT, asking)
+            .await
+            .unwrap_or_else(|_| Err(unavailable()))
     }
 
     /// Returns the Raft group of the partition of `__share_group_state` that stores a group.
     fn coordinator(&self, group: &str) -> Result<GroupId, Failure> {
-        let topic = self.state_topic().ok_or_else(|| self.missing_state_topic(group))?;
+        let topic = self
+            .state_topic()
+            .ok_or_else(|| self.missing_state_topic(group))?;
         let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
-        Ok(topic.partitions[usize::try_from(coordinator_partition(group, count)).unwrap_or_default()].group)
+        Ok(topic.partitions
+            [usize::try_from(coordinator_partition(group, count)).unwrap_or_default()]
+        .group)
     }
 
     /// Sends a request to the leader of a Raft group, and retries for a few seconds after retriable errors.
@@ -137,11 +167,13 @@ impl ShareGroups {
         let deadline = self.links.clock.after(SHARE_REQUEST_TIMEOUT);
         let attempt = |_| async {
             let time_left = deadline.since(self.links.clock.monotonic());
-            let answer = tokio::time::timeout(time_left, self.ask_leader(target, call.clone())).await;
+            let answer =
+                tokio::time::timeout(time_left, self.ask_leader(target, call.clone())).await;
             match answer.unwrap_or_else(|_| Err(unavailable())) {
-                Err(failure) if failure.is_retriable() => {
-                    Attempt::Elsewhere { refusal: Err(failure), leader: None }
-                }
+                Err(failure) if failure.is_retriable() => Attempt::Elsewhere {
+                    refusal: Err(failure),
+                    leader: None,
+                },
                 answer => Attempt::Decided(answer),
             }
         };
@@ -153,28 +185,41 @@ impl ShareGroups {
         if leader == self.links.own {
             return self.answer(target, call).await;
         }
-        let encoded = (CallKind::Share, pb::Call { call: Some(call) }.encode_to_vec().into());
+        let encoded = (
+            CallKind::Share,
+            pb::Call { call: Some(call) }.encode_to_vec().into(),
+        );
         let answer = self.router.forward(leader, target, encoded).await.ok();
-        let reply = answer.and_then(|answer| Reply::decode(answer).ok()).ok_or_else(unavailable)?;
-        reply.response.ok_or_else(|| reply.failure.unwrap_or_else(unavailable))
+        let reply = answer
+            .and_then(|answer| Reply::decode(answer).ok())
+            .ok_or_else(unavailable)?;
+        reply
+            .response
+            .ok_or_else(|| reply.failure.unwrap_or_else(unavailable))
     }
 
     async fn answer(self: &Arc<Self>, target: GroupId, call: Call) -> ShareAnswer {
         let done = |()| Response::Done(Empty {});
         match call {
-            Call::Coordinator(request) => match self.machines.submit(target, request, Freshness::Local) {
-                Ok(answered) => answered.await.unwrap_or_else(|_| ShareCoordinator::not_leader_answer()),
-                Err(NotSubmitted::NoMachine) => ShareCoordinator::not_leader_answer(),
-                Err(NotSubmitted::Busy) => ShareCoordinator::loading_answer(),
-            },
+            Call::Coordinator(request) => {
+                match self.machines.submit(target, request, Freshness::Local) {
+                    Ok(answered) => answered
+                        .await
+                        .unwrap_or_else(|_| ShareCoordinator::not_leader_answer()),
+                    Err(NotSubmitted::NoMachine) => ShareCoordinator::not_leader_answer(),
+                    Err(NotSubmitted::Busy) => ShareCoordinator::loading_answer(),
+                }
+            }
             Call::Prepare(name) => {
                 let queue = self.queue(&name.group, name.partition.unwrap_or_default())?;
                 Box::pin(queue.opened()).await.map(done)
             }
-            Call::Inspect(inspect) => {
-                Box::pin(self.log_position(target, inspect.offset)).await.map(Response::Position)
+            Call::Inspect(inspect) => Box::pin(self.log_position(target, inspect.offset))
+                .await
+                .map(Response::Position),
+            Call::DeadLetters(letters) => {
+                Box::pin(self.append_dead_letters(letters)).await.map(done)
             }
-            Call::DeadLetters(letters) => Box::pin(self.append_dead_letters(letters)).await.map(done),
         }
     }
 
@@ -182,7 +227,8 @@ impl ShareGroups {
     fn state_topic(&self) -> Option<Arc<TopicImage>> {
         self.links.view.with_image(|image| {
             let topic = image.topics.named(SHARES.name)?;
-            (image.feature_level >= SHARES_LEVEL && is_state_topic(topic)).then(|| Arc::clone(topic))
+            (image.feature_level >= SHARES_LEVEL && is_state_topic(topic))
+                .then(|| Arc::clone(topic))
         })
     }
 
@@ -199,15 +245,23 @@ impl ShareGroups {
     /// Creates `__share_group_state`, unless it exists.
     async fn create_state_topic(&self) -> Result<(), Failure> {
         let image = self.links.view.image();
-        let unsupported =
-            |why| Failure::new(Code::UnsupportedVersion, format!("share groups are not available: {why}"));
+        let unsupported = |why| {
+            Failure::new(
+                Code::UnsupportedVersion,
+                format!("share groups are not available: {why}"),
+            )
+        };
         if self.state_topic().is_some() {
             return Ok(());
         } else if self.links.view.may_lack_topics(self.links.own) {
             return Err(unavailable());
         } else if image.feature_level < SHARES_LEVEL {
             return Err(unsupported(upgrade_hint(SHARES_LEVEL, image.feature_level)));
-        } else if image.topics.named(SHARES.name).is_some_and(|topic| !is_state_topic(topic)) {
+        } else if image
+            .topics
+            .named(SHARES.name)
+            .is_some_and(|topic| !is_state_topic(topic))
+        {
             return Err(unsupported(format!(
                 "they need the name {} for an internal topic, but an ordinary topic has that name. Delete \
                  the ordinary topic",
@@ -221,14 +275,29 @@ impl ShareGroups {
 
     /// Returns a partition's topic and Raft group.
     fn locate(&self, partition: Partition) -> Result<(Arc<TopicImage>, GroupId), Failure> {
-        let topic = self.links.view.with_image(|image| image.topics.get(partition.topic()).cloned());
-        let group =
-            |topic: &TopicImage| Some(topic.partitions.get(usize::try_from(partition.index).ok()?)?.group);
+        let topic = self
+            .links
+            .view
+            .with_image(|image| image.topics.get(partition.topic()).cloned());
+        let group = |topic: &TopicImage| {
+            Some(
+                topic
+                    .partitions
+                    .get(usize::try_from(partition.index).ok()?)?
+                    .group,
+            )
+        };
         match topic.map(|topic| (group(&topic), topic)) {
             Some((Some(group), topic)) => Ok((topic, group)),
             _ if self.links.view.may_lack_topics(self.links.own) => Err(not_leader()),
-            Some(_) => Err(Failure::new(Code::UnknownTopicOrPartition, "the topic has no such partition")),
-            None => Err(Failure::new(Code::UnknownTopicId, "the topic does not exist")),
+            Some(_) => Err(Failure::new(
+                Code::UnknownTopicOrPartition,
+                "the topic has no such partition",
+            )),
+            None => Err(Failure::new(
+                Code::UnknownTopicId,
+                "the topic does not exist",
+            )),
         }
     }
 

@@ -81,13 +81,18 @@ impl Tables {
         router: &Arc<MachineRouter>,
         cluster: &Arc<Cluster>,
     ) -> Self {
-        let memory = Arc::new(MemoryBudget::new(options.memory_bytes.unwrap_or(host::usable_memory() / 2)));
+        let memory = Arc::new(MemoryBudget::new(
+            options.memory_bytes.unwrap_or(host::usable_memory() / 2),
+        ));
         let (for_etcd, for_redis) = (Arc::clone(&memory), Arc::clone(&memory));
         let etcd = replicas(
             (node, threads, router),
             |topic| TableKind::of(&topic.configs) == Some(TableKind::Etcd),
             Box::new(move |image, _| {
-                Table::new(image.cluster.as_ref().map_or(0, |(id, _)| id.0), Arc::clone(&for_etcd))
+                Table::new(
+                    image.cluster.as_ref().map_or(0, |(id, _)| id.0),
+                    Arc::clone(&for_etcd),
+                )
             }),
         );
         let regions = replicas(
@@ -97,7 +102,17 @@ impl Tables {
         );
         let (cluster, stop) = (Arc::clone(cluster), node.stop.clone());
         let (redis_steps, splits, creation) = Default::default();
-        Self { options, memory, redis_steps, splits, etcd, regions, cluster, stop, creation }
+        Self {
+            options,
+            memory,
+            redis_steps,
+            splits,
+            etcd,
+            regions,
+            cluster,
+            stop,
+            creation,
+        }
     }
 
     /// Starts the tasks that follow this broker's replicas and split its regions, until the process stops.
@@ -113,7 +128,11 @@ impl Tables {
     /// Fails if there is no such table.
     pub fn find(&self, name: &str) -> Result<GroupId, OpenError> {
         let topic = self.topic(name, TableKind::Etcd)?;
-        topic.partitions.first().map(|partition| partition.group).ok_or(OpenError::NotATable)
+        topic
+            .partitions
+            .first()
+            .map(|partition| partition.group)
+            .ok_or(OpenError::NotATable)
     }
 
     /// Creates a listener's table, unless a topic with that name exists.
@@ -126,12 +145,18 @@ impl Tables {
         kind: TableKind,
         deadline: Option<Monotonic>,
     ) -> Result<(), OpenError> {
-        let deadline = Some(self.etcd.clock.no_later_than(deadline, TABLE_REQUEST_TIMEOUT));
+        let deadline = Some(
+            self.etcd
+                .clock
+                .no_later_than(deadline, TABLE_REQUEST_TIMEOUT),
+        );
         let _alone = self.creation.lock().await;
         if self.cluster.topic(name).is_some() {
             return Ok(());
         }
-        let command = self.cluster.create_topic_command(name.to_owned(), (1, 0), kind.configs(), Vec::new());
+        let command =
+            self.cluster
+                .create_topic_command(name.to_owned(), (1, 0), kind.configs(), Vec::new());
         let created = match self.cluster.execute(command, deadline).await {
             // Another broker has just created the table, or this broker's metadata is behind.
             Err(exists) if exists.reason == Reason::TopicExists => {
@@ -146,9 +171,20 @@ impl Tables {
     ///
     /// # Errors
     /// Returns the table's error. `Unavailable` means that the request had no effect.
-    pub async fn ask(&self, group: GroupId, request: Operation, deadline: Option<Monotonic>) -> TableAnswer {
-        let wait = if let Operation::Poll(poll) = &request { poll.wait_ms } else { 0 };
-        self.etcd.ask(group, request, deadline, Duration::from_millis(wait.into())).await
+    pub async fn ask(
+        &self,
+        group: GroupId,
+        request: Operation,
+        deadline: Option<Monotonic>,
+    ) -> TableAnswer {
+        let wait = if let Operation::Poll(poll) = &request {
+            poll.wait_ms
+        } else {
+            0
+        };
+        self.etcd
+            .ask(group, request, deadline, Duration::from_millis(wait.into()))
+            .await
     }
 
     /// Handles an etcd table's request that another broker forwarded, and returns the encoded answer. Returns `None` if
@@ -179,16 +215,26 @@ impl Tables {
     /// described by its largest local region, which is the first to reach the quota, and by the keys of all.
     pub(crate) async fn usages(&self) -> Vec<(String, Usage)> {
         let mut usages = BTreeMap::<String, Usage>::new();
-        for (name, outcome) in self.etcd.ask_all(Operation::Usage(UsageRequest { linearizable: false })).await
+        for (name, outcome) in self
+            .etcd
+            .ask_all(Operation::Usage(UsageRequest {
+                linearizable: false,
+            }))
+            .await
         {
             if let Outcome::Usage(usage) = outcome {
                 usages.insert(name, usage);
             }
         }
-        for (name, outcome) in self.regions.ask_all(redis::Operation::Usage(<_>::default())).await {
+        for (name, outcome) in self
+            .regions
+            .ask_all(redis::Operation::Usage(<_>::default()))
+            .await
+        {
             if let redis::Outcome::Usage(region) = outcome {
                 let usage = usages.entry(name).or_default();
-                (usage.bytes, usage.quota_bytes) = (usage.bytes.max(region.bytes), region.quota_bytes);
+                (usage.bytes, usage.quota_bytes) =
+                    (usage.bytes.max(region.bytes), region.quota_bytes);
                 usage.keys += region.keys;
             }
         }
@@ -200,11 +246,17 @@ impl Tables {
     /// Returns health warnings about the local replicas that cannot be loaded, or that will soon reject writes.
     pub(crate) fn warnings(&self) -> BTreeSet<String> {
         let mut warnings = BTreeSet::new();
-        for (name, status) in
-            self.etcd.machines.statuses().into_iter().chain(self.regions.machines.statuses())
+        for (name, status) in self
+            .etcd
+            .machines
+            .statuses()
+            .into_iter()
+            .chain(self.regions.machines.statuses())
         {
             if let Some(why) = status.failure {
-                warnings.insert(format!("this broker cannot serve the table `{name}`, because {why}"));
+                warnings.insert(format!(
+                    "this broker cannot serve the table `{name}`, because {why}"
+                ));
             } else if status.is_nearly_full {
                 warnings.insert(format!(
                     "the table `{name}` has used over 90 % of its quota. A full table rejects new keys, \
@@ -212,7 +264,10 @@ impl Tables {
                 ));
             }
         }
-        if is_nearly_full(self.memory.content_bytes(), self.memory.growth_limit_bytes()) {
+        if is_nearly_full(
+            self.memory.content_bytes(),
+            self.memory.growth_limit_bytes(),
+        ) {
             let text = "the tables on this broker have used over 90 % of the memory available for their keys. \
                  Writes are rejected when that memory is full: delete keys, or raise --table-memory";
             warnings.insert(text.to_owned());
@@ -234,9 +289,18 @@ fn replicas<M: TableMachine>(
     is_bound_to: fn(&TopicImage) -> bool,
     make: MachineFactory<M>,
 ) -> TableReplicas<M> {
-    let pace = RuntimeConfig { append_timeout: APPEND_TIMEOUT, snapshot_after: u64::MAX };
-    let kind =
-        MachineKind { name: "key-value table", is_bound_to, follows_topics: false, caller: None, pace, make };
+    let pace = RuntimeConfig {
+        append_timeout: APPEND_TIMEOUT,
+        snapshot_after: u64::MAX,
+    };
+    let kind = MachineKind {
+        name: "key-value table",
+        is_bound_to,
+        follows_topics: false,
+        caller: None,
+        pace,
+        make,
+    };
     TableReplicas {
         machines: Arc::new(Machines::new(EngineHandles::of(node), kind, threads)),
         router: Arc::clone(router),

@@ -28,7 +28,9 @@ use raftline_coordinators::transactions::types::{
 };
 use raftline_machines::machine::Freshness;
 use raftline_peer::machine_stream::CallKind;
-use raftline_peer::transaction_calls::{TransactionCall, decode_answer, encode_answer, encode_marker_answer};
+use raftline_peer::transaction_calls::{
+    TransactionCall, decode_answer, encode_answer, encode_marker_answer,
+};
 use raftline_proto::ids::{GroupId, NodeId, ProducerId};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::time::Monotonic;
@@ -83,7 +85,10 @@ impl TransactionCoordinators {
         groups: &Arc<GroupCoordinators>,
     ) -> Self {
         let (links, counts) = (EngineHandles::of(node), Arc::<TransactionCounts>::default());
-        let (markers, shared) = (Arc::new(Markers::new(links.clone(), router, groups)), Arc::clone(&counts));
+        let (markers, shared) = (
+            Arc::new(Markers::new(links.clone(), router, groups)),
+            Arc::clone(&counts),
+        );
         let kind = MachineKind {
             name: "transaction coordinator",
             is_bound_to: is_state_topic,
@@ -93,12 +98,25 @@ impl TransactionCoordinators {
             make: Box::new(move |_, _| Transactions::new(config, Arc::clone(&shared))),
         };
         let machines = Arc::new(Machines::new(links.clone(), kind, threads));
-        let (router, cluster, groups) = (Arc::clone(router), Arc::clone(cluster), Arc::clone(groups));
-        Self { config, counts, links, machines, markers, router, cluster, groups }
+        let (router, cluster, groups) =
+            (Arc::clone(router), Arc::clone(cluster), Arc::clone(groups));
+        Self {
+            config,
+            counts,
+            links,
+            machines,
+            markers,
+            router,
+            cluster,
+            groups,
+        }
     }
 
     /// Starts and stops coordinators as this broker gains and loses replicas, until the process stops.
-    pub(crate) fn follow_metadata(&self, stop: CancellationToken) -> impl Future<Output = ()> + use<> {
+    pub(crate) fn follow_metadata(
+        &self,
+        stop: CancellationToken,
+    ) -> impl Future<Output = ()> + use<> {
         self.markers.use_current_runtime();
         Arc::clone(&self.machines).follow_metadata(stop)
     }
@@ -108,8 +126,9 @@ impl TransactionCoordinators {
     /// # Errors
     /// Fails if the topic does not exist and cannot be created.
     pub async fn find(&self, id: &str) -> Result<PartitionRecord, NoCoordinator> {
-        let not_yet =
-            || NoCoordinator::NotYet("the transactional id has no coordinator yet: try again".into());
+        let not_yet = || {
+            NoCoordinator::NotYet("the transactional id has no coordinator yet: try again".into())
+        };
         if let Some(partition) = self.partition_of(id) {
             return Ok(partition);
         }
@@ -119,9 +138,15 @@ impl TransactionCoordinators {
         }
         if image.feature_level < TRANSACTIONS_LEVEL {
             let hint = upgrade_hint(TRANSACTIONS_LEVEL, image.feature_level);
-            return Err(NoCoordinator::Unsupported(format!("transactions are not available yet: {hint}")));
+            return Err(NoCoordinator::Unsupported(format!(
+                "transactions are not available yet: {hint}"
+            )));
         }
-        if image.topics.named(TRANSACTIONS.name).is_some_and(|topic| !is_state_topic(topic)) {
+        if image
+            .topics
+            .named(TRANSACTIONS.name)
+            .is_some_and(|topic| !is_state_topic(topic))
+        {
             return Err(NoCoordinator::Unsupported(format!(
                 "transactions are not available, because they need the name {} for an internal topic, but \
                  an ordinary topic has that name. Delete the ordinary topic",
@@ -140,11 +165,18 @@ impl TransactionCoordinators {
     /// # Errors
     /// Returns the coordinator's error. A request can always be repeated after a retriable one.
     pub async fn ask(&self, id: &str, operation: Operation, reach: Reach) -> TransactionAnswer {
-        let group = self.partition_of(id).ok_or(TransactionError::NotCoordinator)?.group;
+        let group = self
+            .partition_of(id)
+            .ok_or(TransactionError::NotCoordinator)?
+            .group;
         let deadline = self.links.clock.after(TRANSACTION_REQUEST_TIMEOUT);
         let mut spare = None;
         loop {
-            let request = TransactionRequest::One { id: id.into(), operation: operation.clone(), spare };
+            let request = TransactionRequest::One {
+                id: id.into(),
+                operation: operation.clone(),
+                spare,
+            };
             let answer = match reach {
                 Reach::Local => self.ask_here(group, request).await,
                 Reach::Anywhere => self.deliver(group, &request, deadline).await,
@@ -175,9 +207,15 @@ impl TransactionCoordinators {
 
     /// Handles a request that another broker forwarded, and returns the encoded answer. Returns `None` if the request
     /// is malformed.
-    pub async fn answer_forwarded(self: Arc<Self>, group: GroupId, request: Bytes) -> Option<Bytes> {
+    pub async fn answer_forwarded(
+        self: Arc<Self>,
+        group: GroupId,
+        request: Bytes,
+    ) -> Option<Bytes> {
         Some(match TransactionCall::decode(request)? {
-            TransactionCall::Coordinator(request) => encode_answer(self.ask_here(group, request).await),
+            TransactionCall::Coordinator(request) => {
+                encode_answer(self.ask_here(group, request).await)
+            }
             TransactionCall::Participant(request) => {
                 encode_marker_answer(self.markers.write(group, request).await)
             }
@@ -188,14 +226,20 @@ impl TransactionCoordinators {
     fn topic(&self) -> Option<Arc<TopicImage>> {
         self.links.view.with_image(|image| {
             let topic = image.topics.named(TRANSACTIONS.name)?;
-            (image.feature_level >= TRANSACTIONS_LEVEL && is_state_topic(topic)).then(|| Arc::clone(topic))
+            (image.feature_level >= TRANSACTIONS_LEVEL && is_state_topic(topic))
+                .then(|| Arc::clone(topic))
         })
     }
 
     fn partition_of(&self, id: &str) -> Option<PartitionRecord> {
         let topic = self.topic()?;
-        let count = u32::try_from(topic.partitions.len()).ok().filter(|count| *count > 0)?;
-        topic.partitions.get(usize::try_from(coordinator_partition(id, count)).ok()?).cloned()
+        let count = u32::try_from(topic.partitions.len())
+            .ok()
+            .filter(|count| *count > 0)?;
+        topic
+            .partitions
+            .get(usize::try_from(coordinator_partition(id, count)).ok()?)
+            .cloned()
     }
 
     fn leader(&self, group: GroupId) -> Option<NodeId> {
@@ -204,7 +248,9 @@ impl TransactionCoordinators {
 
     async fn ask_here(&self, group: GroupId, request: TransactionRequest) -> TransactionAnswer {
         match self.machines.submit(group, request, Freshness::Local) {
-            Ok(answered) => answered.await.unwrap_or(Err(TransactionError::NotCoordinator)),
+            Ok(answered) => answered
+                .await
+                .unwrap_or(Err(TransactionError::NotCoordinator)),
             Err(NotSubmitted::NoMachine) => Err(TransactionError::NotCoordinator),
             Err(NotSubmitted::Busy) => Err(TransactionError::Loading),
         }
@@ -225,7 +271,10 @@ impl TransactionCoordinators {
             );
             match asking.await.unwrap_or(Err(TransactionError::Unavailable)) {
                 Err(error) if error.is_retriable() && error != TransactionError::Concurrent => {
-                    Attempt::Elsewhere { refusal: Err(error), leader: None }
+                    Attempt::Elsewhere {
+                        refusal: Err(error),
+                        leader: None,
+                    }
                 }
                 answer => Attempt::Decided(answer),
             }
@@ -238,9 +287,15 @@ impl TransactionCoordinators {
         if leader == self.links.own {
             return self.ask_here(group, request.clone()).await;
         }
-        let encoded = (CallKind::Transaction, TransactionCall::Coordinator(request.clone()).encode());
+        let encoded = (
+            CallKind::Transaction,
+            TransactionCall::Coordinator(request.clone()).encode(),
+        );
         decode_answer(
-            self.router.forward(leader, group, encoded).await.or(Err(TransactionError::Unavailable))?,
+            self.router
+                .forward(leader, group, encoded)
+                .await
+                .or(Err(TransactionError::Unavailable))?,
         )
     }
 }

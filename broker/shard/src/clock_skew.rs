@@ -60,7 +60,11 @@ impl WallClock {
     /// checked, that check detects the jump.
     pub fn right(now: Now) -> Self {
         let distance = distance(now);
-        Self { distance: Some(distance), right: Some((distance, now.monotonic)), doubt: None }
+        Self {
+            distance: Some(distance),
+            right: Some((distance, now.monotonic)),
+            doubt: None,
+        }
     }
 
     /// Checks the clock for jumps and against the live peers' times. Must be called several times a minute.
@@ -75,13 +79,20 @@ impl WallClock {
         let off = self.off(distance, now.monotonic);
         if off.saturating_abs() > bound {
             let ahead = self.doubt.map_or(Some(off), |doubt| doubt.ahead);
-            self.doubt = Some(Doubt { right_since: None, ahead });
+            self.doubt = Some(Doubt {
+                right_since: None,
+                ahead,
+            });
             self.right = Some((distance, now.monotonic));
         }
-        let is_off = |(lower, upper): (i64, i64)| lower.saturating_abs().max(upper.saturating_abs()) > bound;
+        let is_off =
+            |(lower, upper): (i64, i64)| lower.saturating_abs().max(upper.saturating_abs()) > bound;
         let of_trusted = median(peers.iter().filter(|told| !told.is_doubted));
         if self.doubt.is_none() && of_trusted.is_some_and(is_off) {
-            self.doubt = Some(Doubt { right_since: None, ahead: None });
+            self.doubt = Some(Doubt {
+                right_since: None,
+                ahead: None,
+            });
         }
         let Some(doubt) = &mut self.doubt else { return };
         // Estimate the error from trusted peers only, and not from an even split. Estimates that brokers copied from
@@ -119,8 +130,13 @@ impl WallClock {
     /// Marks the wall clock as wrong because of an error detected before this process started. The tracker must have
     /// been created with the corrected time, if that is known.
     pub fn doubt(&mut self, found: ClockDoubt) {
-        self.distance = self.distance.map(|right| right.saturating_add(found.ahead.unwrap_or(0)));
-        self.doubt = Some(Doubt { right_since: None, ahead: found.ahead });
+        self.distance = self
+            .distance
+            .map(|right| right.saturating_add(found.ahead.unwrap_or(0)));
+        self.doubt = Some(Doubt {
+            right_since: None,
+            ahead: found.ahead,
+        });
     }
 
     /// Marks the wall clock as correct at an operator's request. The clock is marked as wrong again if two peers
@@ -178,7 +194,13 @@ mod tests {
     }
 
     fn told(peers: &[i64], is_doubted: bool) -> Vec<PeerTime> {
-        peers.iter().map(|ahead| PeerTime { ahead: *ahead, is_doubted }).collect()
+        peers
+            .iter()
+            .map(|ahead| PeerTime {
+                ahead: *ahead,
+                is_doubted,
+            })
+            .collect()
     }
 
     /// Checks the local clock against peers that consider their own clocks correct. Returns whether the local clock is
@@ -200,7 +222,12 @@ mod tests {
     fn a_jump_before_the_first_check_is_detected() {
         let mut clock = WallClock::right(at(0, 0));
         assert!(doubted(&mut clock, at(1, 8 * DAY), &[]));
-        assert_eq!(clock.doubted(), Some(ClockDoubt { ahead: Some(8 * DAY) }));
+        assert_eq!(
+            clock.doubted(),
+            Some(ClockDoubt {
+                ahead: Some(8 * DAY)
+            })
+        );
     }
 
     #[test]
@@ -209,12 +236,19 @@ mod tests {
         assert!(!doubted(&mut clock, at(0, 0), &[]));
         assert!(!doubted(&mut clock, at(10, 50_000), &[]));
         assert!(doubted(&mut clock, at(20, 100_000), &[]));
-        assert!(clock.doubted().is_some_and(|doubt| doubt.ahead.is_some_and(|ahead| ahead > 99_000)));
+        assert!(
+            clock
+                .doubted()
+                .is_some_and(|doubt| doubt.ahead.is_some_and(|ahead| ahead > 99_000))
+        );
         // A clock that is corrected by 20 s each day stays trusted.
         let mut clock = WallClock::default();
         for minute in 0..300_000 {
             let steps = i64::try_from(minute / 1440).unwrap() * 20_000;
-            assert!(!doubted(&mut clock, at(minute * 60, steps), &[]), "in minute {minute}");
+            assert!(
+                !doubted(&mut clock, at(minute * 60, steps), &[]),
+                "in minute {minute}"
+            );
         }
     }
 
@@ -225,7 +259,12 @@ mod tests {
         let others = [-8 * DAY, -8 * DAY];
         for second in 1..1000 {
             assert!(doubted_by_doubted(&mut clock, at(second, 8 * DAY), &others));
-            assert_eq!(clock.doubted(), Some(ClockDoubt { ahead: Some(8 * DAY) }));
+            assert_eq!(
+                clock.doubted(),
+                Some(ClockDoubt {
+                    ahead: Some(8 * DAY)
+                })
+            );
         }
         // All clocks are corrected, and are trusted again without an operator.
         assert!(doubted_by_doubted(&mut clock, at(1000, 0), &[5, -5]));
@@ -241,12 +280,25 @@ mod tests {
             "distrusted peers cannot cause distrust"
         );
         let mut next = WallClock::default();
-        next.doubt(ClockDoubt { ahead: Some(8 * DAY) });
-        let one_trusted =
-            [PeerTime { ahead: 0, is_doubted: false }, PeerTime { ahead: -8 * DAY, is_doubted: true }];
+        next.doubt(ClockDoubt {
+            ahead: Some(8 * DAY),
+        });
+        let one_trusted = [
+            PeerTime {
+                ahead: 0,
+                is_doubted: false,
+            },
+            PeerTime {
+                ahead: -8 * DAY,
+                is_doubted: true,
+            },
+        ];
         next.check(at(3, 8 * DAY), &one_trusted, &Timings::default());
         next.check(at(63, 8 * DAY), &one_trusted, &Timings::default());
-        assert!(!next.is_doubted(), "the next broker agrees with the trusted one");
+        assert!(
+            !next.is_doubted(),
+            "the next broker agrees with the trusted one"
+        );
     }
 
     #[test]
@@ -255,7 +307,11 @@ mod tests {
         assert!(!doubted(&mut clock, at(0, 0), &[0, 0]));
         for second in 1..100 {
             // The peers normally report corrected times, but may not have measured the jump yet.
-            assert!(!doubted_by_doubted(&mut clock, at(second, 0), &[8 * DAY, 8 * DAY]));
+            assert!(!doubted_by_doubted(
+                &mut clock,
+                at(second, 0),
+                &[8 * DAY, 8 * DAY]
+            ));
         }
     }
 
@@ -265,7 +321,10 @@ mod tests {
         assert!(!doubted(&mut clock, at(0, 0), &[100, -59_000]));
         // Eight days ahead of both.
         assert!(doubted(&mut clock, at(1, 8 * DAY), &[-8 * DAY, -8 * DAY]));
-        assert!(doubted(&mut clock, at(2, 0), &[0, 0]), "corrected only just now");
+        assert!(
+            doubted(&mut clock, at(2, 0), &[0, 0]),
+            "corrected only just now"
+        );
         assert!(doubted(&mut clock, at(61, 0), &[0, 0]));
         assert!(!doubted(&mut clock, at(62, 0), &[0, 0]));
     }
@@ -275,14 +334,21 @@ mod tests {
         let mut clock = WallClock::default();
         assert!(!doubted(&mut clock, at(0, 0), &[8 * DAY, 10]));
         assert!(!doubted(&mut clock, at(1, 0), &[8 * DAY, -8 * DAY]));
-        assert!(!doubted(&mut clock, at(2, 0), &[8 * DAY, 5, -5]), "one of four");
+        assert!(
+            !doubted(&mut clock, at(2, 0), &[8 * DAY, 5, -5]),
+            "one of four"
+        );
     }
 
     #[test]
     fn no_clock_is_trusted_in_an_even_split() {
         let mut clock = WallClock::default();
         assert!(doubted(&mut clock, at(0, 0), &[8 * DAY, 8 * DAY, 5]));
-        assert_eq!(clock.doubted(), Some(ClockDoubt { ahead: None }), "the correct time is unknown");
+        assert_eq!(
+            clock.doubted(),
+            Some(ClockDoubt { ahead: None }),
+            "the correct time is unknown"
+        );
         assert!(
             doubted(&mut clock, at(1, 0), &[5, 5, 8 * DAY])
                 && doubted(&mut clock, at(60, 0), &[5, 5, 8 * DAY])
@@ -304,7 +370,11 @@ mod tests {
         let mut clock = WallClock::right(at(0, 0));
         clock.doubt(ClockDoubt { ahead: Some(DAY) });
         assert!(doubted(&mut clock, at(0, DAY), &[]));
-        assert_eq!(off(&clock), Some(DAY), "the previous process's estimate is kept");
+        assert_eq!(
+            off(&clock),
+            Some(DAY),
+            "the previous process's estimate is kept"
+        );
         assert!(doubted(&mut clock, at(1, 3 * DAY), &[]));
         assert_eq!(off(&clock), Some(3 * DAY), "it has jumped since");
     }
@@ -313,7 +383,10 @@ mod tests {
     fn a_clock_skewed_at_startup_is_distrusted_once_two_peers_are_heard() {
         let mut clock = WallClock::default();
         assert!(!doubted(&mut clock, at(0, 2 * DAY), &[]));
-        assert!(!doubted(&mut clock, at(1, 2 * DAY), &[-2 * DAY]), "which of two is wrong?");
+        assert!(
+            !doubted(&mut clock, at(1, 2 * DAY), &[-2 * DAY]),
+            "which of two is wrong?"
+        );
         assert!(doubted(&mut clock, at(2, 2 * DAY), &[-2 * DAY, -2 * DAY]));
     }
 
@@ -322,12 +395,18 @@ mod tests {
         let mut clock = WallClock::default();
         assert!(!doubted(&mut clock, at(0, 0), &[]));
         assert!(doubted(&mut clock, at(1, 8 * DAY), &[]));
-        assert!(doubted(&mut clock, at(500, 0), &[0]), "corrected, but one peer cannot confirm that");
+        assert!(
+            doubted(&mut clock, at(500, 0), &[0]),
+            "corrected, but one peer cannot confirm that"
+        );
         clock.trust(at(500, 0));
         assert!(!clock.is_doubted() && !doubted(&mut clock, at(501, 0), &[0]));
         assert!(doubted(&mut clock, at(502, 8 * DAY), &[-8 * DAY, -8 * DAY]));
         clock.trust(at(503, 8 * DAY));
-        assert!(doubted(&mut clock, at(504, 8 * DAY), &[-8 * DAY, -8 * DAY]), "two peers disagree");
+        assert!(
+            doubted(&mut clock, at(504, 8 * DAY), &[-8 * DAY, -8 * DAY]),
+            "two peers disagree"
+        );
     }
 
     #[test]
@@ -336,14 +415,24 @@ mod tests {
             let mut clock = WallClock::default();
             assert!(!doubted(&mut clock, at(0, 0), &[]));
             assert!(doubted(&mut clock, at(1, jump), &[]));
-            assert!(doubted(&mut clock, at(100_000, jump), &[-jump]), "one peer cannot confirm the clock");
+            assert!(
+                doubted(&mut clock, at(100_000, jump), &[-jump]),
+                "one peer cannot confirm the clock"
+            );
             assert!(doubted(&mut clock, at(100_001, jump), &[0, 5]));
-            assert!(!doubted(&mut clock, at(100_061, jump), &[0, 5]), "two peers confirm the clock");
+            assert!(
+                !doubted(&mut clock, at(100_061, jump), &[0, 5]),
+                "two peers confirm the clock"
+            );
         }
         let mut clock = WallClock::default();
         // Frequency adjustments affect both clocks, so they drift apart by less than this.
         for second in 0..1_000_000 {
-            assert!(!doubted(&mut clock, at(second, i64::try_from(second).unwrap() * 4 / 10), &[]));
+            assert!(!doubted(
+                &mut clock,
+                at(second, i64::try_from(second).unwrap() * 4 / 10),
+                &[]
+            ));
         }
     }
 }

@@ -44,7 +44,10 @@ impl ShardConfig {
     #[must_use]
     pub fn topic_defaults(&self, brokers: usize) -> TopicDefaults {
         let nodes = u32::try_from(brokers).unwrap_or(u32::MAX).max(1);
-        TopicDefaults { replication: self.defaults.replication.min(nodes), ..self.defaults }
+        TopicDefaults {
+            replication: self.defaults.replication.min(nodes),
+            ..self.defaults
+        }
     }
 
     /// Returns the configuration of a cluster with one broker and one shard.
@@ -155,6 +158,9 @@ pub struct TopicDefaults {
 
 impl Default for TopicDefaults {
     fn default() -> Self {
-        Self { partitions: 3, replication: 3 }
+        Self {
+            partitions: 3,
+            replication: 3,
+        }
     }
 }

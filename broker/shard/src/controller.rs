@@ -69,15 +69,26 @@ impl Controller {
     /// Returns the controller state to use after the metadata log is discarded. It keeps the current cluster metadata
     /// until the new log provides newer metadata.
     pub fn for_empty_log(&self) -> Self {
-        Self { image: Arc::clone(&self.image), ..Self::default() }
+        Self {
+            image: Arc::clone(&self.image),
+            ..Self::default()
+        }
     }
 
     /// Applies a committed entry to the cluster metadata. Invalid records are skipped, in the same way on every
     /// replica.
     pub fn committed<P>(&mut self, entry: &TailEntry, context: &mut Context<'_, '_, P>) {
-        apply_entry(Arc::make_mut(&mut self.image), &mut self.snapshots, entry, |reason| {
-            context.alarm(ShardAlarm::RecordIgnored { entry: entry.id, reason });
-        });
+        apply_entry(
+            Arc::make_mut(&mut self.image),
+            &mut self.snapshots,
+            entry,
+            |reason| {
+                context.alarm(ShardAlarm::RecordIgnored {
+                    entry: entry.id,
+                    reason,
+                });
+            },
+        );
         if matches!(entry.body, TailBody::Snapshot(_)) {
             self.trim_log(context);
         }
@@ -126,7 +137,10 @@ impl Controller {
         (self.balance_due, self.balanced) = (None, Index::ZERO);
         self.refuse_from(Index::ZERO, &ControllerError::OutcomeUnknown, effects);
         for parked in self.unconfirmed.take_from(Index::ZERO) {
-            effects.push(answer(parked.request, Err(ControllerError::NotLeader { leader: None })));
+            effects.push(answer(
+                parked.request,
+                Err(ControllerError::NotLeader { leader: None }),
+            ));
         }
     }
 
@@ -151,7 +165,12 @@ impl Controller {
     }
 
     /// Fails the controller commands that wait for the log entry at index `from` or a later one to commit.
-    pub fn refuse_from<P>(&mut self, from: Index, why: &ControllerError, effects: &mut Vec<Effect<P>>) {
+    pub fn refuse_from<P>(
+        &mut self,
+        from: Index,
+        why: &ControllerError,
+        effects: &mut Vec<Effect<P>>,
+    ) {
         for parked in self.parked.take_from(from) {
             effects.push(answer(parked.request, Err(why.clone())));
         }
@@ -175,7 +194,10 @@ impl Controller {
         }
         // No majority confirmed this replica's leadership in time.
         while let Some(parked) = self.unconfirmed.take_overdue(now) {
-            effects.push(answer(parked.request, Err(ControllerError::NotLeader { leader: None })));
+            effects.push(answer(
+                parked.request,
+                Err(ControllerError::NotLeader { leader: None }),
+            ));
         }
     }
 }
@@ -187,6 +209,12 @@ pub(crate) fn at_round(round: Round) -> EntryId {
 }
 
 /// Returns the effect that replies to a command.
-pub(crate) fn answer<P>(request: RequestId, outcome: Result<ControllerReply, ControllerError>) -> Effect<P> {
-    Effect::Reply { request, reply: Reply::Controller(outcome) }
+pub(crate) fn answer<P>(
+    request: RequestId,
+    outcome: Result<ControllerReply, ControllerError>,
+) -> Effect<P> {
+    Effect::Reply {
+        request,
+        reply: Reply::Controller(outcome),
+    }
 }

@@ -23,8 +23,8 @@ use crate::limits::RECOVERY_TERMS;
 use crate::pacer::Pacer;
 use crate::peers::Peers;
 use crate::types::{
-    DiskSpace, Effect, FailureCause, FollowerDescription, LogConfig, OpenedGroup, ReplicaDescription,
-    ShardAlarm,
+    DiskSpace, Effect, FailureCause, FollowerDescription, LogConfig, OpenedGroup,
+    ReplicaDescription, ShardAlarm,
 };
 use alloc::borrow::ToOwned;
 use alloc::boxed::Box;
@@ -34,7 +34,9 @@ use commit_notices::CommitNotices;
 use copy_check::PendingCopyCheck;
 use core::time::Duration;
 use raftline_proto::entry::{EntryBody, EntryInfo};
-use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, PartitionIndex, Term, TopicId};
+use raftline_proto::ids::{
+    EntryId, GroupId, Index, Membership, NodeId, PartitionIndex, Term, TopicId,
+};
 use raftline_proto::metadata::{PartitionRecord, UnsafeRecovery};
 use raftline_proto::time::{Monotonic, Now};
 use raftline_raft::Raft;
@@ -111,7 +113,11 @@ pub(crate) enum Stage {
 
 impl Stage {
     fn closed_mut(&mut self) -> Option<&mut Closed> {
-        if let Self::Closed(closed) = self { Some(closed) } else { None }
+        if let Self::Closed(closed) = self {
+            Some(closed)
+        } else {
+            None
+        }
     }
 }
 
@@ -208,14 +214,20 @@ impl Group {
         node: NodeId,
         log_config: LogConfig,
     ) -> Self {
-        let mut group = Self::new(partition.group, node, partition.first().to_vec(), log_config);
+        let mut group = Self::new(
+            partition.group,
+            node,
+            partition.first().to_vec(),
+            log_config,
+        );
         let changes = partition.changes.as_deref();
-        group.rejoin_term =
-            changes.filter(|changes| changes.former.contains(&node)).map(|changes| changes.settled);
+        group.rejoin_term = changes
+            .filter(|changes| changes.former.contains(&node))
+            .map(|changes| changes.settled);
         // After an unsafe recovery, every new replica starts in the current recovery epoch.
-        group.rejoin_term = group
-            .rejoin_term
-            .or(changes.map(|changes| changes.settled).filter(|term| term.0 >= RECOVERY_TERMS / 2));
+        group.rejoin_term = group.rejoin_term.or(changes
+            .map(|changes| changes.settled)
+            .filter(|term| term.0 >= RECOVERY_TERMS / 2));
         group.place(partition, preferred);
         group
     }
@@ -233,7 +245,9 @@ impl Group {
                 ..Membership::of_voters(partition.wanted().collect())
             })
             .map(Box::new);
-        let wish = changes.filter(|_| partition.is_moving()).map(|changes| changes.wish);
+        let wish = changes
+            .filter(|_| partition.is_moving())
+            .map(|changes| changes.wish);
         let is_news = (&self.wanted, self.pending_assignment) != (&wanted, wish);
         if is_news {
             (self.wanted, self.pending_assignment) = (wanted, wish);
@@ -246,22 +260,32 @@ impl Group {
     /// Records the next entry that is replayed at startup. Returns false if the replica is not starting, in which case
     /// the caller must ignore the entry.
     pub fn replaying(&mut self, entry: &EntryInfo) -> bool {
-        let Stage::Opening(replayed) = &mut self.stage else { return false };
+        let Stage::Opening(replayed) = &mut self.stage else {
+            return false;
+        };
         if replayed.last.is_none() {
             // The log may start at any index. The term before its first entry is known only once it is open.
             let index = entry.header.id.index.previous().unwrap_or_default();
             let previous = EntryId::new(Term::ZERO, index);
-            self.tail.begin(LogStart { previous, offset: entry.header.base_offset });
+            self.tail.begin(LogStart {
+                previous,
+                offset: entry.header.base_offset,
+            });
         }
         replayed.last = Some(entry.header.id);
         if let EntryBody::Membership(membership) = &entry.body {
-            replayed.memberships.push((entry.header.id.index, membership.clone()));
+            replayed
+                .memberships
+                .push((entry.header.id.index, membership.clone()));
         }
         true
     }
 
     /// Checks that the replayed entries match the log bounds in `found`, and returns the log's membership entries.
-    pub fn replayed(&mut self, found: &OpenedGroup) -> Result<Vec<(Index, Membership)>, ReplayError> {
+    pub fn replayed(
+        &mut self,
+        found: &OpenedGroup,
+    ) -> Result<Vec<(Index, Membership)>, ReplayError> {
         let replayed = match &mut self.stage {
             Stage::Opening(replayed) => replayed,
             Stage::Closed(_) => return Err(ReplayError::Closed),
@@ -314,7 +338,12 @@ impl Group {
         // Always report the opening, so that the broker's view lists the group even without a leader.
         let (group, term, role) = (self.id, raft.term(), raft.role());
         self.stage = Stage::Open(Box::new(raft));
-        turn.effects.push(Effect::LeaderChanged { group, term, leader: None, role });
+        turn.effects.push(Effect::LeaderChanged {
+            group,
+            term,
+            leader: None,
+            role,
+        });
     }
 
     /// Returns the group's initial membership.
@@ -325,8 +354,9 @@ impl Group {
     fn raft_config(&self, config: &ShardConfig) -> Config {
         let timings = &config.timings;
         // Give each group and each replica different election timeouts.
-        let seed =
-            config.seed ^ self.id.get().wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ u64::from(config.node.get());
+        let seed = config.seed
+            ^ self.id.get().wrapping_mul(0x9e37_79b9_7f4a_7c15)
+            ^ u64::from(config.node.get());
         let first_campaign = if self.first.first() == Some(&config.node) {
             FirstCampaign::AtOnce
         } else {
@@ -348,11 +378,22 @@ impl Group {
     /// whether it changed. A membership from an unsafe recovery has a higher `wish` (change counter) than the metadata,
     /// so it stays in force until `image` records that recovery.
     pub fn follow_brokers(&mut self, image: &MetadataImage) -> bool {
-        let voters =
-            image.metadata_voters.as_ref().map_or_else(|| self.bootstrap().voters, |now| now.voters.clone());
-        let learners = image.brokers.keys().copied().filter(|node| !voters.contains(node)).collect();
-        let wanted =
-            Some(Box::new(Membership { voters, learners, wish: image.recoveries, ..Membership::default() }));
+        let voters = image
+            .metadata_voters
+            .as_ref()
+            .map_or_else(|| self.bootstrap().voters, |now| now.voters.clone());
+        let learners = image
+            .brokers
+            .keys()
+            .copied()
+            .filter(|node| !voters.contains(node))
+            .collect();
+        let wanted = Some(Box::new(Membership {
+            voters,
+            learners,
+            wish: image.recoveries,
+            ..Membership::default()
+        }));
         let is_news = self.wanted != wanted;
         self.wanted = wanted;
         is_news
@@ -363,7 +404,11 @@ impl Group {
     pub fn is_witness(&self, node: NodeId) -> bool {
         let is_by_log =
             matches!(&self.stage, Stage::Open(raft) if raft.membership().witnesses.contains(&node));
-        is_by_log || self.wanted.as_ref().is_some_and(|wanted| wanted.witnesses.contains(&node))
+        is_by_log
+            || self
+                .wanted
+                .as_ref()
+                .is_some_and(|wanted| wanted.witnesses.contains(&node))
     }
 
     /// Returns whether a reassignment is in progress. Checks the cluster metadata, and also this log's latest
@@ -390,7 +435,8 @@ impl Group {
 
     /// Returns the preferred leader, if this replica is the leader but another replica is the preferred one.
     pub fn displaced_leader(&self) -> Option<NodeId> {
-        self.preferred.filter(|preferred| self.leading.is_some() && *preferred != self.node)
+        self.preferred
+            .filter(|preferred| self.leading.is_some() && *preferred != self.node)
     }
 
     /// Returns the Raft status, or `None` if the replica is still starting or is offline.
@@ -428,7 +474,13 @@ impl Group {
 
     /// Takes the replica offline after a storage error or a broken invariant. The partition or controller must already
     /// have failed all waiting requests. `led` is the term in which this replica led until now.
-    pub fn close<P>(&mut self, cause: FailureCause, reason: &str, led: Option<Term>, turn: &mut Turn<'_, P>) {
+    pub fn close<P>(
+        &mut self,
+        cause: FailureCause,
+        reason: &str,
+        led: Option<Term>,
+        turn: &mut Turn<'_, P>,
+    ) {
         let (term, membership) = match &self.stage {
             Stage::Open(raft) => (raft.term(), raft.membership().clone()),
             Stage::Opening(_) => (Term::ZERO, self.bootstrap()),
@@ -437,7 +489,8 @@ impl Group {
         self.refuse_reads(turn);
         let again = (turn.now.monotonic, turn.config.timings.election_min);
         self.stage = Stage::Closed(Box::new(Closed {
-            repair: (cause == FailureCause::Damage).then(|| Box::new(RepairProgress::begin(self.id, turn))),
+            repair: (cause == FailureCause::Damage)
+                .then(|| Box::new(RepairProgress::begin(self.id, turn))),
             reported: None,
             reason: reason.to_owned(),
             term,
@@ -447,15 +500,28 @@ impl Group {
         }));
         self.announce_step_down(turn);
         let (group, role) = (self.id, Role::Follower);
-        turn.effects.push(Effect::LeaderChanged { group, term, leader: None, role });
-        turn.effects.push(Effect::Closed { group, reason: reason.to_owned() });
+        turn.effects.push(Effect::LeaderChanged {
+            group,
+            term,
+            leader: None,
+            role,
+        });
+        turn.effects.push(Effect::Closed {
+            group,
+            reason: reason.to_owned(),
+        });
     }
 
     /// Decides whether to report this replica to the controller as corrupt. Returns the partition's current assignment
     /// epoch (its reassignment counter) if so, at most once per epoch. A replica that is being removed is reported too,
     /// because its removal may take a long time.
     pub fn take_corruption_report(&mut self) -> Option<u64> {
-        let Some(Closed { repair: Some(healing), reported, .. }) = self.stage.closed_mut() else {
+        let Some(Closed {
+            repair: Some(healing),
+            reported,
+            ..
+        }) = self.stage.closed_mut()
+        else {
             return None;
         };
         let wish = self.wanted.as_ref().map_or(0, |wanted| wanted.wish);
@@ -466,25 +532,42 @@ impl Group {
     /// this broker, so they would otherwise never start an election. The message may be lost, so it is repeated:
     /// quickly at first, because the Raft group has no leader, and then with backoff.
     pub fn announce_step_down<P>(&mut self, turn: &mut Turn<'_, P>) {
-        let Some(Closed { led: Some(term), membership, again, .. }) = self.stage.closed_mut() else {
+        let Some(Closed {
+            led: Some(term),
+            membership,
+            again,
+            ..
+        }) = self.stage.closed_mut()
+        else {
             return;
         };
         let (at, wait) = *again;
         if turn.now.monotonic < at {
             return;
         }
-        *again = (turn.now.monotonic + wait, (wait * 2).min(turn.config.timings.retention_interval));
+        *again = (
+            turn.now.monotonic + wait,
+            (wait * 2).min(turn.config.timings.retention_interval),
+        );
         for to in membership.all().filter(|node| *node != self.node) {
             let message = Message::SteppedDown { term: *term };
-            turn.effects.push(Effect::Send { group: self.id, to, message, urgency: Urgency::Now });
+            turn.effects.push(Effect::Send {
+                group: self.id,
+                to,
+                message,
+                urgency: Urgency::Now,
+            });
         }
     }
 
     /// Returns when Raft will next start an election or probe a follower, unless a message arrives first. Applies only
     /// to partitions with several replicas.
     pub fn raft_request_deadline(&self) -> Option<Monotonic> {
-        let Stage::Open(raft) = &self.stage else { return None };
-        raft.deadline().filter(|_| self.id != GroupId::COORDINATOR && self.replicas.len() > 1)
+        let Stage::Open(raft) = &self.stage else {
+            return None;
+        };
+        raft.deadline()
+            .filter(|_| self.id != GroupId::COORDINATOR && self.replicas.len() > 1)
     }
 
     /// Returns when the group next needs a tick.
@@ -500,7 +583,12 @@ impl Group {
                 .min(),
             Stage::Closed(closed) => {
                 let healing = closed.repair.as_ref().and_then(|healing| healing.due);
-                closed.led.map(|_| closed.again.0).into_iter().chain(healing).min()
+                closed
+                    .led
+                    .map(|_| closed.again.0)
+                    .into_iter()
+                    .chain(healing)
+                    .min()
             }
             Stage::Opening(_) => None,
         }
@@ -521,8 +609,11 @@ impl Group {
 
     /// Describes the replica for operators. `partition` is `None` for the metadata group.
     pub fn describe(&self, partition: Option<(TopicId, PartitionIndex)>) -> ReplicaDescription {
-        let (start_offset, high_watermark, end_offset) =
-            (self.tail.start_offset(), self.tail.high_watermark(), self.tail.end_offset());
+        let (start_offset, high_watermark, end_offset) = (
+            self.tail.start_offset(),
+            self.tail.high_watermark(),
+            self.tail.end_offset(),
+        );
         let unopened = |term, membership, failure| ReplicaDescription {
             group: self.id,
             partition,
@@ -544,9 +635,11 @@ impl Group {
         };
         match &self.stage {
             Stage::Opening(_) => unopened(Term::ZERO, self.bootstrap(), None),
-            Stage::Closed(closed) => {
-                unopened(closed.term, closed.membership.clone(), Some(closed.reason.clone()))
-            }
+            Stage::Closed(closed) => unopened(
+                closed.term,
+                closed.membership.clone(),
+                Some(closed.reason.clone()),
+            ),
             Stage::Open(raft) => ReplicaDescription {
                 group: self.id,
                 partition,
@@ -566,7 +659,10 @@ impl Group {
                 followers: RaftStatus::of(raft, self.leading, self.node)
                     .followers()
                     .into_iter()
-                    .map(|seen| FollowerDescription { bytes_shipped: self.bytes_shipped(seen.node), ..seen })
+                    .map(|seen| FollowerDescription {
+                        bytes_shipped: self.bytes_shipped(seen.node),
+                        ..seen
+                    })
                     .collect(),
                 failure: None,
             },

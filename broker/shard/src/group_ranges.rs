@@ -19,7 +19,12 @@ impl GroupRanges {
         if self.contains(group) || from == up_to {
             return;
         }
-        if let Some((before, _)) = self.ranges.range(..from).next_back().filter(|(_, end)| **end == from) {
+        if let Some((before, _)) = self
+            .ranges
+            .range(..from)
+            .next_back()
+            .filter(|(_, end)| **end == from)
+        {
             from = *before;
         }
         if let Some(after) = self.ranges.get(&up_to).copied() {
@@ -31,19 +36,28 @@ impl GroupRanges {
 
     /// Builds a set from half-open ranges, which must satisfy the type's invariant.
     pub fn from_ranges(ranges: impl IntoIterator<Item = (GroupId, GroupId)>) -> Self {
-        let ranges = ranges.into_iter().map(|(first, up_to)| (first.get(), up_to.get()));
-        Self { ranges: ranges.collect() }
+        let ranges = ranges
+            .into_iter()
+            .map(|(first, up_to)| (first.get(), up_to.get()));
+        Self {
+            ranges: ranges.collect(),
+        }
     }
 
     /// Returns the half-open ranges in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = (GroupId, GroupId)> + '_ {
-        self.ranges.iter().map(|(first, up_to)| (GroupId(*first), GroupId(*up_to)))
+        self.ranges
+            .iter()
+            .map(|(first, up_to)| (GroupId(*first), GroupId(*up_to)))
     }
 
     /// Returns whether the group is in the set.
     #[must_use]
     pub fn contains(&self, group: GroupId) -> bool {
-        self.ranges.range(..=group.get()).next_back().is_some_and(|(_, end)| group.get() < *end)
+        self.ranges
+            .range(..=group.get())
+            .next_back()
+            .is_some_and(|(_, end)| group.get() < *end)
     }
 
     /// Returns the number of stored ranges.
@@ -68,7 +82,11 @@ mod tests {
             ranges.insert(GroupId(group));
             twin.insert(group);
             for other in 0..70 {
-                assert_eq!(ranges.contains(GroupId(other)), twin.contains(&other), "{other} after {step}");
+                assert_eq!(
+                    ranges.contains(GroupId(other)),
+                    twin.contains(&other),
+                    "{other} after {step}"
+                );
             }
         }
         assert_eq!(ranges.range_count(), 1, "consecutive ids form one range");

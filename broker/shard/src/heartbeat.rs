@@ -82,7 +82,10 @@ pub enum HeartbeatAction {
     /// Send a heartbeat to a peer.
     Send { to: NodeId, sign: HeartbeatPayload },
     /// Report a liveness change to all local shards.
-    Notify { peer: NodeId, change: LivenessChange },
+    Notify {
+        peer: NodeId,
+        change: LivenessChange,
+    },
     /// Record the round-trip time to a peer, including scheduling delays on both sides.
     RoundTrip { peer: NodeId, took: Duration },
 }
@@ -151,7 +154,10 @@ impl HeartbeatMonitor {
             replicas_max: 0,
             timings,
             peers: BTreeMap::new(),
-            condition: Condition { shards, ..Condition::default() },
+            condition: Condition {
+                shards,
+                ..Condition::default()
+            },
             wall: WallClock::right(now),
             next_beat: now.monotonic,
             awake_since: now.monotonic,
@@ -179,7 +185,10 @@ impl HeartbeatMonitor {
     /// Sets the replica limit that this broker reports.
     #[must_use]
     pub fn with_replicas_max(self, replicas_max: u32) -> Self {
-        Self { replicas_max, ..self }
+        Self {
+            replicas_max,
+            ..self
+        }
     }
 
     /// Marks the wall clock as suspect from the start, because it was found to be wrong, or was changed, before this
@@ -217,15 +226,23 @@ impl HeartbeatMonitor {
         now: Now,
         beats: &mut Vec<HeartbeatAction>,
     ) {
-        let Some(peer) = self.peers.get_mut(&from) else { return };
+        let Some(peer) = self.peers.get_mut(&from) else {
+            return;
+        };
         let restarted = peer.boot.replace(boot).is_some_and(|known| known != boot);
         let changed = peer.condition != sign.condition;
         peer.condition = sign.condition;
         peer.deaf = sign.deaf;
-        peer.wall = Some(clock_skew::distance(Now { wall: sign.wall, ..now }));
+        peer.wall = Some(clock_skew::distance(Now {
+            wall: sign.wall,
+            ..now
+        }));
         peer.sign = Some((sign.sent, now.monotonic));
         // Ignore an echo from the future: it answers a heartbeat of this broker's previous process.
-        if let Some(echo) = sign.echo.filter(|echo| echo.sent + echo.held <= now.monotonic) {
+        if let Some(echo) = sign
+            .echo
+            .filter(|echo| echo.sent + echo.held <= now.monotonic)
+        {
             let took = now.monotonic.since(echo.sent + echo.held);
             beats.push(HeartbeatAction::RoundTrip { peer: from, took });
         }
@@ -246,21 +263,34 @@ impl HeartbeatMonitor {
         self.mark_heard(to, now, true, beats);
     }
 
-    fn mark_heard(&mut self, node: NodeId, now: Monotonic, anew: bool, beats: &mut Vec<HeartbeatAction>) {
-        let Some(peer) = self.peers.get_mut(&node) else { return };
+    fn mark_heard(
+        &mut self,
+        node: NodeId,
+        now: Monotonic,
+        anew: bool,
+        beats: &mut Vec<HeartbeatAction>,
+    ) {
+        let Some(peer) = self.peers.get_mut(&node) else {
+            return;
+        };
         if let Some(grace) = peer.grace.take() {
             self.graces.remove(&(grace, node));
         }
         peer.heard = Some(now);
         if !peer.update_liveness(node, beats) && peer.is_up && anew {
-            beats.push(HeartbeatAction::Notify { peer: node, change: LivenessChange::Reset });
+            beats.push(HeartbeatAction::Notify {
+                peer: node,
+                change: LivenessChange::Reset,
+            });
         }
     }
 
     /// Handles a broken connection to a peer. The peer is considered down after a short grace period, unless it is
     /// heard from again.
     pub fn disconnected(&mut self, from: NodeId, now: Monotonic) {
-        let Some(peer) = self.peers.get_mut(&from) else { return };
+        let Some(peer) = self.peers.get_mut(&from) else {
+            return;
+        };
         if peer.heard.is_some() && peer.grace.is_none() {
             let grace = now + self.timings.disconnect_grace;
             peer.grace = Some(grace);
@@ -270,7 +300,9 @@ impl HeartbeatMonitor {
 
     /// Marks a peer as down at once, because a refused connection means that its process is gone.
     pub fn refused(&mut self, by: NodeId, beats: &mut Vec<HeartbeatAction>) {
-        let Some(peer) = self.peers.get_mut(&by) else { return };
+        let Some(peer) = self.peers.get_mut(&by) else {
+            return;
+        };
         if let Some(grace) = peer.grace.take() {
             self.graces.remove(&(grace, by));
         }
@@ -294,7 +326,12 @@ impl HeartbeatMonitor {
 
     /// Detects peers that have timed out, and sends the heartbeats that are due.
     pub fn tick(&mut self, now: Now, vitals: Vitals<'_>, beats: &mut Vec<HeartbeatAction>) {
-        let Vitals { full, metadata_closed, recorded, .. } = vitals;
+        let Vitals {
+            full,
+            metadata_closed,
+            recorded,
+            ..
+        } = vitals;
         let Now { monotonic, wall } = now;
         let late = monotonic.since(self.next_beat);
         if late >= self.timings.heartbeat_interval {
@@ -302,7 +339,11 @@ impl HeartbeatMonitor {
             self.discount_pause(late, monotonic);
             self.awake_since = monotonic;
         }
-        while let Some((grace, node)) = self.graces.first().copied().filter(|(grace, _)| *grace <= monotonic)
+        while let Some((grace, node)) = self
+            .graces
+            .first()
+            .copied()
+            .filter(|(grace, _)| *grace <= monotonic)
         {
             self.graces.remove(&(grace, node));
             if let Some(peer) = self.peers.get_mut(&node) {
@@ -314,10 +355,17 @@ impl HeartbeatMonitor {
             return;
         }
         // A broker without peers only checks its own clock and shards, so it can tick less often.
-        let beats_apart = if self.peers.is_empty() { IDLE_INTERVALS } else { 1 };
+        let beats_apart = if self.peers.is_empty() {
+            IDLE_INTERVALS
+        } else {
+            1
+        };
         self.next_beat = monotonic + self.timings.heartbeat_interval * beats_apart;
         for (node, peer) in &mut self.peers {
-            if peer.heard.is_some_and(|heard| monotonic.since(heard) >= self.timings.heartbeat_timeout) {
+            if peer
+                .heard
+                .is_some_and(|heard| monotonic.since(heard) >= self.timings.heartbeat_timeout)
+            {
                 peer.heard = None;
                 if let Some(grace) = peer.grace.take() {
                     self.graces.remove(&(grace, *node));
@@ -329,7 +377,10 @@ impl HeartbeatMonitor {
         let answering = self.peers.values().filter(|peer| peer.heard.is_some());
         let told = |peer: &Peer| {
             let ahead = peer.wall?.saturating_sub(distance);
-            Some(PeerTime { ahead, is_doubted: peer.condition.clock_off })
+            Some(PeerTime {
+                ahead,
+                is_doubted: peer.condition.clock_off,
+            })
         };
         let told: Vec<PeerTime> = answering.filter_map(told).collect();
         self.wall.check(now, &told, &self.timings);
@@ -353,20 +404,37 @@ impl HeartbeatMonitor {
             self.condition.clone_from(&condition);
             // Tell the local shards too: one whose disk hangs but whose thread runs can still resign its leaderships.
             let change = LivenessChange::Condition(condition.clone());
-            beats.push(HeartbeatAction::Notify { peer: self.own, change });
+            beats.push(HeartbeatAction::Notify {
+                peer: self.own,
+                change,
+            });
         }
-        let ahead = self.wall.doubted().and_then(|doubt| doubt.ahead).unwrap_or(0);
+        let ahead = self
+            .wall
+            .doubted()
+            .and_then(|doubt| doubt.ahead)
+            .unwrap_or(0);
         let wall = Timestamp(wall.get().saturating_sub(ahead));
         // Do not report a peer as unheard before listening for a full heartbeat timeout.
         let has_listened =
             monotonic.since(self.began.max(self.awake_since)) >= self.timings.heartbeat_timeout;
         beats.extend(self.peers.iter_mut().map(|(to, peer)| {
             let (deaf, condition) = (has_listened && peer.heard.is_none(), condition.clone());
-            let back = |(sent, came)| Echo { sent, held: monotonic.since(came) };
+            let back = |(sent, came)| Echo {
+                sent,
+                held: monotonic.since(came),
+            };
             let echo = peer.sign.take().map(back);
             HeartbeatAction::Send {
                 to: *to,
-                sign: HeartbeatPayload { wall, recorded, deaf, condition, sent: monotonic, echo },
+                sign: HeartbeatPayload {
+                    wall,
+                    recorded,
+                    deaf,
+                    condition,
+                    sent: monotonic,
+                    echo,
+                },
             }
         }));
     }
@@ -374,8 +442,17 @@ impl HeartbeatMonitor {
     /// Returns the stuck shards. A shard is stuck if one batch of events or one fsync takes too long, if it does not
     /// start on its waiting events, or if the disk completes no fsync at all.
     fn stuck(&mut self, now: Monotonic, vitals: &Vitals<'_>) -> Vec<u32> {
-        let Vitals { shards, synced, probe, .. } = vitals;
-        let asked = shards.iter().filter_map(|shard| shard.sync).chain(*probe).min();
+        let Vitals {
+            shards,
+            synced,
+            probe,
+            ..
+        } = vitals;
+        let asked = shards
+            .iter()
+            .filter_map(|shard| shard.sync)
+            .chain(*probe)
+            .min();
         let disk = asked.map(|asked| synced.map_or(asked, |synced| synced.max(asked)));
         self.waiting.resize(shards.len(), None);
         let mut stuck = Vec::new();
@@ -383,8 +460,13 @@ impl HeartbeatMonitor {
             let known = waiting.filter(|(turns, _)| *turns == shard.turns);
             *waiting = shard.has_work.then(|| known.unwrap_or((shard.turns, now)));
             let waits = waiting.map(|(_, since)| since);
-            let since = [shard.turn, shard.sync, waits, disk].into_iter().flatten().min();
-            if since.is_some_and(|since| now.since(since.max(self.awake_since)) >= self.timings.stuck) {
+            let since = [shard.turn, shard.sync, waits, disk]
+                .into_iter()
+                .flatten()
+                .min();
+            if since
+                .is_some_and(|since| now.since(since.max(self.awake_since)) >= self.timings.stuck)
+            {
                 stuck.push(number);
             }
         }
@@ -398,8 +480,11 @@ impl HeartbeatMonitor {
         let is_overdue = oldest.is_some_and(|since| {
             now.since(since.max(self.awake_since)) >= self.timings.stuck / OVERDUE_FRACTION
         });
-        self.slowness =
-            if is_overdue { (self.slowness + 1).min(SLOW_BEATS) } else { self.slowness.saturating_sub(1) };
+        self.slowness = if is_overdue {
+            (self.slowness + 1).min(SLOW_BEATS)
+        } else {
+            self.slowness.saturating_sub(1)
+        };
         self.slowness == SLOW_BEATS || self.condition.slow && self.slowness > 0
     }
 
@@ -424,7 +509,11 @@ impl Peer {
         let is_up = self.heard.is_some() && !self.deaf;
         let has_changed = is_up != core::mem::replace(&mut self.is_up, is_up);
         if has_changed {
-            let change = if is_up { LivenessChange::Up } else { LivenessChange::Down };
+            let change = if is_up {
+                LivenessChange::Up
+            } else {
+                LivenessChange::Down
+            };
             beats.push(HeartbeatAction::Notify { peer: node, change });
         }
         has_changed

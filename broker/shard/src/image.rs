@@ -68,7 +68,8 @@ impl MetadataImage {
     /// topic with too few replicas permanently.
     #[must_use]
     pub fn brokers_expected(&self, founders: &[NodeId]) -> usize {
-        let is_expected = |node: &&NodeId| !self.brokers.contains_key(node) && !self.was_removed(**node);
+        let is_expected =
+            |node: &&NodeId| !self.brokers.contains_key(node) && !self.was_removed(**node);
         self.brokers.len() + founders.iter().filter(is_expected).count()
     }
 
@@ -76,9 +77,15 @@ impl MetadataImage {
     /// know.
     #[must_use]
     pub fn is_deleted(&self, group: GroupId) -> bool {
-        let exists = || self.topics.iter().flat_map(|topic| &topic.partitions).any(|it| it.group == group);
+        let exists = || {
+            self.topics
+                .iter()
+                .flat_map(|topic| &topic.partitions)
+                .any(|it| it.group == group)
+        };
         // An unsafe recovery of the metadata can lose topics without deleting them.
-        self.deleted_groups.contains(group) || (self.recoveries > 0 && group < self.next_group && !exists())
+        self.deleted_groups.contains(group)
+            || (self.recoveries > 0 && group < self.next_group && !exists())
     }
 
     /// Returns the broker's rack, or `None` if it has none or is not registered.
@@ -92,7 +99,11 @@ impl MetadataImage {
     pub fn was_removed(&self, node: NodeId) -> bool {
         let first = (node, Incarnation::default());
         !self.brokers.contains_key(&node)
-            && self.removed.range(first..).next().is_some_and(|(removed, _)| *removed == node)
+            && self
+                .removed
+                .range(first..)
+                .next()
+                .is_some_and(|(removed, _)| *removed == node)
     }
 }
 
@@ -119,7 +130,13 @@ impl TopicImage {
         partitions: Vec<PartitionRecord>,
         configs: BTreeMap<String, String>,
     ) -> Self {
-        Self { id, name, partitions, configs, pinned: BTreeSet::new() }
+        Self {
+            id,
+            name,
+            partitions,
+            configs,
+            pinned: BTreeSet::new(),
+        }
     }
 
     /// Returns the topic's replication factor, as given by its first partition.
@@ -127,7 +144,10 @@ impl TopicImage {
     pub fn replication(&self) -> usize {
         self.partitions.first().map_or(1, |partition| {
             // Replicas that are being rebuilt count too.
-            let returning = partition.changes.as_ref().map_or(0, |changes| changes.returning.len());
+            let returning = partition
+                .changes
+                .as_ref()
+                .map_or(0, |changes| changes.returning.len());
             partition.wanted().count().max(returning)
         })
     }

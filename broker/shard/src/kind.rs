@@ -92,7 +92,11 @@ impl GroupKind {
         match self {
             Self::Partition(partition) => partition.refused_by_disk(lost, context),
             Self::Controller(controller) => {
-                controller.refuse_from(lost, &crate::types::ControllerError::Busy, context.effects());
+                controller.refuse_from(
+                    lost,
+                    &crate::types::ControllerError::Busy,
+                    context.effects(),
+                );
             }
         }
     }
@@ -181,7 +185,9 @@ impl GroupKind {
         match self {
             // A log performs one trim at a time, and more records may have been deleted during this one.
             Self::Partition(partition) => {
-                partition.transactions.forget_aborted_below(context.tail().start().offset);
+                partition
+                    .transactions
+                    .forget_aborted_below(context.tail().start().offset);
                 partition.trim_applied(context);
             }
             Self::Controller(controller) => controller.trim_log(context),

@@ -177,8 +177,10 @@ pub const SNAPSHOT_AFTER: usize = 1_000;
 /// The approximate size of one snapshot entry.
 pub const SNAPSHOT_PART_BYTES: usize = 1 << 20;
 
-const _: () =
-    assert!(PENDING_ENTRIES_MAX <= PARKED_PRODUCES_MAX, "every pending entry may have a produce waiting");
+const _: () = assert!(
+    PENDING_ENTRIES_MAX <= PARKED_PRODUCES_MAX,
+    "every pending entry may have a produce waiting"
+);
 const _: () = assert!(FETCH_BYTES_MAX >= raftline_proto::limits::BATCH_BYTES_MAX as u64);
 
 /// How long the controller waits for a broker that is down, if a reassignment is adding that broker and so keeps

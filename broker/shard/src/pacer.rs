@@ -37,13 +37,19 @@ impl Latency {
     fn of(latencies: &mut [Duration]) -> Option<Self> {
         latencies.sort_unstable();
         let p99 = *latencies.get(latencies.len() * 99 / 100)?;
-        Some(Self { p99, mean: latencies.iter().sum::<Duration>() / u32::try_from(latencies.len()).ok()? })
+        Some(Self {
+            p99,
+            mean: latencies.iter().sum::<Duration>() / u32::try_from(latencies.len()).ok()?,
+        })
     }
 
     /// Returns this moving average of the latency, updated with the `latest` measurement. The average spans about eight
     /// seconds.
     fn towards(self, latest: Self) -> Self {
-        Self { p99: (self.p99 * 31 + latest.p99) / 32, mean: (self.mean * 31 + latest.mean) / 32 }
+        Self {
+            p99: (self.p99 * 31 + latest.p99) / 32,
+            mean: (self.mean * 31 + latest.mean) / 32,
+        }
     }
 
     /// Returns whether the p99 or the mean commit latency is well above `baseline`, the latency while no replica is
@@ -84,8 +90,10 @@ impl Pacer {
         let in_time = |span: Duration| {
             i64::try_from(u128::from(self.rate) * span.as_micros() / 1_000_000).unwrap_or(i64::MAX)
         };
-        self.tokens =
-            self.tokens.saturating_add(in_time(now.since(self.filled))).min(in_time(BURST).max(self.tokens));
+        self.tokens = self
+            .tokens
+            .saturating_add(in_time(now.since(self.filled)))
+            .min(in_time(BURST).max(self.tokens));
         self.filled = now;
         self.was_refused = Some(self.was_refused == Some(true) || self.tokens <= 0);
         (self.tokens > 0).then_some(MESSAGE_BYTES_MAX)
@@ -99,7 +107,10 @@ impl Pacer {
     /// Allows `bytes` more to be sent to lagging replicas, because that many bytes were newly written to a log that one
     /// of them is copying. Otherwise a busy log could grow faster than the rate limit lets the replica copy it.
     pub fn credit(&mut self, bytes: u64) {
-        self.tokens = self.tokens.saturating_add_unsigned(bytes).min(CREDIT_MAX.max(self.tokens));
+        self.tokens = self
+            .tokens
+            .saturating_add_unsigned(bytes)
+            .min(CREDIT_MAX.max(self.tokens));
     }
 
     fn end_window(&mut self, now: Monotonic) {
@@ -110,13 +121,19 @@ impl Pacer {
         let latest = Latency::of(&mut self.latencies);
         self.latencies.clear();
         // Latency that stays high at the lowest rate is caused by the producers themselves.
-        if let Some(latest) = latest.filter(|_| self.was_refused.is_none() || self.rate == RATE_MIN) {
-            self.baseline = Some(self.baseline.map_or(latest, |baseline| baseline.towards(latest)));
+        if let Some(latest) = latest.filter(|_| self.was_refused.is_none() || self.rate == RATE_MIN)
+        {
+            self.baseline = Some(
+                self.baseline
+                    .map_or(latest, |baseline| baseline.towards(latest)),
+            );
         }
 
         let rate = match (self.was_refused.take(), latest) {
             (None, _) => RATE_FIRST,
-            (Some(_), Some(latest)) if latest.exceeds(self.baseline.unwrap_or_default()) => self.rate / 4 * 3,
+            (Some(_), Some(latest)) if latest.exceeds(self.baseline.unwrap_or_default()) => {
+                self.rate / 4 * 3
+            }
             (Some(true), Some(_)) => self.rate + self.rate / 8,
             (Some(true), None) => self.rate * 2,
             (Some(false), _) => self.rate,

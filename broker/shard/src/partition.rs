@@ -124,12 +124,19 @@ impl Partition {
     /// order.
     pub fn committed<P>(&mut self, entry: &TailEntry, context: &mut Context<'_, '_, P>) {
         match &entry.body {
-            TailBody::Command(command) => self.apply_command((entry.id, entry.base_offset), command, context),
+            TailBody::Command(command) => {
+                self.apply_command((entry.id, entry.base_offset), command, context)
+            }
             TailBody::Data(info) => {
                 if let Some(change) = self.producers.committed(entry.id, entry.base_offset, info)
                     && let Some(stamp) = info.producer
                 {
-                    self.transactions.apply(stamp.id, entry.base_offset, change, context.now().monotonic);
+                    self.transactions.apply(
+                        stamp.id,
+                        entry.base_offset,
+                        change,
+                        context.now().monotonic,
+                    );
                 }
                 self.committed_bytes += u64::from(info.batch_bytes);
             }
@@ -162,7 +169,11 @@ impl Partition {
         self.received = Index::ZERO;
         let (term, effects) = (context.term(), context.effects());
         self.refuse_produces(&ProduceError::LeadershipLost { leader }, effects);
-        self.refuse_deletions_from(Index::ZERO, &DeleteError::LeadershipLost { leader }, effects);
+        self.refuse_deletions_from(
+            Index::ZERO,
+            &DeleteError::LeadershipLost { leader },
+            effects,
+        );
         let why = FetchError::NotLeader { leader, term };
         self.refuse_fetches(&why, effects);
         self.refuse_queries(&why, effects);
@@ -186,9 +197,13 @@ impl Partition {
     /// entries to disk.
     pub fn refused_by_disk<P>(&mut self, lost: Index, context: &mut Context<'_, '_, P>) {
         let why = match context.admission().disk {
-            DiskSpace::Low { free_bytes, reserve_bytes } => {
-                ProduceError::DiskFull { free_bytes, reserve_bytes }
-            }
+            DiskSpace::Low {
+                free_bytes,
+                reserve_bytes,
+            } => ProduceError::DiskFull {
+                free_bytes,
+                reserve_bytes,
+            },
             DiskSpace::Enough => ProduceError::Busy,
         };
         self.refuse_produces_from(lost, &why, context.effects());
@@ -230,14 +245,18 @@ impl Partition {
 
     /// Returns when the next request times out or a failed compaction is retried.
     pub fn deadline(&self, group: &Group) -> Option<Monotonic> {
-        let compaction = group.status().and_then(|status| self.compaction.deadline(status.durable));
+        let compaction = group
+            .status()
+            .and_then(|status| self.compaction.deadline(status.durable));
         self.first_deadline().into_iter().chain(compaction).min()
     }
 
     /// Frees the buffers that were kept for the next batch.
     pub fn free_unused(&mut self) {
         self.producers.free_unused();
-        [&mut self.quorum, &mut self.memory, &mut self.leader].into_iter().for_each(Parking::free_unused);
+        [&mut self.quorum, &mut self.memory, &mut self.leader]
+            .into_iter()
+            .for_each(Parking::free_unused);
         self.deletions.free_unused();
     }
 
@@ -255,7 +274,8 @@ impl Partition {
     pub fn footprint(&self) -> usize {
         let produces = [&self.quorum, &self.memory, &self.leader];
         let produces: usize = produces.into_iter().map(Parking::footprint).sum();
-        let waiting = self.deletions.footprint() + self.fetches.footprint() + self.queries.footprint();
+        let waiting =
+            self.deletions.footprint() + self.fetches.footprint() + self.queries.footprint();
         produces + waiting + self.machine_snapshots.footprint()
     }
 

@@ -23,7 +23,10 @@ pub(crate) struct Peers {
 
 impl Peers {
     pub fn new(own: NodeId) -> Self {
-        Self { alive: [own].into_iter().collect(), ..Self::default() }
+        Self {
+            alive: [own].into_iter().collect(),
+            ..Self::default()
+        }
     }
 
     /// Returns the brokers that are up.
@@ -39,12 +42,16 @@ impl Peers {
 
     /// Returns whether the broker has reported that it supports a feature level.
     pub fn supports_level(&self, node: NodeId, level: u32) -> bool {
-        self.conditions.get(&node).is_some_and(|condition| condition.feature_level_max >= level)
+        self.conditions
+            .get(&node)
+            .is_some_and(|condition| condition.feature_level_max >= level)
     }
 
     /// Returns true unless the broker has reported a full disk.
     pub fn has_disk_space(&self, node: NodeId) -> bool {
-        self.conditions.get(&node).is_none_or(|condition| !condition.full)
+        self.conditions
+            .get(&node)
+            .is_none_or(|condition| !condition.full)
     }
 
     /// Returns whether this broker's wall clock can be trusted. It cannot if the heartbeat thread or
@@ -53,18 +60,24 @@ impl Peers {
     pub fn is_clock_trusted(&self, own: NodeId, now: Now, timings: &Timings) -> bool {
         self.clock_doubted.is_none()
             && !self.has_clock_jumped(now, timings)
-            && !self.conditions.get(&own).is_some_and(|condition| condition.clock_off)
+            && !self
+                .conditions
+                .get(&own)
+                .is_some_and(|condition| condition.clock_off)
     }
 
     /// Returns whether the wall clock has jumped since the last check.
     fn has_clock_jumped(&self, now: Now, timings: &Timings) -> bool {
-        let moved = self.wall_distance.map_or(0, |before| clock_skew::distance(now).abs_diff(before));
+        let moved = self
+            .wall_distance
+            .map_or(0, |before| clock_skew::distance(now).abs_diff(before));
         u128::from(moved) > timings.clock_off_max.as_millis()
     }
 
     /// Records the wall clock's initial offset from the monotonic clock, on the first call only.
     pub fn note_clock(&mut self, now: Now) {
-        self.wall_distance.get_or_insert_with(|| clock_skew::distance(now));
+        self.wall_distance
+            .get_or_insert_with(|| clock_skew::distance(now));
     }
 
     /// Checks for a wall clock jump before a time-based decision. The heartbeat thread also reports jumps, but its
@@ -100,7 +113,9 @@ impl Peers {
                 self.conditions.insert(node, condition);
             }
         }
-        if self.alive.contains(&node) && self.conditions.get(&node).is_none_or(Condition::is_healthy) {
+        if self.alive.contains(&node)
+            && self.conditions.get(&node).is_none_or(Condition::is_healthy)
+        {
             self.healthy_since.entry(node).or_insert(now);
         } else {
             self.healthy_since.remove(&node);
@@ -115,9 +130,15 @@ mod tests {
     #[test]
     fn a_clock_jump_is_detected_before_the_next_periodic_check() {
         let (mut peers, timings) = (Peers::default(), Timings::default());
-        let at = |ms| Now { wall: raftline_proto::time::Timestamp(ms), ..Now::default() };
+        let at = |ms| Now {
+            wall: raftline_proto::time::Timestamp(ms),
+            ..Now::default()
+        };
         peers.note_clock(at(1_000_000));
         let is_right = |ms| peers.is_clock_trusted(NodeId(1), at(ms), &timings);
-        assert_eq!([939_999, 940_000, 1_060_000, 1_060_001].map(is_right), [false, true, true, false]);
+        assert_eq!(
+            [939_999, 940_000, 1_060_000, 1_060_001].map(is_right),
+            [false, true, true, false]
+        );
     }
 }

@@ -9,8 +9,8 @@ use crate::kind::GroupKind;
 use crate::limits::MOVES_LEVEL;
 use crate::partition::Partition;
 use crate::types::{
-    ControllerCommand, Effect, FailureCause, OpenedGroup, RebuildStep, RepairOrder, ReplicaDescription,
-    ReplicaFate, ShardAlarm, SideMessage,
+    ControllerCommand, Effect, FailureCause, OpenedGroup, RebuildStep, RepairOrder,
+    ReplicaDescription, ReplicaFate, ShardAlarm, SideMessage,
 };
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -33,7 +33,9 @@ impl Replica {
         turn: &mut Turn<'_, P>,
         ask: impl FnOnce(&mut Partition, &mut Context<'_, '_, P>),
     ) -> bool {
-        let Some(partition) = self.kind.partition_mut() else { return false };
+        let Some(partition) = self.kind.partition_mut() else {
+            return false;
+        };
         ask(partition, &mut Context::new(&mut self.group, turn));
         self.process_outputs(None, turn);
         true
@@ -45,7 +47,9 @@ impl Replica {
         turn: &mut Turn<'_, P>,
         ask: impl FnOnce(&mut Controller, &mut Context<'_, '_, P>),
     ) -> bool {
-        let Some(controller) = self.kind.controller_mut() else { return false };
+        let Some(controller) = self.kind.controller_mut() else {
+            return false;
+        };
         ask(controller, &mut Context::new(&mut self.group, turn));
         self.process_outputs(None, turn);
         true
@@ -80,22 +84,27 @@ impl Replica {
         payload: Option<P>,
         turn: &mut Turn<'_, P>,
     ) {
-        if self.group.is_from_later_epoch(message.term()) || self.group.was_recovered_without(from) {
+        if self.group.is_from_later_epoch(message.term()) || self.group.was_recovered_without(from)
+        {
             return;
         }
         let belongs = entries.iter().all(|entry| self.kind.accepts(&entry.body));
         let foreign = ShardAlarm::Unexpected(
             "another broker sent a log entry of a type that is not valid in this replica's log",
         );
-        let checked =
-            if belongs { self.group.check_entries(&entries, payload.is_some()) } else { Err(foreign) };
+        let checked = if belongs {
+            self.group.check_entries(&entries, payload.is_some())
+        } else {
+            Err(foreign)
+        };
         if let Err(alarm) = checked {
             Context::new(&mut self.group, turn).alarm(alarm);
             return;
         }
         if self.group.message(from, message, &entries, turn) {
-            let received =
-                payload.filter(|_| !entries.is_empty()).map(|payload| Received { entries, payload });
+            let received = payload
+                .filter(|_| !entries.is_empty())
+                .map(|payload| Received { entries, payload });
             self.process_outputs(received, turn);
         }
     }
@@ -115,9 +124,10 @@ impl Replica {
                 self.group.on_read_index_reply(ticket, commit);
                 self.group.on_majority_confirmed(ticket, turn);
             }
-            SideMessage::FetchRange(range) => turn
-                .effects
-                .push(Effect::Repair { group: self.group.id, order: RepairOrder::Serve { to: from, range } }),
+            SideMessage::FetchRange(range) => turn.effects.push(Effect::Repair {
+                group: self.group.id,
+                order: RepairOrder::Serve { to: from, range },
+            }),
             SideMessage::Range(range) => self.group.on_range(range, payload, turn),
             SideMessage::Reopened
                 if self.group.has_member(from) && turn.peers.reaches(from, self.group.id) =>
@@ -128,7 +138,9 @@ impl Replica {
             SideMessage::Chunk(chunk) => self.group.on_chunk(from, chunk, payload, turn),
             SideMessage::Stored { chunk, bytes } => self.group.on_stored(from, chunk, bytes),
             SideMessage::Install { term, range } => {
-                if let Some(manifest) = payload.filter(|_| self.group.may_install(from, term, range)) {
+                if let Some(manifest) =
+                    payload.filter(|_| self.group.may_install(from, term, range))
+                {
                     self.with_kind(turn, GroupKind::answer_readers);
                     self.with_kind(turn, GroupKind::refuse_all);
                     self.group.install(range, manifest, turn);
@@ -171,8 +183,13 @@ impl Replica {
         if let Some((voters, term, wish)) = self.group.pursue_membership(turn)
             && let Some((id, index)) = self.kind.partition()
         {
-            let report =
-                ControllerCommand::SettlePartition { id, index, voters, term, assignment_epoch: wish };
+            let report = ControllerCommand::SettlePartition {
+                id,
+                index,
+                voters,
+                term,
+                assignment_epoch: wish,
+            };
             turn.effects.push(Effect::Report(Box::new(report)));
         }
         self.group.confirm_reads(turn);
@@ -193,23 +210,40 @@ impl Replica {
                 assignment_epoch: wish,
                 fate: ReplicaFate::Damaged,
             };
-            turn.effects.push(Effect::Report(Box::new(ControllerCommand::ReportReplica(report))));
+            turn.effects
+                .push(Effect::Report(Box::new(ControllerCommand::ReportReplica(
+                    report,
+                ))));
         }
     }
 
     /// Throttles this leader's replication to lagging followers. Followers that are being sent whole segment files get
     /// no single entries, and the others are subject to a rate limit that protects the commit latency.
     fn pace<P>(&mut self, turn: &mut Turn<'_, P>) {
-        let Some(status) = self.group.status().filter(|status| status.leads()) else { return };
+        let Some(status) = self.group.status().filter(|status| status.leads()) else {
+            return;
+        };
         if let Some(partition) = self.kind.partition_mut() {
             partition.update_pacer(turn.pacer, &status, turn.now.monotonic);
         }
         let (mut outputs, mut held) = (core::mem::take(turn.outputs), Vec::new());
         outputs.retain_mut(|output| {
-            let Output::Replicate { to, term, from, up_to, ref mut bytes_max, .. } = *output else {
+            let Output::Replicate {
+                to,
+                term,
+                from,
+                up_to,
+                ref mut bytes_max,
+                ..
+            } = *output
+            else {
                 return true;
             };
-            let granted = if from == up_to { Some(0) } else { self.grant(to, from, turn) };
+            let granted = if from == up_to {
+                Some(0)
+            } else {
+                self.grant(to, from, turn)
+            };
             match granted {
                 Some(granted) => *bytes_max = granted.min(*bytes_max),
                 None => held.push(Replicated {
@@ -248,7 +282,11 @@ impl Replica {
     }
 
     fn ship<P>(&mut self, turn: &mut Turn<'_, P>) {
-        let paced: Vec<NodeId> = self.group.shipment_targets().filter(|node| self.is_paced(*node)).collect();
+        let paced: Vec<NodeId> = self
+            .group
+            .shipment_targets()
+            .filter(|node| self.is_paced(*node))
+            .collect();
         for (to, bytes) in self.group.ship(&paced, turn) {
             if let Some(partition) = self.kind.partition_mut() {
                 partition.catch_up.sent(to, bytes, turn.now.monotonic);
@@ -263,7 +301,9 @@ impl Replica {
             && replicated.bytes > 0
         {
             turn.pacer.spend(replicated.bytes);
-            partition.catch_up.sent(replicated.to, replicated.bytes, turn.now.monotonic);
+            partition
+                .catch_up
+                .sent(replicated.to, replicated.bytes, turn.now.monotonic);
         }
         self.step(Input::Replicated(replicated), turn);
     }
@@ -279,7 +319,11 @@ impl Replica {
 
     /// Returns when this replica next needs a tick.
     pub fn deadline(&self) -> Option<Monotonic> {
-        self.group.deadline().into_iter().chain(self.kind.deadline(&self.group)).min()
+        self.group
+            .deadline()
+            .into_iter()
+            .chain(self.kind.deadline(&self.group))
+            .min()
     }
 
     /// Describes the replica for operators.
@@ -351,7 +395,8 @@ impl Replica {
         for entry in self.group.roll_back(last, next_offset) {
             self.kind.dropped(&entry);
         }
-        self.kind.refused_by_disk(last.index.next(), &mut Context::new(&mut self.group, turn));
+        self.kind
+            .refused_by_disk(last.index.next(), &mut Context::new(&mut self.group, turn));
         self.step(Input::AppendFailed { last }, turn);
     }
 
@@ -362,14 +407,19 @@ impl Replica {
         }
         let led = self.group.leading;
         self.stop_leading(None, turn);
-        self.kind.refuse_all(&mut Context::new(&mut self.group, turn));
+        self.kind
+            .refuse_all(&mut Context::new(&mut self.group, turn));
         self.group.close(cause, reason, led, turn);
     }
 
     fn fail<P>(&mut self, alarm: ShardAlarm, turn: &mut Turn<'_, P>) {
         let reason = alloc::format!("{alarm}");
         let is_lost = matches!(alarm, ShardAlarm::Raft(Alarm::Lost { .. }));
-        let cause = if is_lost { FailureCause::Damage } else { FailureCause::Other };
+        let cause = if is_lost {
+            FailureCause::Damage
+        } else {
+            FailureCause::Other
+        };
         Context::new(&mut self.group, turn).alarm(alarm);
         self.close(cause, &reason, turn);
     }
@@ -414,15 +464,19 @@ impl Replica {
         self.notify_appended();
         match news {
             KindNotice::None => {}
-            KindNotice::Dropped(entries) => entries.iter().for_each(|entry| self.kind.dropped(entry)),
+            KindNotice::Dropped(entries) => {
+                entries.iter().for_each(|entry| self.kind.dropped(entry))
+            }
             KindNotice::Reset(start, membership) => self.reset(start, membership, turn),
             KindNotice::Committed(through) => {
                 self.apply(through, turn);
-                self.kind.commit_moved(&mut Context::new(&mut self.group, turn));
+                self.kind
+                    .commit_moved(&mut Context::new(&mut self.group, turn));
             }
             KindNotice::Received(through) => self.kind.received(through),
             KindNotice::Confirmed(through) => {
-                self.kind.confirmed(through, &mut Context::new(&mut self.group, turn));
+                self.kind
+                    .confirmed(through, &mut Context::new(&mut self.group, turn));
             }
             KindNotice::Leadership { leader, leads } => {
                 self.stop_leading(leader, turn);
@@ -447,11 +501,17 @@ impl Replica {
     /// Applies the pending entries through the committed index `through`.
     fn apply<P>(&mut self, through: Index, turn: &mut Turn<'_, P>) {
         while let Some(entry) = self.group.tail.pop_committed(through) {
-            self.kind.committed(&entry, &mut Context::new(&mut self.group, turn));
+            self.kind
+                .committed(&entry, &mut Context::new(&mut self.group, turn));
         }
     }
 
-    fn reset<P>(&mut self, start: LogStart, membership: Option<Box<Membership>>, turn: &mut Turn<'_, P>) {
+    fn reset<P>(
+        &mut self,
+        start: LogStart,
+        membership: Option<Box<Membership>>,
+        turn: &mut Turn<'_, P>,
+    ) {
         let applied = self.group.tail.applied();
         for entry in self.group.reset(start, membership, turn) {
             self.kind.dropped(&entry);
@@ -462,7 +522,8 @@ impl Replica {
     /// Fails the requests that need a leader, if this replica was leading.
     fn stop_leading<P>(&mut self, leader: Option<NodeId>, turn: &mut Turn<'_, P>) {
         if self.group.leading.take().is_some() {
-            self.kind.follows(leader, &mut Context::new(&mut self.group, turn));
+            self.kind
+                .follows(leader, &mut Context::new(&mut self.group, turn));
         }
     }
 }
@@ -504,31 +565,58 @@ mod tests {
         let mut turn = Turn {
             now: Now::default(),
             config: &config,
-            admission: WriteAdmission { disk: DiskSpace::Enough, draining: false },
+            admission: WriteAdmission {
+                disk: DiskSpace::Enough,
+                draining: false,
+            },
             peers: &peers,
             outputs: &mut outputs,
             effects: &mut effects,
             pacer: &mut crate::pacer::Pacer::default(),
         };
-        let log_config = LogConfig { segment_bytes: 4096, segment_ms: 1000 };
-        let mut replica = Replica { group: Group::new(id, NODE, vec![NODE], log_config), kind };
+        let log_config = LogConfig {
+            segment_bytes: 4096,
+            segment_ms: 1000,
+        };
+        let mut replica = Replica {
+            group: Group::new(id, NODE, vec![NODE], log_config),
+            kind,
+        };
         replica.opened(OpenedGroup::default(), &mut turn);
         replica.step(Input::Tick, &mut turn);
-        let hard_state = HardState { term: Term(1), voted_for: Some(NODE), ..HardState::default() };
+        let hard_state = HardState {
+            term: Term(1),
+            voted_for: Some(NODE),
+            ..HardState::default()
+        };
         replica.step(Input::HardStateDurable { hard_state }, &mut turn);
         assert_eq!(replica.group.leading, Some(Term(1)));
-        let start = LogStart { previous: EntryId::new(Term(1), Index(10)), offset: Offset::ZERO };
+        let start = LogStart {
+            previous: EntryId::new(Term(1), Index(10)),
+            offset: Offset::ZERO,
+        };
         replica.group.tail.begin(start);
         turn.effects.clear();
         act(&mut replica, &mut turn);
         assert!(replica.group.is_closed());
-        assert!(!effects.iter().any(|effect| matches!(effect, Effect::Append { .. })), "{effects:?}");
+        assert!(
+            !effects
+                .iter()
+                .any(|effect| matches!(effect, Effect::Append { .. })),
+            "{effects:?}"
+        );
         (replica, effects)
     }
 
     fn replies(effects: &[Effect<()>]) -> Vec<&Reply> {
         let reply = |effect| {
-            let &Effect::Reply { request: REQUEST, ref reply } = effect else { return None };
+            let &Effect::Reply {
+                request: REQUEST,
+                ref reply,
+            } = effect
+            else {
+                return None;
+            };
             Some(reply)
         };
         effects.iter().filter_map(reply).collect()
@@ -537,7 +625,12 @@ mod tests {
     /// The produce request must get an error that lets the client retry on another broker, because nothing was written.
     #[test]
     fn a_produce_that_closes_the_group_is_answered() {
-        for durability in [Durability::Quorum, Durability::Memory, Durability::Leader, Durability::None] {
+        for durability in [
+            Durability::Quorum,
+            Durability::Memory,
+            Durability::Leader,
+            Durability::None,
+        ] {
             let batch = BatchInfo {
                 batch_bytes: 100,
                 record_count: 1,
@@ -559,13 +652,24 @@ mod tests {
             };
             let settings = Settings::of(&BTreeMap::new());
             let partition = Partition::new(TopicId(1), PartitionIndex(0), settings);
-            let (_, effects) =
-                with_diverged_tail(group, GroupKind::Partition(Box::new(partition)), |replica, turn| {
-                    replica
-                        .with_partition(turn, |partition, context| partition.produce(produce, (), context));
-                });
-            let refused = ProduceError::NotLeader { leader: None, term: Term(1) };
-            assert_eq!(replies(&effects), [&Reply::Produced(Err(refused))], "{durability:?}");
+            let (_, effects) = with_diverged_tail(
+                group,
+                GroupKind::Partition(Box::new(partition)),
+                |replica, turn| {
+                    replica.with_partition(turn, |partition, context| {
+                        partition.produce(produce, (), context)
+                    });
+                },
+            );
+            let refused = ProduceError::NotLeader {
+                leader: None,
+                term: Term(1),
+            };
+            assert_eq!(
+                replies(&effects),
+                [&Reply::Produced(Err(refused))],
+                "{durability:?}"
+            );
         }
     }
 
@@ -580,6 +684,9 @@ mod tests {
         });
         let refused = ControllerError::NotLeader { leader: None };
         assert_eq!(replies(&effects), [&Reply::Controller(Err(refused))]);
-        assert_eq!(replica.deadline(), Some(Monotonic::ZERO + Timings::default().election_min));
+        assert_eq!(
+            replica.deadline(),
+            Some(Monotonic::ZERO + Timings::default().election_min)
+        );
     }
 }

@@ -113,7 +113,11 @@ impl Shard {
     /// topics are removed later, in case the previous process stopped before removing them. `followed` is the highest
     /// metadata index that an earlier [`Effect::Delete`] or [`Effect::Followed`] saved, and older metadata is ignored.
     pub fn found(&mut self, groups: impl IntoIterator<Item = GroupId>, followed: Index) {
-        self.found.extend(groups.into_iter().filter(|group| *group != GroupId::COORDINATOR));
+        self.found.extend(
+            groups
+                .into_iter()
+                .filter(|group| *group != GroupId::COORDINATOR),
+        );
         self.followed = self.followed.max(followed);
     }
 
@@ -131,11 +135,15 @@ impl Shard {
         let mut metadata_group = Group::new(group, self.config.node, peers, log_config);
         metadata_group.rejoin_term = self.config.joined.map(|joined| joined.term);
         self.add(metadata_group, GroupKind::Controller(Box::new(controller)));
-        effects.push(Effect::Open { group, config: log_config });
+        effects.push(Effect::Open {
+            group,
+            config: log_config,
+        });
     }
 
     pub(crate) fn add(&mut self, group: Group, kind: GroupKind) {
-        self.groups.insert(group.id, Box::new(Replica { group, kind }));
+        self.groups
+            .insert(group.id, Box::new(Replica { group, kind }));
     }
 
     /// Handles one batch of events (a *turn*). The executor's `answers` come first, because the shard must know the
@@ -164,7 +172,10 @@ impl Shard {
             watch(self, &event);
             self.handle(now, event, effects);
         }
-        if self.deadline().is_some_and(|deadline| deadline <= now.monotonic) {
+        if self
+            .deadline()
+            .is_some_and(|deadline| deadline <= now.monotonic)
+        {
             self.handle(now, Event::Tick, effects);
         }
         self.end_turn(now, effects);
@@ -231,20 +242,31 @@ impl Shard {
     /// Returns the id, epoch and next expected sequence of a partition's idempotent producers, for external checkers.
     #[must_use]
     pub fn producers(&self, group: GroupId) -> Vec<ProducerBatch> {
-        self.groups.get(&group).map(|replica| replica.kind.producers()).unwrap_or_default()
+        self.groups
+            .get(&group)
+            .map(|replica| replica.kind.producers())
+            .unwrap_or_default()
     }
 
     fn tick<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         while let Some(id) = self.timers.pop_group(now.monotonic) {
-            let Some(replica) = self.groups.get_mut(&id) else { continue };
+            let Some(replica) = self.groups.get_mut(&id) else {
+                continue;
+            };
             replica.group.armed = None;
-            match replica.group.raft_request_deadline().filter(|at| *at <= now.monotonic) {
+            match replica
+                .group
+                .raft_request_deadline()
+                .filter(|at| *at <= now.monotonic)
+            {
                 Some(since) => self.timers.queue(id, since),
                 None => drop(self.touch(now, id, effects, Replica::tick)),
             }
         }
         while let Some(id) = self.timers.pop_queued(now.monotonic, |id, since| {
-            self.groups.get(&id).is_some_and(|it| it.group.raft_request_deadline() == Some(since))
+            self.groups
+                .get(&id)
+                .is_some_and(|it| it.group.raft_request_deadline() == Some(since))
         }) {
             self.touch(now, id, effects, Replica::tick);
         }
@@ -265,19 +287,25 @@ impl Shard {
     /// Sets the Raft group's timer to its next deadline. Also schedules its retention check, and the saving of its
     /// commit index to disk.
     fn rearm(&mut self, now: Now, id: GroupId) {
-        let Some(replica) = self.groups.get_mut(&id) else { return };
+        let Some(replica) = self.groups.get_mut(&id) else {
+            return;
+        };
         let deadline = replica.deadline();
         let Replica { group, kind } = &mut **replica;
         // A busy group's deadline moves with every entry. One early tick costs less than moving its timer each time.
-        let is_early =
-            group.is_commit_save_due && group.armed.zip(deadline).is_some_and(|(set, due)| set <= due);
+        let is_early = group.is_commit_save_due
+            && group
+                .armed
+                .zip(deadline)
+                .is_some_and(|(set, due)| set <= due);
         if group.armed != deadline && !is_early {
             self.timers.rearm(id, group.armed, deadline);
             group.armed = deadline;
         }
         if !group.is_commit_save_due && group.commit_hint() > group.saved_commit {
             group.is_commit_save_due = true;
-            self.timers.schedule_commit_hint(id, now.monotonic + self.config.timings.commit_hint_interval);
+            self.timers
+                .schedule_commit_hint(id, now.monotonic + self.config.timings.commit_hint_interval);
         }
         if let Some(due) = kind.cleanup_due(group) {
             let soonest = now.monotonic + self.config.timings.retention_interval;
@@ -300,14 +328,22 @@ impl Shard {
                 }
             }
         }
-        let at_once = if look == CleanupScope::All { usize::MAX } else { RETENTION_CHECKS_AT_ONCE };
+        let at_once = if look == CleanupScope::All {
+            usize::MAX
+        } else {
+            RETENTION_CHECKS_AT_ONCE
+        };
         let later = self.retaining.iter().nth(at_once).copied();
-        let rest = later.map(|later| self.retaining.split_off(&later)).unwrap_or_default();
+        let rest = later
+            .map(|later| self.retaining.split_off(&later))
+            .unwrap_or_default();
         if !rest.is_empty() {
-            self.timers.schedule_retention(now.monotonic + RETENTION_PACE);
+            self.timers
+                .schedule_retention(now.monotonic + RETENTION_PACE);
         } else if goes_on {
             // The timer holds a single deadline, so the batches of this round overwrote the other groups' deadlines.
-            self.timers.schedule_retention(now.monotonic + self.config.timings.retention_interval);
+            self.timers
+                .schedule_retention(now.monotonic + self.config.timings.retention_interval);
         }
         for id in core::mem::replace(&mut self.retaining, rest) {
             self.touch(now, id, effects, |replica, turn| {
@@ -319,7 +355,8 @@ impl Shard {
     /// Checks the in-sync replicas of a group that had an event.
     fn check_in_sync<P>(&mut self, now: Now, id: GroupId, effects: &mut Vec<Effect<P>>) {
         let is_due_later = self.timers.has_in_sync_check(id);
-        let is_known = |replica: &Replica| replica.kind.is_in_sync_known(&replica.group, is_due_later);
+        let is_known =
+            |replica: &Replica| replica.kind.is_in_sync_known(&replica.group, is_due_later);
         if self.groups.get(&id).is_none_or(|replica| is_known(replica)) {
             return;
         }
@@ -328,7 +365,8 @@ impl Shard {
             again = replica.with_kind(turn, GroupKind::check_in_sync)
         });
         if again {
-            self.timers.schedule_in_sync_check(id, now.monotonic + IN_SYNC_CHECK_INTERVAL);
+            self.timers
+                .schedule_in_sync_check(id, now.monotonic + IN_SYNC_CHECK_INTERVAL);
         }
     }
 
@@ -349,11 +387,15 @@ impl Shard {
     fn note_commits<P>(&mut self, effects: &mut Vec<Effect<P>>) {
         let ids = self.timers.take_commit_hints();
         for id in &ids {
-            if let Some(Replica { group, kind }) = self.groups.get_mut(id).map(|replica| &mut **replica) {
+            if let Some(Replica { group, kind }) =
+                self.groups.get_mut(id).map(|replica| &mut **replica)
+            {
                 group.is_commit_save_due = false;
                 // Most groups stay idle now. A busy one allocates its buffers again, once per interval.
                 group.tail.free_unused();
-                kind.partition_mut().into_iter().for_each(Partition::free_unused);
+                kind.partition_mut()
+                    .into_iter()
+                    .for_each(Partition::free_unused);
             }
         }
         self.note(ids, effects);
@@ -395,7 +437,9 @@ impl Shard {
         act: impl FnOnce(&mut Replica, &mut Turn<'_, P>),
     ) -> bool {
         let admission = self.admission(id);
-        let Some(replica) = self.groups.get_mut(&id) else { return false };
+        let Some(replica) = self.groups.get_mut(&id) else {
+            return false;
+        };
         let mut turn = Turn {
             now,
             config: &self.config,
@@ -419,7 +463,9 @@ impl Shard {
         ask: impl FnOnce(&mut Partition, &mut Context<'_, '_, P>),
     ) -> bool {
         let mut is_one = false;
-        self.touch(now, id, effects, |replica, turn| is_one = replica.with_partition(turn, ask));
+        self.touch(now, id, effects, |replica, turn| {
+            is_one = replica.with_partition(turn, ask)
+        });
         is_one
     }
 
@@ -437,7 +483,11 @@ impl Shard {
     }
 
     fn count_dropped(&mut self, group: GroupId, term: Term) {
-        match self.groups.get_mut(&group).map(|replica| replica.group.observe_term(term)) {
+        match self
+            .groups
+            .get_mut(&group)
+            .map(|replica| replica.group.observe_term(term))
+        {
             Some(true) => {}
             Some(false) => self.counters.messages_to_closed_groups += 1,
             None => self.counters.messages_to_unknown_groups += 1,
@@ -468,8 +518,13 @@ impl Shard {
         };
         let mut begun = 0;
         for id in ids {
-            self.touch(now, id, effects, |replica, turn| begun += usize::from(replica.hand_over(to, turn)));
+            self.touch(now, id, effects, |replica, turn| {
+                begun += usize::from(replica.hand_over(to, turn))
+            });
         }
-        effects.push(Effect::Reply { request, reply: Reply::Transferring(begun) });
+        effects.push(Effect::Reply {
+            request,
+            reply: Reply::Transferring(begun),
+        });
     }
 }

@@ -110,7 +110,9 @@ impl ConfigKey {
     pub fn default_for(&self, configs: &BTreeMap<String, String>, replicas: usize) -> String {
         match self.default {
             ConfigDefault::Value(value) => value.to_owned(),
-            ConfigDefault::ReplicasAwaited => replicas_awaited(durability(configs), replicas).to_string(),
+            ConfigDefault::ReplicasAwaited => {
+                replicas_awaited(durability(configs), replicas).to_string()
+            }
         }
     }
 
@@ -129,13 +131,15 @@ impl ConfigKey {
                 Ok(value) => ((0.0..=1.0).contains(&value), "out of range"),
                 Err(_) => (false, "not a number"),
             },
-            ValidValues::Words(words) if self.kind == ConfigKind::Boolean => {
-                (words.iter().any(|word| word.eq_ignore_ascii_case(text)), "unknown value")
-            }
+            ValidValues::Words(words) if self.kind == ConfigKind::Boolean => (
+                words.iter().any(|word| word.eq_ignore_ascii_case(text)),
+                "unknown value",
+            ),
             ValidValues::Words(words) => (words.contains(&text), "unknown value"),
-            ValidValues::AnyOf(words) => {
-                (list(text).next().is_some() && list(text).all(|word| words.contains(&word)), "unknown value")
-            }
+            ValidValues::AnyOf(words) => (
+                list(text).next().is_some() && list(text).all(|word| words.contains(&word)),
+                "unknown value",
+            ),
             ValidValues::Free(_) => return Ok(()),
             ValidValues::Only { value, why } => match self.kind {
                 ConfigKind::Boolean => (text.eq_ignore_ascii_case(value), why),
@@ -146,7 +150,11 @@ impl ConfigKey {
                 | ConfigKind::List => (text == value, why),
             },
         };
-        if fits { Ok(()) } else { Err(format!("{why}; it must be {}", self.values.text())) }
+        if fits {
+            Ok(())
+        } else {
+            Err(format!("{why}; it must be {}", self.values.text()))
+        }
     }
 
     fn integer(&self, configs: &BTreeMap<String, String>) -> Option<i64> {
@@ -156,19 +164,30 @@ impl ConfigKey {
     /// Parses a fraction and returns it in millionths.
     fn millionths(&self, configs: &BTreeMap<String, String>) -> u32 {
         let fraction: f64 = self.parsed(configs).unwrap_or_default();
-        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "from 0 to a million")]
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "from 0 to a million"
+        )]
         let millionths = (fraction * f64::from(RATIO_ONE)) as u32;
         millionths.min(RATIO_ONE)
     }
 
     /// Returns the configured or the default value, if it parses as `T`.
-    pub(crate) fn parsed<T: core::str::FromStr>(&self, configs: &BTreeMap<String, String>) -> Option<T> {
-        let set = configs.get(self.name).filter(|text| self.check(text).is_ok());
+    pub(crate) fn parsed<T: core::str::FromStr>(
+        &self,
+        configs: &BTreeMap<String, String>,
+    ) -> Option<T> {
+        let set = configs
+            .get(self.name)
+            .filter(|text| self.check(text).is_ok());
         let default = match self.default {
             ConfigDefault::Value(value) => Some(value),
             ConfigDefault::ReplicasAwaited => None,
         };
-        set.map(String::as_str).or(default).and_then(|text| text.trim().parse().ok())
+        set.map(String::as_str)
+            .or(default)
+            .and_then(|text| text.trim().parse().ok())
     }
 }
 
@@ -177,7 +196,10 @@ impl ValidValues {
     #[must_use]
     pub fn text(&self) -> String {
         match self {
-            Self::Integer { min: -1, max: i64::MAX } => "-1 (no limit) or more".to_owned(),
+            Self::Integer {
+                min: -1,
+                max: i64::MAX,
+            } => "-1 (no limit) or more".to_owned(),
             Self::Integer { min, max: i64::MAX } => format!("{min} or more"),
             Self::Integer { min, max } => format!("from {min} to {max}"),
             Self::Fraction => "from 0 to 1".to_owned(),
@@ -208,7 +230,11 @@ pub fn check_config(name: &str, value: &str) -> Result<(), ControllerError> {
 ///
 /// # Errors
 /// [`ControllerError::InvalidConfig`].
-pub fn check_config_level(name: &str, value: &str, feature_level: u32) -> Result<(), ControllerError> {
+pub fn check_config_level(
+    name: &str,
+    value: &str,
+    feature_level: u32,
+) -> Result<(), ControllerError> {
     let of_schemas = [
         CONFLUENT_KEY_SCHEMA_VALIDATION,
         CONFLUENT_KEY_SUBJECT_NAME_STRATEGY,
@@ -232,11 +258,15 @@ pub fn check_config_level(name: &str, value: &str, feature_level: u32) -> Result
 /// # Errors
 /// [`ControllerError::InvalidConfig`].
 pub fn check_config_name(name: &str) -> Result<(), ControllerError> {
-    ConfigKey::find(name).map(drop).ok_or_else(|| invalid(name, "", unknown()))
+    ConfigKey::find(name)
+        .map(drop)
+        .ok_or_else(|| invalid(name, "", unknown()))
 }
 
 fn unknown() -> ConfigFault {
-    ConfigFault::Unknown { names: CONFIG_KEYS.map(|key| key.name).join(", ") }
+    ConfigFault::Unknown {
+        names: CONFIG_KEYS.map(|key| key.name).join(", "),
+    }
 }
 
 /// Checks that a topic's individually valid configs are consistent with each other and with its number of `replicas`.
@@ -272,19 +302,29 @@ pub fn check_config_combination(
     }
     let lag = |key: &ConfigKey| key.integer(configs).unwrap_or_default();
     if lag(&MIN_COMPACTION_LAG_MS) > lag(&MAX_COMPACTION_LAG_MS) {
-        return refuse(&MIN_COMPACTION_LAG_MS, format!("it must not exceed {}", MAX_COMPACTION_LAG_MS.name));
+        return refuse(
+            &MIN_COMPACTION_LAG_MS,
+            format!("it must not exceed {}", MAX_COMPACTION_LAG_MS.name),
+        );
     }
     Ok(())
 }
 
 pub(crate) fn invalid(name: &str, value: &str, fault: ConfigFault) -> ControllerError {
-    ControllerError::InvalidConfig { name: name.to_owned(), value: value.to_owned(), fault }
+    ControllerError::InvalidConfig {
+        name: name.to_owned(),
+        value: value.to_owned(),
+        fault,
+    }
 }
 
 /// Returns the topic's value of `key`, or the default if it is unset.
 #[must_use]
 pub fn effective(key: &ConfigKey, configs: &BTreeMap<String, String>, replicas: usize) -> String {
-    configs.get(key.name).cloned().unwrap_or_else(|| key.default_for(configs, replicas))
+    configs
+        .get(key.name)
+        .cloned()
+        .unwrap_or_else(|| key.default_for(configs, replicas))
 }
 
 /// A topic's configs, parsed into the form that the shard uses.
@@ -326,7 +366,9 @@ impl Cleanup {
     /// Parses `cleanup.policy` from a topic's configs.
     #[must_use]
     pub fn of(configs: &BTreeMap<String, String>) -> Self {
-        let words = configs.get(CLEANUP_POLICY.name).filter(|text| CLEANUP_POLICY.check(text).is_ok());
+        let words = configs
+            .get(CLEANUP_POLICY.name)
+            .filter(|text| CLEANUP_POLICY.check(text).is_ok());
         let has = |wanted| words.is_some_and(|text| list(text).any(|word| word == wanted));
         match (has("compact"), has("delete")) {
             (false, _) => Self::Delete,
@@ -358,7 +400,9 @@ impl Settings {
         Self {
             message_bytes_max: u32::try_from(value(&MAX_MESSAGE_BYTES)).unwrap_or(BATCH_BYTES_MAX),
             retention_ms: Some(value(&RETENTION_MS)).filter(|ms| *ms >= 0 && cleanup.deletes()),
-            retention_bytes: u64::try_from(value(&RETENTION_BYTES)).ok().filter(|_| cleanup.deletes()),
+            retention_bytes: u64::try_from(value(&RETENTION_BYTES))
+                .ok()
+                .filter(|_| cleanup.deletes()),
             segment_bytes: value(&SEGMENT_BYTES).unsigned_abs(),
             segment_ms: value(&SEGMENT_MS),
             cleanup,
@@ -372,7 +416,10 @@ impl Settings {
     /// Returns the storage settings for the topic's logs.
     #[must_use]
     pub const fn log_config(&self) -> LogConfig {
-        LogConfig { segment_bytes: self.segment_bytes, segment_ms: self.segment_ms }
+        LogConfig {
+            segment_bytes: self.segment_bytes,
+            segment_ms: self.segment_ms,
+        }
     }
 }
 
@@ -388,7 +435,10 @@ pub enum TimestampType {
 /// Parses `message.timestamp.type`. The code that accepts batches from clients stamps them accordingly.
 #[must_use]
 pub fn timestamp_type(configs: &BTreeMap<String, String>) -> TimestampType {
-    match configs.get(MESSAGE_TIMESTAMP_TYPE.name).map(|text| text.trim()) {
+    match configs
+        .get(MESSAGE_TIMESTAMP_TYPE.name)
+        .map(|text| text.trim())
+    {
         Some("LogAppendTime") => TimestampType::LogAppendTime,
         Some(_) | None => TimestampType::CreateTime,
     }
@@ -412,10 +462,19 @@ pub fn schema_validation(
     part: RecordPart,
 ) -> Option<SubjectNameStrategy> {
     let (validation, strategy) = match part {
-        RecordPart::Key => (CONFLUENT_KEY_SCHEMA_VALIDATION, CONFLUENT_KEY_SUBJECT_NAME_STRATEGY),
-        RecordPart::Value => (CONFLUENT_VALUE_SCHEMA_VALIDATION, CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY),
+        RecordPart::Key => (
+            CONFLUENT_KEY_SCHEMA_VALIDATION,
+            CONFLUENT_KEY_SUBJECT_NAME_STRATEGY,
+        ),
+        RecordPart::Value => (
+            CONFLUENT_VALUE_SCHEMA_VALIDATION,
+            CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY,
+        ),
     };
-    let is_on = configs.get(validation.name)?.trim().eq_ignore_ascii_case("true");
+    let is_on = configs
+        .get(validation.name)?
+        .trim()
+        .eq_ignore_ascii_case("true");
     let [_, record, topic_record] = SUBJECT_NAME_STRATEGIES;
     let strategy = match configs.get(strategy.name).map(|text| text.trim()) {
         Some(name) if name == record => SubjectNameStrategy::Record,
@@ -437,16 +496,25 @@ pub fn valid_timestamp_range(
         return None;
     }
     let ms = |key: &ConfigKey| key.integer(configs).unwrap_or(i64::MAX);
-    let (before, after) = (ms(&MESSAGE_TIMESTAMP_BEFORE_MAX_MS), ms(&MESSAGE_TIMESTAMP_AFTER_MAX_MS));
+    let (before, after) = (
+        ms(&MESSAGE_TIMESTAMP_BEFORE_MAX_MS),
+        ms(&MESSAGE_TIMESTAMP_AFTER_MAX_MS),
+    );
     let is_bounded = before < i64::MAX || after < i64::MAX;
-    let bounds = (Timestamp(now.get().saturating_sub(before)), Timestamp(now.get().saturating_add(after)));
+    let bounds = (
+        Timestamp(now.get().saturating_sub(before)),
+        Timestamp(now.get().saturating_add(after)),
+    );
     (is_bounded && timestamp_type(configs) == TimestampType::CreateTime).then_some(bounds)
 }
 
 /// Parses `raftline.durability`, which determines what a Kafka producer's `acks=all` waits for.
 #[must_use]
 pub fn durability(configs: &BTreeMap<String, String>) -> Durability {
-    match configs.get(RAFTLINE_DURABILITY.name).map(|text| text.trim()) {
+    match configs
+        .get(RAFTLINE_DURABILITY.name)
+        .map(|text| text.trim())
+    {
         Some("memory") => Durability::Memory,
         Some("leader") => Durability::Leader,
         Some("none") => Durability::None,
@@ -483,8 +551,14 @@ const fn replicas_awaited(durability: Durability, replicas: usize) -> usize {
 /// Appends the missing `words` to a list config or subtracts them, as IncrementalAlterConfigs requires. Returns `None`
 /// if the config is not a list.
 #[must_use]
-pub fn changed_list(key: &ConfigKey, value: &str, words: &str, change: ListChange) -> Option<String> {
-    let (mut changed, words): (Vec<&str>, Vec<&str>) = (list(value).collect(), list(words).collect());
+pub fn changed_list(
+    key: &ConfigKey,
+    value: &str,
+    words: &str,
+    change: ListChange,
+) -> Option<String> {
+    let (mut changed, words): (Vec<&str>, Vec<&str>) =
+        (list(value).collect(), list(words).collect());
     match change {
         ListChange::Append => {
             for word in words {
@@ -500,7 +574,9 @@ pub fn changed_list(key: &ConfigKey, value: &str, words: &str, change: ListChang
 
 /// Splits a comma-separated list into its trimmed, non-empty items.
 fn list(text: &str) -> impl Iterator<Item = &str> {
-    text.split(',').map(str::trim).filter(|word| !word.is_empty())
+    text.split(',')
+        .map(str::trim)
+        .filter(|word| !word.is_empty())
 }
 
 /// An incremental change to a list config.

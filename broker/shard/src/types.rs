@@ -13,20 +13,22 @@ mod storage;
 mod transactions;
 
 pub use client::{
-    DeleteError, DeleteUpTo, Durability, EmptyFetch, FetchError, FetchRequest, FindBy, FollowerDescription,
-    LogRead, OffsetQuery, ProduceError, ProduceRequest, Produced, ReplicaDescription, Reply, RequestId,
-    ServedBy, SnapshotWrite,
+    DeleteError, DeleteUpTo, Durability, EmptyFetch, FetchError, FetchRequest, FindBy,
+    FollowerDescription, LogRead, OffsetQuery, ProduceError, ProduceRequest, Produced,
+    ReplicaDescription, Reply, RequestId, ServedBy, SnapshotWrite,
 };
 pub use condition::Condition;
 pub use controller::{
-    ConfigFault, ControllerCommand, ControllerError, ControllerReply, DisplayName, Pinning, RebuildStep,
-    Removal, ReplicaFate, SchemaChange, SplitPhase,
+    ConfigFault, ControllerCommand, ControllerError, ControllerReply, DisplayName, Pinning,
+    RebuildStep, Removal, ReplicaFate, SchemaChange, SplitPhase,
 };
 pub use effect::{CopyCheck, Effect};
 pub use event::{Event, FailureCause};
-pub use replica_rpc::{Assurance, RepairOrder, RepairOutcome, SegmentChunk, ShipOrder, SideMessage};
+pub use replica_rpc::{
+    Assurance, RepairOrder, RepairOutcome, SegmentChunk, ShipOrder, SideMessage,
+};
 pub use storage::{
-    CompactionFacts, CompactionRule, DiskSpace, ExpiredPrefix, LivenessChange, LogConfig, OpenedGroup,
-    ShardAlarm, Trim,
+    CompactionFacts, CompactionRule, DiskSpace, ExpiredPrefix, LivenessChange, LogConfig,
+    OpenedGroup, ShardAlarm, Trim,
 };
 pub use transactions::{OpenTransaction, Precondition, ProducerDescription};

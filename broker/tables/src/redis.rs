@@ -98,7 +98,10 @@ pub const fn is_repeatable(operation: &Operation) -> bool {
 /// Converts a range of slots to its message.
 #[must_use]
 pub fn slots_message(slots: &Range<u16>) -> Slots {
-    Slots { from: slots.start.into(), up_to: slots.end.into() }
+    Slots {
+        from: slots.start.into(),
+        up_to: slots.end.into(),
+    }
 }
 
 impl Region {
@@ -162,10 +165,16 @@ impl Region {
 
     /// Appends the changes that the database has collected. Returns false if there were none.
     fn append_changes(&mut self, now: Now, outputs: &mut RegionOutputs) -> bool {
-        let Some((leader, changes)) = self.leader.as_mut().and_then(|it| Some((it, self.db.seal()?))) else {
+        let Some((leader, changes)) = self
+            .leader
+            .as_mut()
+            .and_then(|it| Some((it, self.db.seal()?)))
+        else {
             return false;
         };
-        outputs.push(Output::Append { records: leader.plan(changes) });
+        outputs.push(Output::Append {
+            records: leader.plan(changes),
+        });
         self.account_memory();
         self.schedule_upkeep(now);
         true
@@ -198,7 +207,11 @@ impl State for Region {
             }
             RegionUpdate::Summary(summary) => {
                 let is_exact = summary.digest == self.digest();
-                self.integrity = if is_exact { Integrity::Exact } else { Integrity::Broken };
+                self.integrity = if is_exact {
+                    Integrity::Exact
+                } else {
+                    Integrity::Broken
+                };
                 self.db.set_summary(summary);
             }
         }
@@ -206,7 +219,9 @@ impl State for Region {
     }
 
     fn restore(&mut self, _: &[u8]) -> Result<u64, String> {
-        Err(raftline_machines::machine::unreadable("unexpected snapshot in the log"))
+        Err(raftline_machines::machine::unreadable(
+            "unexpected snapshot in the log",
+        ))
     }
 
     fn note_gap(&mut self) {
@@ -233,7 +248,12 @@ impl Machine for Region {
     const FOLLOWERS_ANSWER: bool = true;
 
     fn lead(&mut self, now: Now, term: Term, outputs: &mut RegionOutputs) {
-        self.db.reseed(&[self.partition.0.into(), term.0, now.monotonic.0, now.wall.get().cast_unsigned()]);
+        self.db.reseed(&[
+            self.partition.0.into(),
+            term.0,
+            now.monotonic.0,
+            now.wall.get().cast_unsigned(),
+        ]);
         self.leader = Some(RegionLeader::new(self.db.store.summary.clone()));
         self.adopt_routed_slots();
         self.append_changes(now, outputs);
@@ -245,10 +265,23 @@ impl Machine for Region {
         self.leader = None;
     }
 
-    fn handle(&mut self, now: Now, id: RequestId, operation: Operation, outputs: &mut RegionOutputs) {
+    fn handle(
+        &mut self,
+        now: Now,
+        id: RequestId,
+        operation: Operation,
+        outputs: &mut RegionOutputs,
+    ) {
         let is_confirmed = freshness(&operation) != Freshness::Local;
-        let is_refused = self.leader.as_ref().map_or(!is_confirmed, RegionLeader::is_overloaded);
-        let answer = if is_refused { Err(TableError::Unavailable) } else { self.answer(now, operation) };
+        let is_refused = self
+            .leader
+            .as_ref()
+            .map_or(!is_confirmed, RegionLeader::is_overloaded);
+        let answer = if is_refused {
+            Err(TableError::Unavailable)
+        } else {
+            self.answer(now, operation)
+        };
         let proof = match self.append_changes(now, outputs) {
             true => Proof::OwnCommit,
             false if is_confirmed => Proof::Confirmed,
@@ -257,7 +290,10 @@ impl Machine for Region {
         outputs.extend(self.db.notice.take().map(Output::Notice));
         match &mut self.leader {
             Some(leader) if answer.is_ok() => leader.respond(id, answer, proof, outputs),
-            _ => outputs.push(Output::Respond { request: id, answer }),
+            _ => outputs.push(Output::Respond {
+                request: id,
+                answer,
+            }),
         }
     }
 
@@ -288,7 +324,11 @@ impl Machine for Region {
     }
 
     fn note_clock(&mut self, now: Now, expiry: Expiry) {
-        self.expiry_horizon = if expiry == Expiry::Allowed { now.wall.get() } else { i64::MIN };
+        self.expiry_horizon = if expiry == Expiry::Allowed {
+            now.wall.get()
+        } else {
+            i64::MIN
+        };
     }
 
     fn tick(&mut self, now: Now, _: Expiry, outputs: &mut RegionOutputs) {
@@ -308,7 +348,10 @@ impl Machine for Region {
             leader.upkeep_at = Some(Monotonic::ZERO);
         }
         (self.routed, self.quota_bytes) = (routed, quota_bytes(configs));
-        self.changes.track(map.split_of(self.partition).map(|split| split.slots.clone()));
+        self.changes.track(
+            map.split_of(self.partition)
+                .map(|split| split.slots.clone()),
+        );
     }
 
     fn is_nearly_full(&self) -> bool {

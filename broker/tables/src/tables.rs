@@ -101,17 +101,32 @@ impl Table {
     }
 
     fn planner<'a>(&'a mut self, now: Now, outputs: &'a mut TableOutputs) -> Option<Planner<'a>> {
-        let Self { store, leader, memory, quota_bytes, .. } = self;
-        Some(Planner { now, store, leader: leader.as_mut()?, memory, quota_bytes: *quota_bytes, outputs })
+        let Self {
+            store,
+            leader,
+            memory,
+            quota_bytes,
+            ..
+        } = self;
+        Some(Planner {
+            now,
+            store,
+            leader: leader.as_mut()?,
+            memory,
+            quota_bytes: *quota_bytes,
+            outputs,
+        })
     }
 
     fn account_memory(&mut self) {
-        self.memory.set(self.store.bytes(), self.store.history_bytes());
+        self.memory
+            .set(self.store.bytes(), self.store.history_bytes());
     }
 
     fn trim_history(&mut self) {
-        self.store
-            .trim_history(limits::history_bytes_max(self.quota_bytes).min(self.memory.history_bytes_max()));
+        self.store.trim_history(
+            limits::history_bytes_max(self.quota_bytes).min(self.memory.history_bytes_max()),
+        );
         self.account_memory();
     }
 }
@@ -129,7 +144,9 @@ impl State for Table {
     }
 
     fn restore(&mut self, _: &[u8]) -> Result<u64, String> {
-        Err(raftline_machines::machine::unreadable("unexpected snapshot in the log"))
+        Err(raftline_machines::machine::unreadable(
+            "unexpected snapshot in the log",
+        ))
     }
 
     fn note_gap(&mut self) {
@@ -155,7 +172,12 @@ impl Machine for Table {
     const FOLLOWERS_ANSWER: bool = true;
 
     fn lead(&mut self, now: Now, term: Term, outputs: &mut TableOutputs) {
-        self.leader = Some(TableLeader::new(&self.store, self.cluster, term, now.monotonic));
+        self.leader = Some(TableLeader::new(
+            &self.store,
+            self.cluster,
+            term,
+            now.monotonic,
+        ));
         if let Some(mut planner) = self.planner(now, outputs) {
             planner.claim_lineage();
         }
@@ -172,7 +194,9 @@ impl Machine for Table {
         let answer = match (validation::check(&request), request) {
             (Err(error), _) => Err(error),
             (Ok(()), Operation::Poll(poll)) => {
-                return self.polls.handle(now.monotonic, (id, poll), &self.store, outputs);
+                return self
+                    .polls
+                    .handle(now.monotonic, (id, poll), &self.store, outputs);
             }
             (Ok(()), Operation::Usage(_)) => Ok(Outcome::Usage(self.usage())),
             (Ok(()), request) if freshness(&request) != Freshness::Local => {
@@ -184,7 +208,10 @@ impl Machine for Table {
                 None => Self::not_leader_answer(),
             },
         };
-        outputs.push(Output::Respond { request: id, answer });
+        outputs.push(Output::Respond {
+            request: id,
+            answer,
+        });
     }
 
     fn encode(&self, record: &TableRecord) -> EncodedRecord {
@@ -225,7 +252,11 @@ impl Machine for Table {
     }
 
     fn next_deadline(&self) -> Option<Monotonic> {
-        self.polls.deadline().into_iter().chain(self.leader.as_ref().and_then(TableLeader::deadline)).min()
+        self.polls
+            .deadline()
+            .into_iter()
+            .chain(self.leader.as_ref().and_then(TableLeader::deadline))
+            .min()
     }
 
     fn configure(&mut self, configs: &BTreeMap<String, String>) {

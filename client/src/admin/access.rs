@@ -37,13 +37,26 @@ impl Admin {
     ) -> Result<(), AdminError> {
         let credentials = crate::ScramMechanism::ALL.iter().map(|mechanism| {
             let salt = random_bytes::<32>().to_vec();
-            let salted_password = scram::salted_password(*mechanism, password, &salt, iterations).into();
-            (mechanism.to_string(), api::SaltedPassword { iterations, salt: salt.into(), salted_password })
+            let salted_password =
+                scram::salted_password(*mechanism, password, &salt, iterations).into();
+            (
+                mechanism.to_string(),
+                api::SaltedPassword {
+                    iterations,
+                    salt: salt.into(),
+                    salted_password,
+                },
+            )
         });
-        let request = &api::SetUserRequest { name: user.to_owned(), credentials: credentials.collect() };
-        self.request("set a password", Recipient::Controller, |mut stub| async move {
-            stub.set_user(request.clone()).await
-        })
+        let request = &api::SetUserRequest {
+            name: user.to_owned(),
+            credentials: credentials.collect(),
+        };
+        self.request(
+            "set a password",
+            Recipient::Controller,
+            |mut stub| async move { stub.set_user(request.clone()).await },
+        )
         .await
         .map(drop)
     }
@@ -53,10 +66,15 @@ impl Admin {
     /// # Errors
     /// The client lacks permission to alter the cluster.
     pub async fn delete_user(&self, user: &str) -> Result<(), AdminError> {
-        let request = &api::SetUserRequest { name: user.to_owned(), ..Default::default() };
-        self.request("delete a user", Recipient::Controller, |mut stub| async move {
-            stub.set_user(request.clone()).await
-        })
+        let request = &api::SetUserRequest {
+            name: user.to_owned(),
+            ..Default::default()
+        };
+        self.request(
+            "delete a user",
+            Recipient::Controller,
+            |mut stub| async move { stub.set_user(request.clone()).await },
+        )
         .await
         .map(drop)
     }
@@ -71,8 +89,16 @@ impl Admin {
                 stub.list_acls(api::ListAclsRequest {}).await
             })
             .await?;
-        let acls = reply.acls.iter().map(Acl::try_from).collect::<Result<_, _>>().map_err(too_new)?;
-        Ok(AclListing { acls, enforced: reply.enforced })
+        let acls = reply
+            .acls
+            .iter()
+            .map(Acl::try_from)
+            .collect::<Result<_, _>>()
+            .map_err(too_new)?;
+        Ok(AclListing {
+            acls,
+            enforced: reply.enforced,
+        })
     }
 
     /// Creates and deletes ACLs atomically, up to 1,000 per call.
@@ -80,11 +106,14 @@ impl Admin {
     /// # Errors
     /// The client lacks permission to alter the cluster.
     pub async fn alter_acls(&self, create: &[Acl], delete: &[Acl]) -> Result<(), AdminError> {
-        let [create, delete] = [create, delete].map(|acls| acls.iter().map(api::Acl::from).collect());
+        let [create, delete] =
+            [create, delete].map(|acls| acls.iter().map(api::Acl::from).collect());
         let request = &api::AlterAclsRequest { create, delete };
-        self.request("change ACLs", Recipient::Controller, |mut stub| async move {
-            stub.alter_acls(request.clone()).await
-        })
+        self.request(
+            "change ACLs",
+            Recipient::Controller,
+            |mut stub| async move { stub.alter_acls(request.clone()).await },
+        )
         .await
         .map(drop)
     }
@@ -108,12 +137,23 @@ impl Admin {
             resource_type: resource.resource_type.code().into(),
             resource_name: resource.name.to_owned(),
         };
-        let api::TestAclReply { allowed, reason, acl, enforced, .. } = self
+        let api::TestAclReply {
+            allowed,
+            reason,
+            acl,
+            enforced,
+            ..
+        } = self
             .request("test ACLs", Recipient::Controller, |mut stub| async move {
                 stub.test_acl(request.clone()).await
             })
             .await?;
-        Ok(AclVerdict { allowed, reason, acl: acl.and_then(|acl| Acl::try_from(&acl).ok()), enforced })
+        Ok(AclVerdict {
+            allowed,
+            reason,
+            acl: acl.and_then(|acl| Acl::try_from(&acl).ok()),
+            enforced,
+        })
     }
 
     /// Lists all configured quotas.
@@ -124,16 +164,26 @@ impl Admin {
         let read = |quota: &api::Quota| {
             Ok(Quota {
                 entity: api::QuotaEntityPart::join(&quota.entity)?,
-                kind: quota.key.parse().map_err(|_| format!("the quota type `{}` is unknown", quota.key))?,
+                kind: quota
+                    .key
+                    .parse()
+                    .map_err(|_| format!("the quota type `{}` is unknown", quota.key))?,
                 rate: quota.rate.map(QuotaRate::new).transpose()?,
             })
         };
         let reply = self
-            .request("list quotas", Recipient::Controller, |mut stub| async move {
-                stub.list_quotas(api::ListQuotasRequest {}).await
-            })
+            .request(
+                "list quotas",
+                Recipient::Controller,
+                |mut stub| async move { stub.list_quotas(api::ListQuotasRequest {}).await },
+            )
             .await?;
-        reply.quotas.iter().map(read).collect::<Result<_, String>>().map_err(too_new)
+        reply
+            .quotas
+            .iter()
+            .map(read)
+            .collect::<Result<_, String>>()
+            .map_err(too_new)
     }
 
     /// Sets each of the given quotas to its rate. A quota whose rate is `None` is removed.
@@ -146,10 +196,14 @@ impl Admin {
             key: quota.kind.to_string(),
             rate: quota.rate.map(QuotaRate::get),
         });
-        let request = &api::AlterQuotasRequest { quotas: quotas.collect() };
-        self.request("change quotas", Recipient::Controller, |mut stub| async move {
-            stub.alter_quotas(request.clone()).await
-        })
+        let request = &api::AlterQuotasRequest {
+            quotas: quotas.collect(),
+        };
+        self.request(
+            "change quotas",
+            Recipient::Controller,
+            |mut stub| async move { stub.alter_quotas(request.clone()).await },
+        )
         .await
         .map(drop)
     }
@@ -160,5 +214,9 @@ fn too_new(why: String) -> AdminError {
         "the broker returned a value that this client does not support: upgrade the client. \
             Detail: {why}"
     );
-    Refusal { code: ErrorCode::Unspecified, message }.into()
+    Refusal {
+        code: ErrorCode::Unspecified,
+        message,
+    }
+    .into()
 }

@@ -20,9 +20,14 @@ pub(crate) struct AppendAttempts {
 
 impl Admin {
     pub(crate) async fn init_producer(&self) -> Result<api::InitProducerReply, AdminError> {
-        self.request("get a producer id", Recipient::AnyBroker, |mut stub| async move {
-            stub.init_producer(api::InitProducerRequest::default()).await
-        })
+        self.request(
+            "get a producer id",
+            Recipient::AnyBroker,
+            |mut stub| async move {
+                stub.init_producer(api::InitProducerRequest::default())
+                    .await
+            },
+        )
         .await
     }
 
@@ -35,12 +40,18 @@ impl Admin {
         attempts: &Mutex<AppendAttempts>,
     ) -> Result<api::ProduceAtReply, AdminError> {
         let question = format!("append to topic `{topic}` partition {partition}");
-        let leader = Recipient::Leader { topic, partition: *partition };
+        let leader = Recipient::Leader {
+            topic,
+            partition: *partition,
+        };
         self.request_within(patience, &question, leader, |mut stub| async move {
             // An attempt that is cancelled stays undecided.
             attempts.lock().undecided += 1;
             let answer = stub.produce_at(request.clone()).await;
-            let error = answer.as_ref().ok().and_then(|reply| reply.get_ref().error.as_ref());
+            let error = answer
+                .as_ref()
+                .ok()
+                .and_then(|reply| reply.get_ref().error.as_ref());
             let is_decided = match &answer {
                 Ok(_) => !error.is_some_and(|error| {
                     matches!(

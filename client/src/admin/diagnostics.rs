@@ -20,7 +20,9 @@ impl Admin {
     /// The node does not answer, or this client may not describe the cluster.
     pub async fn node_metrics(&self, node: NodeId) -> Result<String, AdminError> {
         Ok(self
-            .request_once(node, |mut stub| async move { stub.read_metrics(api::ReadMetricsRequest {}).await })
+            .request_once(node, |mut stub| async move {
+                stub.read_metrics(api::ReadMetricsRequest {}).await
+            })
             .await?
             .text)
     }
@@ -42,9 +44,11 @@ impl Admin {
     /// # Errors
     /// The node does not answer, or this client may not alter the cluster.
     pub async fn node_clients(&self, node: NodeId) -> Result<ClientConnections, AdminError> {
-        self.request_once(node, |mut stub| async move { stub.list_clients(api::ListClientsRequest {}).await })
-            .await
-            .map(Convert::convert)
+        self.request_once(node, |mut stub| async move {
+            stub.list_clients(api::ListClientsRequest {}).await
+        })
+        .await
+        .map(Convert::convert)
     }
 
     /// Returns a broker's log level. The request is not retried.
@@ -71,10 +75,15 @@ impl Admin {
     ) -> Result<LogLevel, AdminError> {
         let request = api::SetLogLevelRequest {
             level: level.map(str::to_owned),
-            duration_ms: duration.map(|duration| duration.as_millis().try_into().unwrap_or(u64::MAX)),
+            duration_ms: duration
+                .map(|duration| duration.as_millis().try_into().unwrap_or(u64::MAX)),
         };
         accepted_level(
-            self.request_once(node, |mut stub| async move { stub.set_log_level(request).await }).await?,
+            self.request_once(
+                node,
+                |mut stub| async move { stub.set_log_level(request).await },
+            )
+            .await?,
         )
     }
 
@@ -83,17 +92,29 @@ impl Admin {
     ///
     /// # Errors
     /// The broker rejects the record, for the same reasons as for a producer.
-    pub async fn trace_produce(&self, record: &Record) -> Result<(PartitionIndex, ProduceTrace), AdminError> {
+    pub async fn trace_produce(
+        &self,
+        record: &Record,
+    ) -> Result<(PartitionIndex, ProduceTrace), AdminError> {
         let topic = &*record.topic;
-        let partitions =
-            self.describe_topic(topic).await?.topic.map_or(1, |found| found.partitions.len().max(1));
-        let by_key = record.key.as_ref().map(|key| partition_of_key(key, partitions.try_into().unwrap_or(1)));
+        let partitions = self
+            .describe_topic(topic)
+            .await?
+            .topic
+            .map_or(1, |found| found.partitions.len().max(1));
+        let by_key = record
+            .key
+            .as_ref()
+            .map(|key| partition_of_key(key, partitions.try_into().unwrap_or(1)));
         let partition = record.partition.or(by_key).unwrap_or_default();
         let mut batch = OpenBatch::new(Compression::None);
         let too_large = || Refusal {
             code: ErrorCode::BatchTooLarge,
             message: if record.headers.len() > RECORD_HEADERS_MAX as usize {
-                SendError::TooManyHeaders { found: record.headers.len() }.to_string()
+                SendError::TooManyHeaders {
+                    found: record.headers.len(),
+                }
+                .to_string()
             } else {
                 format!(
                     "the record needs up to {} bytes, but a batch can hold at most {BATCH_BYTES_MAX} bytes. \
@@ -102,7 +123,9 @@ impl Admin {
                 )
             },
         };
-        batch.push(record, record.timestamp.unwrap_or_else(clock::wall)).ok_or_else(too_large)?;
+        batch
+            .push(record, record.timestamp.unwrap_or_else(clock::wall))
+            .ok_or_else(too_large)?;
         let request = &api::ProduceRequest {
             topic: topic.to_owned(),
             partition: partition.0,
@@ -110,9 +133,11 @@ impl Admin {
             durability: record.durability.unwrap_or_default().convert().into(),
             ..Default::default()
         };
-        self.request("trace a record", Recipient::Leader { topic, partition }, |mut stub| async move {
-            stub.trace_produce(request.clone()).await
-        })
+        self.request(
+            "trace a record",
+            Recipient::Leader { topic, partition },
+            |mut stub| async move { stub.trace_produce(request.clone()).await },
+        )
         .await
         .map(|trace| (partition, trace.convert()))
     }

@@ -68,10 +68,14 @@ impl Admin {
     ) -> Result<Vec<ConsumerGroupInfo>, AdminError> {
         let request = api::ListConsumerGroupsRequest { states, types };
         let reply = self
-            .request("list the consumer groups", Recipient::AnyBroker, |mut stub| {
-                let request = request.clone();
-                async move { stub.list_consumer_groups(request).await }
-            })
+            .request(
+                "list the consumer groups",
+                Recipient::AnyBroker,
+                |mut stub| {
+                    let request = request.clone();
+                    async move { stub.list_consumer_groups(request).await }
+                },
+            )
             .await?;
         Ok(reply.groups.convert())
     }
@@ -83,7 +87,9 @@ impl Admin {
     pub async fn group_members(&self, group: &str) -> Result<GroupMembers, AdminError> {
         let question = format!("describe group `{group}`");
         self.request(&question, Recipient::AnyBroker, |mut stub| {
-            let request = api::DescribeConsumerGroupRequest { group: group.to_owned() };
+            let request = api::DescribeConsumerGroupRequest {
+                group: group.to_owned(),
+            };
             async move { stub.describe_consumer_group(request).await }
         })
         .await
@@ -107,13 +113,17 @@ impl Admin {
         };
         for offset in self.committed_offsets(group, &[]).await? {
             let partition = TopicPartition::new(offset.topic, PartitionIndex(offset.partition));
-            let found = partitions.entry(partition.clone()).or_insert_with(|| unread(partition));
+            let found = partitions
+                .entry(partition.clone())
+                .or_insert_with(|| unread(partition));
             found.committed = offset.offset.map(Offset);
             found.metadata = offset.metadata;
         }
         for member in &described.members {
             for partition in flatten_partitions(&member.assignment) {
-                let found = partitions.entry(partition.clone()).or_insert_with(|| unread(partition));
+                let found = partitions
+                    .entry(partition.clone())
+                    .or_insert_with(|| unread(partition));
                 found.member_id = Some(member.member_id.clone());
             }
         }
@@ -145,7 +155,12 @@ impl Admin {
             let admin = self.clone();
             asked.spawn(async move {
                 let of = |at| {
-                    admin.offset_within(OFFSET_LOOKUP_TIMEOUT, &partition.topic, partition.partition, at)
+                    admin.offset_within(
+                        OFFSET_LOOKUP_TIMEOUT,
+                        &partition.topic,
+                        partition.partition,
+                        at,
+                    )
                 };
                 let range = (of(StartAt::Start).await.ok()?, of(StartAt::End).await.ok()?);
                 Some((partition, range))
@@ -180,10 +195,11 @@ impl Admin {
     /// fetches the change with its next heartbeat. If the request fails, the future stays pending forever.
     pub(crate) async fn hold_heartbeat(&self, request: &api::HoldHeartbeatRequest) {
         loop {
-            let held =
-                self.request("wait for an assignment change", Recipient::AnyBroker, |mut stub| async move {
-                    stub.hold_heartbeat(request.clone()).await
-                });
+            let held = self.request(
+                "wait for an assignment change",
+                Recipient::AnyBroker,
+                |mut stub| async move { stub.hold_heartbeat(request.clone()).await },
+            );
             match held.await {
                 Ok(reply) if reply.has_news => return,
                 Ok(_) => {}
@@ -200,7 +216,9 @@ impl Admin {
     pub async fn delete_group(&self, group: &str) -> Result<(), AdminError> {
         let question = format!("delete group `{group}`");
         self.request(&question, Recipient::AnyBroker, |mut stub| {
-            let request = api::DeleteConsumerGroupRequest { group: group.to_owned() };
+            let request = api::DeleteConsumerGroupRequest {
+                group: group.to_owned(),
+            };
             async move { stub.delete_consumer_group(request).await }
         })
         .await?;
@@ -209,13 +227,18 @@ impl Admin {
 }
 
 /// Flattens per-topic lists into single partitions.
-pub(crate) fn flatten_partitions(topics: &[TopicPartitions]) -> impl Iterator<Item = TopicPartition> {
+pub(crate) fn flatten_partitions(
+    topics: &[TopicPartitions],
+) -> impl Iterator<Item = TopicPartition> {
     topics.iter().flat_map(|topic| {
         let name: std::sync::Arc<str> = topic.topic.as_str().into();
-        topic.partitions.iter().map(move |partition| TopicPartition {
-            topic: name.clone(),
-            partition: PartitionIndex(*partition),
-        })
+        topic
+            .partitions
+            .iter()
+            .map(move |partition| TopicPartition {
+                topic: name.clone(),
+                partition: PartitionIndex(*partition),
+            })
     })
 }
 
@@ -226,7 +249,9 @@ pub(crate) fn by_topic<'a>(
     let mut topics: Vec<api::TopicPartitions> = Vec::new();
     for partition in partitions {
         match topics.last_mut() {
-            Some(last) if *last.topic == *partition.topic => last.partitions.push(partition.partition.0),
+            Some(last) if *last.topic == *partition.topic => {
+                last.partitions.push(partition.partition.0)
+            }
             _ => topics.push(api::TopicPartitions {
                 topic: partition.topic.to_string(),
                 partitions: vec![partition.partition.0],
@@ -254,9 +279,17 @@ mod tests {
     #[test]
     fn lag_counts_only_retained_records() {
         assert_eq!(partition(Some(3), Some(0), Some(10)).lag(), Some(7));
-        assert_eq!(partition(Some(3), Some(5), Some(10)).lag(), Some(5), "retention deleted records");
+        assert_eq!(
+            partition(Some(3), Some(5), Some(10)).lag(),
+            Some(5),
+            "retention deleted records"
+        );
         assert_eq!(partition(Some(10), Some(0), Some(10)).lag(), Some(0));
-        assert_eq!(partition(Some(12), Some(0), Some(10)).lag(), Some(0), "the topic was recreated");
+        assert_eq!(
+            partition(Some(12), Some(0), Some(10)).lag(),
+            Some(0),
+            "the topic was recreated"
+        );
         assert_eq!(partition(None, Some(0), Some(10)).lag(), None);
         assert_eq!(partition(Some(3), None, None).lag(), None);
     }
@@ -264,10 +297,14 @@ mod tests {
     #[test]
     fn grouping_by_topic_preserves_order() {
         let all = [("a", 2), ("a", 0), ("b", 1), ("a", 1)];
-        let all = all.map(|(topic, partition)| TopicPartition::new(topic, PartitionIndex(partition)));
+        let all =
+            all.map(|(topic, partition)| TopicPartition::new(topic, PartitionIndex(partition)));
         let topics = by_topic(&all);
         assert_eq!(topics.len(), 3);
         assert_eq!(topics[0].partitions, [2, 0]);
-        assert_eq!(flatten_partitions(&topics.convert()).collect::<Vec<_>>(), all);
+        assert_eq!(
+            flatten_partitions(&topics.convert()).collect::<Vec<_>>(),
+            all
+        );
     }
 }

@@ -47,7 +47,8 @@ impl Admin {
         partition: PartitionIndex,
         replicas: &[NodeId],
     ) -> Result<(), AdminError> {
-        self.move_with(topic, partition, replicas, MoveOptions::default()).await
+        self.move_with(topic, partition, replicas, MoveOptions::default())
+            .await
     }
 
     /// Reassigns a partition as [`Admin::move_partition`] does, with options. They can add a witness (a voter that
@@ -63,7 +64,11 @@ impl Admin {
         MoveOptions { witness, pinning }: MoveOptions,
     ) -> Result<(), AdminError> {
         let question = format!("move the replicas of topic `{topic}` partition {partition}");
-        let replicas: Vec<u32> = replicas.iter().chain(&witness).map(|node| node.get()).collect();
+        let replicas: Vec<u32> = replicas
+            .iter()
+            .chain(&witness)
+            .map(|node| node.get())
+            .collect();
         self.request(&question, Recipient::Controller, |mut stub| {
             let (topic, replicas) = (topic.to_owned(), replicas.clone());
             let request = api::MovePartitionRequest {
@@ -83,11 +88,26 @@ impl Admin {
     ///
     /// # Errors
     /// [`ErrorCode::InvalidRequest`] if the broker cannot be removed yet. The message gives the next step.
-    pub async fn remove_broker(&self, broker: &BrokerInfo, removal: Removal) -> Result<(), AdminError> {
+    pub async fn remove_broker(
+        &self,
+        broker: &BrokerInfo,
+        removal: Removal,
+    ) -> Result<(), AdminError> {
         let (node, incarnation) = (broker.node, broker.incarnation.clone());
-        let (is_lost, accepts_loss) = (removal != Removal::Drained, removal == Removal::LostWithRecords);
-        let request = api::RemoveBrokerRequest { node, is_lost, incarnation, accepts_loss };
-        let question = format!("{} broker {node}", if is_lost { "replace" } else { "remove" });
+        let (is_lost, accepts_loss) = (
+            removal != Removal::Drained,
+            removal == Removal::LostWithRecords,
+        );
+        let request = api::RemoveBrokerRequest {
+            node,
+            is_lost,
+            incarnation,
+            accepts_loss,
+        };
+        let question = format!(
+            "{} broker {node}",
+            if is_lost { "replace" } else { "remove" }
+        );
         self.request(&question, Recipient::Controller, |mut stub| {
             let request = request.clone();
             async move { stub.remove_broker(request).await }
@@ -103,9 +123,11 @@ impl Admin {
     /// [`ErrorCode::InvalidRequest`] if the number is invalid.
     pub async fn count_voters(&self, wanted: u32) -> Result<(), AdminError> {
         let request = api::CountVotersRequest { wanted };
-        self.request("set the number of voters", Recipient::Controller, |mut stub| async move {
-            stub.count_voters(request).await
-        })
+        self.request(
+            "set the number of voters",
+            Recipient::Controller,
+            |mut stub| async move { stub.count_voters(request).await },
+        )
         .await?;
         Ok(())
     }
@@ -115,9 +137,14 @@ impl Admin {
     /// # Errors
     /// There is no controller, or the cluster's feature level is too low.
     pub async fn snapshot_metadata(&self) -> Result<(), AdminError> {
-        self.request("take a snapshot of the metadata", Recipient::Controller, |mut stub| async move {
-            stub.snapshot_metadata(api::SnapshotMetadataRequest {}).await
-        })
+        self.request(
+            "take a snapshot of the metadata",
+            Recipient::Controller,
+            |mut stub| async move {
+                stub.snapshot_metadata(api::SnapshotMetadataRequest {})
+                    .await
+            },
+        )
         .await
         .map(drop)
     }
@@ -127,10 +154,15 @@ impl Admin {
     /// # Errors
     /// [`ErrorCode::InvalidRequest`] if there is no such broker.
     pub async fn set_cordoned(&self, node: NodeId, cordoned: bool) -> Result<(), AdminError> {
-        let request = api::CordonBrokerRequest { node: node.0, cordoned };
-        self.request("cordon or uncordon a broker", Recipient::Controller, |mut stub| async move {
-            stub.cordon_broker(request).await
-        })
+        let request = api::CordonBrokerRequest {
+            node: node.0,
+            cordoned,
+        };
+        self.request(
+            "cordon or uncordon a broker",
+            Recipient::Controller,
+            |mut stub| async move { stub.cordon_broker(request).await },
+        )
         .await
         .map(drop)
     }
@@ -141,7 +173,10 @@ impl Admin {
     /// # Errors
     /// [`ErrorCode::InvalidRequest`] if a precondition fails.
     pub async fn recover_partition(&self, request: &PartitionRecovery) -> Result<(), AdminError> {
-        let question = format!("recover topic `{}` partition {}", request.topic, request.partition);
+        let question = format!(
+            "recover topic `{}` partition {}",
+            request.topic, request.partition
+        );
         self.request(&question, Recipient::Controller, |mut stub| async move {
             stub.recover_partition(request.clone().convert()).await
         })
@@ -155,10 +190,21 @@ impl Admin {
     ///
     /// # Errors
     /// [`ErrorCode::InvalidRequest`] if a precondition fails.
-    pub async fn recover_metadata(&self, node: NodeId, lost: &[BrokerInfo]) -> Result<(), AdminError> {
-        self.request("recover the metadata", Recipient::Node(node), |mut stub| async move {
-            stub.recover_metadata(api::RecoverMetadataRequest { lost: lost.to_vec().convert() }).await
-        })
+    pub async fn recover_metadata(
+        &self,
+        node: NodeId,
+        lost: &[BrokerInfo],
+    ) -> Result<(), AdminError> {
+        self.request(
+            "recover the metadata",
+            Recipient::Node(node),
+            |mut stub| async move {
+                stub.recover_metadata(api::RecoverMetadataRequest {
+                    lost: lost.to_vec().convert(),
+                })
+                .await
+            },
+        )
         .await
         .map(drop)
     }
@@ -168,11 +214,20 @@ impl Admin {
     ///
     /// # Errors
     /// There is no such broker, or the priority is out of range.
-    pub async fn set_leader_priority(&self, node: NodeId, leader_priority: u32) -> Result<(), AdminError> {
-        let request = api::PrioritizeBrokerRequest { node: node.0, leader_priority };
-        self.request("change a broker's leader priority", Recipient::Controller, |mut stub| async move {
-            stub.prioritize_broker(request).await
-        })
+    pub async fn set_leader_priority(
+        &self,
+        node: NodeId,
+        leader_priority: u32,
+    ) -> Result<(), AdminError> {
+        let request = api::PrioritizeBrokerRequest {
+            node: node.0,
+            leader_priority,
+        };
+        self.request(
+            "change a broker's leader priority",
+            Recipient::Controller,
+            |mut stub| async move { stub.prioritize_broker(request).await },
+        )
         .await
         .map(drop)
     }

@@ -37,12 +37,21 @@ impl Admin {
         partitions: &[TopicPartition],
     ) -> Result<Vec<CommittedOffset>, AdminError> {
         let question = format!("get the committed offsets of group `{group}`");
-        let (mut offsets, require_stable) = (Vec::new(), self.isolation == Isolation::ReadCommitted);
+        let (mut offsets, require_stable) =
+            (Vec::new(), self.isolation == Isolation::ReadCommitted);
         // An empty list requests all offsets at once.
         let parts = partitions.chunks(OFFSETS_PER_REQUEST).map(by_topic);
-        let parts = if partitions.is_empty() { vec![Vec::new()] } else { parts.collect() };
+        let parts = if partitions.is_empty() {
+            vec![Vec::new()]
+        } else {
+            parts.collect()
+        };
         for partitions in parts {
-            let request = api::FetchOffsetsRequest { group: group.to_owned(), partitions, require_stable };
+            let request = api::FetchOffsetsRequest {
+                group: group.to_owned(),
+                partitions,
+                require_stable,
+            };
             let reply = self
                 .request(&question, Recipient::AnyBroker, |mut stub| {
                     let request = request.clone();
@@ -64,7 +73,8 @@ impl Admin {
         offsets: &BTreeMap<TopicPartition, Offset>,
     ) -> Result<(), AdminError> {
         let patience = self.cluster.config.request_timeout;
-        self.commit_as(patience, group, None, None, offsets, &BTreeMap::new()).await
+        self.commit_as(patience, group, None, None, offsets, &BTreeMap::new())
+            .await
     }
 
     /// Commits offsets on behalf of `member`, which is a member id and epoch. With `None`, commits as a client outside
@@ -99,7 +109,10 @@ impl Admin {
                 offsets: offsets.to_vec(),
             };
             let reply = match transaction {
-                Some(owner) => self.commit_in_transaction(patience, &question, owner, request).await?,
+                Some(owner) => {
+                    self.commit_in_transaction(patience, &question, owner, request)
+                        .await?
+                }
                 None => {
                     self.request_within(patience, &question, Recipient::AnyBroker, |mut stub| {
                         let request = request.clone();
@@ -117,11 +130,17 @@ impl Admin {
     ///
     /// # Errors
     /// [`ErrorCode::GroupNotFound`]; [`ErrorCode::GroupSubscribedToTopic`] while members read the topic.
-    pub async fn delete_offsets(&self, group: &str, partitions: &[TopicPartition]) -> Result<(), AdminError> {
+    pub async fn delete_offsets(
+        &self,
+        group: &str,
+        partitions: &[TopicPartition],
+    ) -> Result<(), AdminError> {
         let question = format!("delete offsets of group `{group}`");
         for partitions in partitions.chunks(OFFSETS_PER_REQUEST) {
-            let request =
-                api::DeleteOffsetsRequest { group: group.to_owned(), partitions: by_topic(partitions) };
+            let request = api::DeleteOffsetsRequest {
+                group: group.to_owned(),
+                partitions: by_topic(partitions),
+            };
             let reply = self
                 .request(&question, Recipient::AnyBroker, |mut stub| {
                     let request = request.clone();
@@ -147,12 +166,18 @@ impl Admin {
     ) -> Result<Vec<OffsetReset>, AdminError> {
         let partitions = if partitions.is_empty() {
             let described = self.describe_topic(topic).await?.topic.unwrap_or_default();
-            described.partitions.iter().map(|found| PartitionIndex(found.partition)).collect()
+            described
+                .partitions
+                .iter()
+                .map(|found| PartitionIndex(found.partition))
+                .collect()
         } else {
             partitions.to_vec()
         };
-        let partitions: Vec<TopicPartition> =
-            partitions.into_iter().map(|partition| TopicPartition::new(topic, partition)).collect();
+        let partitions: Vec<TopicPartition> = partitions
+            .into_iter()
+            .map(|partition| TopicPartition::new(topic, partition))
+            .collect();
         let committed = self.committed_offsets(group, &partitions).await?;
         let targets = match to {
             StartAt::Offset(offset) => self.check_offset_in_range(&partitions, offset).await?,
@@ -160,10 +185,13 @@ impl Admin {
                 self.list_offsets(&partitions, to).await?
             }
         };
-        let resets =
-            partitions.into_iter().zip(committed).zip(targets).map(|((partition, committed), to)| {
-                OffsetReset { partition, from: committed.offset.map(Offset), to }
-            });
+        let resets = partitions.into_iter().zip(committed).zip(targets).map(
+            |((partition, committed), to)| OffsetReset {
+                partition,
+                from: committed.offset.map(Offset),
+                to,
+            },
+        );
         Ok(resets.collect())
     }
 
@@ -178,9 +206,14 @@ impl Admin {
         let ends = self.high_watermarks(partitions).await?;
         for ((partition, start), end) in partitions.iter().zip(starts).zip(ends) {
             if !(start..=end).contains(&asked) {
-                let message =
-                    format!("{partition} has no offset {asked}: choose one from {start} through {end}");
-                return Err(Refusal { code: ErrorCode::OffsetOutOfRange, message }.into());
+                let message = format!(
+                    "{partition} has no offset {asked}: choose one from {start} through {end}"
+                );
+                return Err(Refusal {
+                    code: ErrorCode::OffsetOutOfRange,
+                    message,
+                }
+                .into());
             }
         }
         Ok(vec![asked; partitions.len()])
@@ -191,7 +224,10 @@ impl Admin {
         &self,
         partitions: &[TopicPartition],
     ) -> Result<Vec<Offset>, AdminError> {
-        self.clone().with_isolation(Isolation::ReadUncommitted).list_offsets(partitions, StartAt::End).await
+        self.clone()
+            .with_isolation(Isolation::ReadUncommitted)
+            .list_offsets(partitions, StartAt::End)
+            .await
     }
 
     /// Looks up an offset in each partition, and returns the offsets in the same order.
@@ -211,7 +247,12 @@ impl Admin {
             }
             let admin = self.clone();
             asked.spawn(async move {
-                Ok((position, admin.offset(&partition.topic, partition.partition, at).await?))
+                Ok((
+                    position,
+                    admin
+                        .offset(&partition.topic, partition.partition, at)
+                        .await?,
+                ))
             });
         }
         while !asked.is_empty() {

@@ -20,9 +20,17 @@ impl Admin {
     pub async fn overview(&self, topics: Vec<String>) -> Result<ClusterMetadata, AdminError> {
         let first = self.cluster(topics.clone()).await?;
         let mut asked = JoinSet::new();
-        for broker in first.brokers.iter().filter(|broker| broker.node != first.answering_node) {
+        for broker in first
+            .brokers
+            .iter()
+            .filter(|broker| broker.node != first.answering_node)
+        {
             let (cluster, address) = (self.cluster.clone(), broker.grpc_address.clone());
-            let request = MetadataRequest { topics: topics.clone(), auto_create: false, consistency: 0 };
+            let request = MetadataRequest {
+                topics: topics.clone(),
+                auto_create: false,
+                consistency: 0,
+            };
             asked.spawn(async move { cluster.fetch_from(&address, request).await });
         }
         let mut answers = vec![first];
@@ -46,20 +54,36 @@ fn all_leaders_confirmed(answers: &[ClusterMetadata]) -> bool {
     let known = best_reports(answers);
     let partitions = base.topics.iter().flat_map(|topic| &topic.partitions);
     is_from_controller(base)
-        && partitions
-            .into_iter()
-            .all(|partition| known.get(&partition.group).is_some_and(|best| best.by_leader))
+        && partitions.into_iter().all(|partition| {
+            known
+                .get(&partition.group)
+                .is_some_and(|best| best.by_leader)
+        })
 }
 
 fn merge_responses(answers: Vec<ClusterMetadata>) -> ClusterMetadata {
     let mut base = base(&answers).clone();
     let known = best_reports(&answers);
-    let alive: BTreeSet<u32> =
-        base.brokers.iter().filter(|broker| broker.alive).map(|broker| broker.node).collect();
+    let alive: BTreeSet<u32> = base
+        .brokers
+        .iter()
+        .filter(|broker| broker.alive)
+        .map(|broker| broker.node)
+        .collect();
     let own_terms: BTreeMap<(u32, u64), u64> = answers
         .iter()
-        .flat_map(|answer| answer.topics.iter().map(move |topic| (answer.answering_node, topic)))
-        .flat_map(|(node, topic)| topic.partitions.iter().map(move |told| ((node, told.group), told.term)))
+        .flat_map(|answer| {
+            answer
+                .topics
+                .iter()
+                .map(move |topic| (answer.answering_node, topic))
+        })
+        .flat_map(|(node, topic)| {
+            topic
+                .partitions
+                .iter()
+                .map(move |told| ((node, told.group), told.term))
+        })
         .collect();
     // Decides whether to trust a leader that another broker reported. A leader that responded without claiming the
     // partition is trusted only if the report has a later term. A leader that did not respond must be up.
@@ -67,10 +91,15 @@ fn merge_responses(answers: Vec<ClusterMetadata>) -> ClusterMetadata {
         Some(term) => *term < told.term,
         None => alive.contains(&leader),
     };
-    for partition in base.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+    for partition in base
+        .topics
+        .iter_mut()
+        .flat_map(|topic| &mut topic.partitions)
+    {
         if let Some(best) = known.get(&partition.group) {
             let leader = best.info.leader_node;
-            partition.leader_node = leader.filter(|leader| best.by_leader || leads(*leader, best.info));
+            partition.leader_node =
+                leader.filter(|leader| best.by_leader || leads(*leader, best.info));
             partition.term = best.info.term;
             partition.in_sync.clone_from(&best.info.in_sync);
         }
@@ -80,7 +109,10 @@ fn merge_responses(answers: Vec<ClusterMetadata>) -> ClusterMetadata {
 
 /// Returns the controller's metadata response, or the first response if the controller did not answer.
 fn base(answers: &[ClusterMetadata]) -> &ClusterMetadata {
-    answers.iter().find(|answer| is_from_controller(answer)).unwrap_or(&answers[0])
+    answers
+        .iter()
+        .find(|answer| is_from_controller(answer))
+        .unwrap_or(&answers[0])
 }
 
 fn is_from_controller(answer: &ClusterMetadata) -> bool {
@@ -100,10 +132,20 @@ fn best_reports(answers: &[ClusterMetadata]) -> BTreeMap<u64, BestReport<'_>> {
     for answer in answers {
         for told in answer.topics.iter().flat_map(|topic| &topic.partitions) {
             let by_leader = told.leader_node == Some(answer.answering_node);
-            let weight = |told: &PartitionInfo, by_leader| (told.term, by_leader, told.leader_node.is_some());
+            let weight = |told: &PartitionInfo, by_leader| {
+                (told.term, by_leader, told.leader_node.is_some())
+            };
             let known = best.get(&told.group);
-            if known.is_none_or(|known| weight(known.info, known.by_leader) < weight(told, by_leader)) {
-                best.insert(told.group, BestReport { info: told, by_leader });
+            if known
+                .is_none_or(|known| weight(known.info, known.by_leader) < weight(told, by_leader))
+            {
+                best.insert(
+                    told.group,
+                    BestReport {
+                        info: told,
+                        by_leader,
+                    },
+                );
             }
         }
     }
@@ -116,25 +158,36 @@ mod tests {
     use crate::descriptions::{BrokerInfo, TopicInfo};
 
     /// Builds a broker's response from the controller's id and each Raft group's id, term and leader.
-    fn response(node: u32, coordinator: Option<u32>, groups: &[(u64, u64, Option<u32>)]) -> ClusterMetadata {
-        let partitions = groups.iter().map(|(group, term, leader_node)| PartitionInfo {
-            group: *group,
-            term: *term,
-            leader_node: *leader_node,
-            in_sync: vec![node],
-            ..PartitionInfo::default()
-        });
+    fn response(
+        node: u32,
+        coordinator: Option<u32>,
+        groups: &[(u64, u64, Option<u32>)],
+    ) -> ClusterMetadata {
+        let partitions = groups
+            .iter()
+            .map(|(group, term, leader_node)| PartitionInfo {
+                group: *group,
+                term: *term,
+                leader_node: *leader_node,
+                in_sync: vec![node],
+                ..PartitionInfo::default()
+            });
         ClusterMetadata {
             answering_node: node,
             coordinator_node: coordinator,
-            topics: vec![TopicInfo { partitions: partitions.collect(), ..TopicInfo::default() }],
+            topics: vec![TopicInfo {
+                partitions: partitions.collect(),
+                ..TopicInfo::default()
+            }],
             ..ClusterMetadata::default()
         }
     }
 
     fn leaders(reply: &ClusterMetadata) -> Vec<(Option<u32>, Vec<u32>)> {
         let partitions = reply.topics[0].partitions.iter();
-        partitions.map(|partition| (partition.leader_node, partition.in_sync.clone())).collect()
+        partitions
+            .map(|partition| (partition.leader_node, partition.in_sync.clone()))
+            .collect()
     }
 
     #[test]
@@ -153,11 +206,22 @@ mod tests {
     #[test]
     fn reported_leader_is_trusted_if_it_is_up_and_does_not_deny_it() {
         let mut other = response(1, Some(1), &[(7, 5, Some(2))]);
-        assert_eq!(leaders(&merge_responses(vec![other.clone()]))[0].0, None, "it is down");
-        other.brokers = vec![BrokerInfo { node: 2, alive: true, ..BrokerInfo::default() }];
+        assert_eq!(
+            leaders(&merge_responses(vec![other.clone()]))[0].0,
+            None,
+            "it is down"
+        );
+        other.brokers = vec![BrokerInfo {
+            node: 2,
+            alive: true,
+            ..BrokerInfo::default()
+        }];
         assert_eq!(leaders(&merge_responses(vec![other.clone()]))[0].0, Some(2));
         let denied = response(2, Some(1), &[(7, 5, None)]);
-        assert_eq!(leaders(&merge_responses(vec![other.clone(), denied]))[0].0, None);
+        assert_eq!(
+            leaders(&merge_responses(vec![other.clone(), denied]))[0].0,
+            None
+        );
         let before = response(2, Some(1), &[(7, 4, None)]);
         assert_eq!(leaders(&merge_responses(vec![other, before]))[0].0, Some(2));
     }
@@ -166,6 +230,9 @@ mod tests {
     fn later_term_without_a_leader_wins() {
         let deposed = response(1, Some(1), &[(7, 5, Some(1))]);
         let later = response(2, Some(1), &[(7, 6, None)]);
-        assert_eq!(leaders(&merge_responses(vec![deposed, later])), [(None, vec![2])]);
+        assert_eq!(
+            leaders(&merge_responses(vec![deposed, later])),
+            [(None, vec![2])]
+        );
     }
 }

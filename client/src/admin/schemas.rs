@@ -1,7 +1,9 @@
 //! Admin requests for the schema registry.
 
 use super::{Admin, Recipient};
-use crate::descriptions::{RegisteredSchema, SchemaText, SubjectChange, SubjectInfo, SubjectSettings};
+use crate::descriptions::{
+    RegisteredSchema, SchemaText, SubjectChange, SubjectInfo, SubjectSettings,
+};
 use crate::error::AdminError;
 use crate::wire::Convert;
 use raftline_proto::api;
@@ -56,7 +58,11 @@ impl Admin {
         version: Option<u32>,
     ) -> Result<Vec<String>, AdminError> {
         let (subject, version) = (subject.to_owned(), version.unwrap_or_default());
-        let request = api::CheckSchemaRequest { subject, schema: Some(schema.convert()), version };
+        let request = api::CheckSchemaRequest {
+            subject,
+            schema: Some(schema.convert()),
+            version,
+        };
         let question = format!("check a schema for subject `{}`", request.subject);
         let reply = self
             .request(&question, Recipient::AnyBroker, |mut stub| {
@@ -74,17 +80,34 @@ impl Admin {
     pub async fn schema(&self, name: &SchemaName) -> Result<RegisteredSchema, AdminError> {
         let (request, shown) = match name.clone() {
             SchemaName::Id(id) => (
-                api::GetSchemaRequest { id: id.0, ..api::GetSchemaRequest::default() },
+                api::GetSchemaRequest {
+                    id: id.0,
+                    ..api::GetSchemaRequest::default()
+                },
                 format!("schema {id}"),
             ),
             SchemaName::Latest(subject) => {
                 let shown = format!("the latest schema of subject `{subject}`");
-                (api::GetSchemaRequest { subject, ..api::GetSchemaRequest::default() }, shown)
+                (
+                    api::GetSchemaRequest {
+                        subject,
+                        ..api::GetSchemaRequest::default()
+                    },
+                    shown,
+                )
             }
             SchemaName::Version(subject, version) => {
                 let shown = format!("version {version} of subject `{subject}`");
                 // Include soft-deleted versions, since other schemas may still reference them.
-                (api::GetSchemaRequest { subject, version, deleted: true, id: 0 }, shown)
+                (
+                    api::GetSchemaRequest {
+                        subject,
+                        version,
+                        deleted: true,
+                        id: 0,
+                    },
+                    shown,
+                )
             }
         };
         let reply = self
@@ -100,8 +123,15 @@ impl Admin {
     ///
     /// # Errors
     /// No broker responded in time.
-    pub async fn subjects(&self, prefix: &str, deleted: bool) -> Result<Vec<SubjectInfo>, AdminError> {
-        let request = api::ListSubjectsRequest { prefix: prefix.to_owned(), deleted };
+    pub async fn subjects(
+        &self,
+        prefix: &str,
+        deleted: bool,
+    ) -> Result<Vec<SubjectInfo>, AdminError> {
+        let request = api::ListSubjectsRequest {
+            prefix: prefix.to_owned(),
+            deleted,
+        };
         let reply = self
             .request("list subjects", Recipient::AnyBroker, |mut stub| {
                 let request = request.clone();
@@ -124,7 +154,11 @@ impl Admin {
         permanent: bool,
     ) -> Result<Vec<u32>, AdminError> {
         let (subject, version) = (subject.to_owned(), version.unwrap_or_default());
-        let request = api::DeleteSchemaRequest { subject, version, permanent };
+        let request = api::DeleteSchemaRequest {
+            subject,
+            version,
+            permanent,
+        };
         let question = format!("delete versions of subject `{}`", request.subject);
         let reply = self
             .request(&question, Recipient::Controller, |mut stub| {
@@ -142,7 +176,9 @@ impl Admin {
     pub async fn describe_subject(&self, subject: &str) -> Result<SubjectSettings, AdminError> {
         let question = format!("describe subject `{subject}`");
         self.request(&question, Recipient::AnyBroker, |mut stub| {
-            let request = api::DescribeSubjectRequest { subject: subject.to_owned() };
+            let request = api::DescribeSubjectRequest {
+                subject: subject.to_owned(),
+            };
             async move { stub.describe_subject(request).await }
         })
         .await

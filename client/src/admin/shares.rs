@@ -29,7 +29,10 @@ impl Admin {
         Ok(reply
             .groups
             .into_iter()
-            .map(|it| ShareGroupInfo { group: it.group, members: it.members })
+            .map(|it| ShareGroupInfo {
+                group: it.group,
+                members: it.members,
+            })
             .collect())
     }
 
@@ -37,10 +40,19 @@ impl Admin {
     ///
     /// # Errors
     /// [`ErrorCode::GroupNotFound`] if it does not exist.
-    pub async fn describe_share_group(&self, group: &str) -> Result<ShareGroupDescription, AdminError> {
-        self.ask_queues(&format!("describe share group `{group}`"), |mut stub| async move {
-            stub.describe_share_group(pb::DescribeShareGroupRequest { group: group.to_owned() }).await
-        })
+    pub async fn describe_share_group(
+        &self,
+        group: &str,
+    ) -> Result<ShareGroupDescription, AdminError> {
+        self.ask_queues(
+            &format!("describe share group `{group}`"),
+            |mut stub| async move {
+                stub.describe_share_group(pb::DescribeShareGroupRequest {
+                    group: group.to_owned(),
+                })
+                .await
+            },
+        )
         .await
         .map(ShareGroupDescription::of)
     }
@@ -60,21 +72,36 @@ impl Admin {
         let mut indexes = partitions.to_vec();
         if indexes.is_empty() {
             let described = self.describe_topic(topic).await?.topic.unwrap_or_default();
-            indexes.extend(described.partitions.iter().map(|found| PartitionIndex(found.partition)));
+            indexes.extend(
+                described
+                    .partitions
+                    .iter()
+                    .map(|found| PartitionIndex(found.partition)),
+            );
         }
-        let partitions: Vec<_> = indexes.into_iter().map(|index| TopicPartition::new(topic, index)).collect();
+        let partitions: Vec<_> = indexes
+            .into_iter()
+            .map(|index| TopicPartition::new(topic, index))
+            .collect();
         let progress = match self.describe_share_group(group).await {
             Err(error) if error.code() == Some(ErrorCode::GroupNotFound) => Vec::new(),
             described => described?.partitions,
         };
-        let starts: BTreeMap<_, _> = progress.into_iter().map(|it| (it.partition, it.start_offset)).collect();
+        let starts: BTreeMap<_, _> = progress
+            .into_iter()
+            .map(|it| (it.partition, it.start_offset))
+            .collect();
         let targets = match to {
             StartAt::Offset(offset) => self.check_offset_in_range(&partitions, offset).await?,
             StartAt::Start | StartAt::End | StartAt::Timestamp(_) => {
                 self.list_offsets(&partitions, to).await?
             }
         };
-        let reset = |(partition, to)| OffsetReset { from: starts.get(&partition).copied(), partition, to };
+        let reset = |(partition, to)| OffsetReset {
+            from: starts.get(&partition).copied(),
+            partition,
+            to,
+        };
         Ok(partitions.into_iter().zip(targets).map(reset).collect())
     }
 
@@ -93,11 +120,16 @@ impl Admin {
             partition: partition.partition.0,
             offset: offset.get(),
         });
-        let request = &pb::ResetShareGroupRequest { group: group.to_owned(), offsets: offsets.collect() };
+        let request = &pb::ResetShareGroupRequest {
+            group: group.to_owned(),
+            offsets: offsets.collect(),
+        };
         let question = format!("reset share group `{group}`");
-        self.ask_queues(&question, |mut stub| async move { stub.reset_share_group(request.clone()).await })
-            .await
-            .map(drop)
+        self.ask_queues(&question, |mut stub| async move {
+            stub.reset_share_group(request.clone()).await
+        })
+        .await
+        .map(drop)
     }
 
     /// Deletes a share group's progress in these topics.
@@ -109,10 +141,14 @@ impl Admin {
         group: &str,
         topics: Vec<String>,
     ) -> Result<(), AdminError> {
-        let request = &pb::DeleteShareGroupOffsetsRequest { group: group.to_owned(), topics };
-        self.ask_queues(&format!("delete offsets of share group `{group}`"), |mut stub| async move {
-            stub.delete_share_group_offsets(request.clone()).await
-        })
+        let request = &pb::DeleteShareGroupOffsetsRequest {
+            group: group.to_owned(),
+            topics,
+        };
+        self.ask_queues(
+            &format!("delete offsets of share group `{group}`"),
+            |mut stub| async move { stub.delete_share_group_offsets(request.clone()).await },
+        )
         .await
         .map(drop)
     }
@@ -122,9 +158,15 @@ impl Admin {
     /// # Errors
     /// As [`Admin::delete_group`].
     pub async fn delete_share_group(&self, group: &str) -> Result<(), AdminError> {
-        self.ask_queues(&format!("delete share group `{group}`"), |mut stub| async move {
-            stub.delete_share_group(pb::DeleteShareGroupRequest { group: group.to_owned() }).await
-        })
+        self.ask_queues(
+            &format!("delete share group `{group}`"),
+            |mut stub| async move {
+                stub.delete_share_group(pb::DeleteShareGroupRequest {
+                    group: group.to_owned(),
+                })
+                .await
+            },
+        )
         .await
         .map(drop)
     }
@@ -134,9 +176,15 @@ impl Admin {
     /// # Errors
     /// No broker answered in time.
     pub async fn group_configs(&self, group: &str) -> Result<Vec<ConfigEntry>, AdminError> {
-        self.ask_queues(&format!("describe the configs of group `{group}`"), |mut stub| async move {
-            stub.describe_group_configs(pb::DescribeGroupConfigsRequest { group: group.to_owned() }).await
-        })
+        self.ask_queues(
+            &format!("describe the configs of group `{group}`"),
+            |mut stub| async move {
+                stub.describe_group_configs(pb::DescribeGroupConfigsRequest {
+                    group: group.to_owned(),
+                })
+                .await
+            },
+        )
         .await
         .map(|reply| reply.configs.convert())
     }
@@ -152,11 +200,17 @@ impl Admin {
         set: BTreeMap<String, String>,
         reset: Vec<String>,
     ) -> Result<(), AdminError> {
-        let request = &pb::AlterGroupConfigsRequest { group: group.to_owned(), set, reset };
+        let request = &pb::AlterGroupConfigsRequest {
+            group: group.to_owned(),
+            set,
+            reset,
+        };
         let question = format!("change the configs of group `{group}`");
-        self.ask_queues(&question, |mut stub| async move { stub.alter_group_configs(request.clone()).await })
-            .await
-            .map(drop)
+        self.ask_queues(&question, |mut stub| async move {
+            stub.alter_group_configs(request.clone()).await
+        })
+        .await
+        .map(drop)
     }
 
     /// Sends a member's heartbeat, retrying for at most `patience`.
@@ -166,9 +220,17 @@ impl Admin {
         request: &pb::ShareGroupHeartbeatRequest,
     ) -> Result<pb::ShareGroupHeartbeatReply, AdminError> {
         let question = format!("send a heartbeat to share group `{}`", request.group);
-        self.request_on_session(patience, &question, Recipient::AnyBroker, |session| async move {
-            queue_stub(session).share_group_heartbeat(request.clone()).await.map_err(explain_unimplemented)
-        })
+        self.request_on_session(
+            patience,
+            &question,
+            Recipient::AnyBroker,
+            |session| async move {
+                queue_stub(session)
+                    .share_group_heartbeat(request.clone())
+                    .await
+                    .map_err(explain_unimplemented)
+            },
+        )
         .await
     }
 
@@ -178,8 +240,13 @@ impl Admin {
         call: impl Fn(QueuesClient<Session>) -> F,
     ) -> Result<R, AdminError> {
         let call = |session| call(queue_stub(session)).map_err(explain_unimplemented);
-        self.request_on_session(self.cluster.config.request_timeout, question, Recipient::AnyBroker, call)
-            .await
+        self.request_on_session(
+            self.cluster.config.request_timeout,
+            question,
+            Recipient::AnyBroker,
+            call,
+        )
+        .await
     }
 }
 
@@ -191,7 +258,9 @@ pub(crate) fn queue_stub(session: Session) -> QueuesClient<Session> {
 
 fn explain_unimplemented(status: tonic::Status) -> tonic::Status {
     match status.code() == tonic::Code::Unimplemented {
-        true => tonic::Status::unimplemented("the broker does not support share groups. Upgrade all brokers"),
+        true => tonic::Status::unimplemented(
+            "the broker does not support share groups. Upgrade all brokers",
+        ),
         false => status,
     }
 }

@@ -37,9 +37,13 @@ impl TableKind {
     /// Returns a topic's kind, or `None` if it is not a table.
     #[must_use]
     pub fn of(topic: &TopicInfo) -> Option<Self> {
-        let (name, regions) =
-            (topic.configs.get(KIND_CONFIG)?.trim(), u32::try_from(topic.partitions.len()).ok()?);
-        [Self::Etcd, Self::Redis, Self::ShardedRedis { regions }].into_iter().find(|kind| kind.name() == name)
+        let (name, regions) = (
+            topic.configs.get(KIND_CONFIG)?.trim(),
+            u32::try_from(topic.partitions.len()).ok()?,
+        );
+        [Self::Etcd, Self::Redis, Self::ShardedRedis { regions }]
+            .into_iter()
+            .find(|kind| kind.name() == name)
     }
 
     /// Returns the value of the topic config `raftline.table`.
@@ -57,7 +61,10 @@ impl NewTable {
     /// Describes a table with the cluster's default settings.
     #[must_use]
     pub fn new(name: impl Into<String>) -> Self {
-        Self { name: name.into(), ..Self::default() }
+        Self {
+            name: name.into(),
+            ..Self::default()
+        }
     }
 }
 

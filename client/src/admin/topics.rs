@@ -28,7 +28,10 @@ impl NewTopic {
     /// Describes a topic with the cluster's default settings.
     #[must_use]
     pub fn new(name: impl Into<String>) -> Self {
-        Self { name: name.into(), ..Self::default() }
+        Self {
+            name: name.into(),
+            ..Self::default()
+        }
     }
 
     /// Sets a topic config by its Kafka name, such as `retention.ms` or `cleanup.policy`.
@@ -72,7 +75,10 @@ impl Admin {
     pub async fn delete_topic(&self, name: &str) -> Result<(), AdminError> {
         let question = format!("delete topic `{name}`");
         self.request(&question, Recipient::Controller, |mut stub| {
-            let request = api::DeleteTopicRequest { name: name.to_owned(), id: String::new() };
+            let request = api::DeleteTopicRequest {
+                name: name.to_owned(),
+                id: String::new(),
+            };
             async move { stub.delete_topic(request).await }
         })
         .await?;
@@ -89,7 +95,11 @@ impl Admin {
         set: BTreeMap<String, String>,
         reset: Vec<String>,
     ) -> Result<(), AdminError> {
-        let request = api::AlterTopicRequest { name: name.to_owned(), set, reset };
+        let request = api::AlterTopicRequest {
+            name: name.to_owned(),
+            set,
+            reset,
+        };
         let question = format!("alter topic `{name}`");
         self.request(&question, Recipient::Controller, |mut stub| {
             let request = request.clone();
@@ -106,7 +116,11 @@ impl Admin {
     pub async fn add_partitions(&self, name: &str, total: u32) -> Result<(), AdminError> {
         let question = format!("add partitions to topic `{name}`");
         self.request(&question, Recipient::Controller, |mut stub| {
-            let request = api::AddPartitionsRequest { name: name.to_owned(), total, assignment: Vec::new() };
+            let request = api::AddPartitionsRequest {
+                name: name.to_owned(),
+                total,
+                assignment: Vec::new(),
+            };
             async move { stub.add_partitions(request).await }
         })
         .await?;
@@ -120,7 +134,9 @@ impl Admin {
     pub async fn describe_topic(&self, name: &str) -> Result<TopicDescription, AdminError> {
         let question = format!("describe topic `{name}`");
         self.request(&question, Recipient::Controller, |mut stub| {
-            let request = api::DescribeTopicRequest { name: name.to_owned() };
+            let request = api::DescribeTopicRequest {
+                name: name.to_owned(),
+            };
             async move { stub.describe_topic(request).await }
         })
         .await
@@ -149,10 +165,17 @@ impl Admin {
     /// # Errors
     /// [`ErrorCode::OffsetOutOfRange`] if `up_to` is beyond the end of the log. [`ErrorCode::InvalidRequest`] if the
     /// topic's `cleanup.policy` is only `compact`.
-    pub async fn delete_records(&self, of: &TopicPartition, up_to: Offset) -> Result<Offset, AdminError> {
+    pub async fn delete_records(
+        &self,
+        of: &TopicPartition,
+        up_to: Offset,
+    ) -> Result<Offset, AdminError> {
         let (topic, partition) = (&*of.topic, of.partition);
-        let request =
-            &api::DeleteRecordsRequest { topic: topic.to_owned(), partition: partition.0, up_to: up_to.0 };
+        let request = &api::DeleteRecordsRequest {
+            topic: topic.to_owned(),
+            partition: partition.0,
+            up_to: up_to.0,
+        };
         self.request(
             &format!("delete records of {of}"),
             Recipient::Leader { topic, partition },

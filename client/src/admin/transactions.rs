@@ -23,7 +23,12 @@ pub(crate) struct TransactionalId {
 
 impl TransactionalId {
     pub(crate) fn new(name: String, timeout: Duration) -> Self {
-        Self { name, timeout, coordinator: Mutex::default(), group_coordinator: Mutex::default() }
+        Self {
+            name,
+            timeout,
+            coordinator: Mutex::default(),
+            group_coordinator: Mutex::default(),
+        }
     }
 }
 
@@ -37,16 +42,34 @@ pub(crate) struct TransactionOwner {
 
 impl TransactionOwner {
     fn of(id: &Arc<TransactionalId>, reply: &api::TransactionReply) -> Result<Self, AdminError> {
-        let owner = reply.producer.and_then(|api::ProducerIdentity { id: producer_id, epoch }| {
-            Some(Self { id: Arc::clone(id), producer_id, epoch: epoch.try_into().ok()? })
-        });
+        let owner = reply.producer.and_then(
+            |api::ProducerIdentity {
+                 id: producer_id,
+                 epoch,
+             }| {
+                Some(Self {
+                    id: Arc::clone(id),
+                    producer_id,
+                    epoch: epoch.try_into().ok()?,
+                })
+            },
+        );
         let message = "the broker's response has no valid producer id and epoch. Check that the client and \
             the brokers run compatible versions. If they do, please report this bug";
-        owner.ok_or_else(|| Refusal { code: ErrorCode::Unspecified, message: message.into() }.into())
+        owner.ok_or_else(|| {
+            Refusal {
+                code: ErrorCode::Unspecified,
+                message: message.into(),
+            }
+            .into()
+        })
     }
 
     fn identity(&self) -> api::ProducerIdentity {
-        api::ProducerIdentity { id: self.producer_id, epoch: self.epoch.into() }
+        api::ProducerIdentity {
+            id: self.producer_id,
+            epoch: self.epoch.into(),
+        }
     }
 }
 
@@ -68,10 +91,15 @@ impl Admin {
         states: Vec<String>,
         producer_ids: Vec<u64>,
     ) -> Result<TransactionList, AdminError> {
-        let request = &api::ListTransactionsRequest { states, producer_ids };
-        self.request("list the transactions", Recipient::AnyBroker, |mut stub| async move {
-            stub.list_transactions(request.clone()).await
-        })
+        let request = &api::ListTransactionsRequest {
+            states,
+            producer_ids,
+        };
+        self.request(
+            "list the transactions",
+            Recipient::AnyBroker,
+            |mut stub| async move { stub.list_transactions(request.clone()).await },
+        )
         .await
         .map(Convert::convert)
     }
@@ -80,11 +108,16 @@ impl Admin {
     ///
     /// # Errors
     /// [`ErrorCode::TransactionNotFound`] if the id does not exist.
-    pub async fn describe_transaction(&self, id: &str) -> Result<TransactionDescription, AdminError> {
+    pub async fn describe_transaction(
+        &self,
+        id: &str,
+    ) -> Result<TransactionDescription, AdminError> {
         let question = format!("describe transactional id {id:?}");
         self.request(&question, Recipient::AnyBroker, |mut stub| async move {
-            stub.describe_transaction(api::DescribeTransactionRequest { transactional_id: id.to_owned() })
-                .await
+            stub.describe_transaction(api::DescribeTransactionRequest {
+                transactional_id: id.to_owned(),
+            })
+            .await
         })
         .await
         .map(Convert::convert)
@@ -98,7 +131,10 @@ impl Admin {
     pub async fn abort_transaction(&self, id: &str) -> Result<(), AdminError> {
         let question = format!("abort the transaction of {id:?}");
         self.request(&question, Recipient::AnyBroker, |mut stub| async move {
-            stub.abort_transaction(api::AbortTransactionRequest { transactional_id: id.to_owned() }).await
+            stub.abort_transaction(api::AbortTransactionRequest {
+                transactional_id: id.to_owned(),
+            })
+            .await
         })
         .await
         .map(drop)
@@ -114,10 +150,15 @@ impl Admin {
         partition: PartitionIndex,
     ) -> Result<Vec<ProducerInfo>, AdminError> {
         let question = format!("describe the producers of topic `{topic}` partition {partition}");
-        let request = &api::DescribeProducersRequest { topic: topic.to_owned(), partition: partition.0 };
-        self.request(&question, Recipient::Leader { topic, partition }, |mut stub| async move {
-            stub.describe_producers(request.clone()).await
-        })
+        let request = &api::DescribeProducersRequest {
+            topic: topic.to_owned(),
+            partition: partition.0,
+        };
+        self.request(
+            &question,
+            Recipient::Leader { topic, partition },
+            |mut stub| async move { stub.describe_producers(request.clone()).await },
+        )
         .await
         .map(|reply| reply.producers.convert())
     }
@@ -170,9 +211,11 @@ impl Admin {
     ) -> Result<(), AdminError> {
         let (topic, partition) = (&*request.topic, PartitionIndex(request.partition));
         let question = format!("abort a transaction in topic `{topic}` partition {partition}");
-        self.request(&question, Recipient::Leader { topic, partition }, |mut stub| async move {
-            stub.abort_partition_transaction(request.clone()).await
-        })
+        self.request(
+            &question,
+            Recipient::Leader { topic, partition },
+            |mut stub| async move { stub.abort_partition_transaction(request.clone()).await },
+        )
         .await
         .map(drop)
     }
@@ -210,21 +253,31 @@ impl Admin {
         let question = format!("{verb} the transaction of {:?}", owner.id.name);
         // The number of attempts that are not known to have been rejected.
         let unresolved = &AtomicUsize::new(0);
-        let asking =
-            self.request(&question, Recipient::Coordinator(&owner.id.coordinator), |mut stub| async move {
+        let asking = self.request(
+            &question,
+            Recipient::Coordinator(&owner.id.coordinator),
+            |mut stub| async move {
                 unresolved.fetch_add(1, Ordering::Relaxed);
                 let answer = stub.end_transaction(request.clone()).await;
                 let is_rejected = match &answer {
-                    Ok(reply) => {
-                        reply.get_ref().error.as_ref().is_some_and(|it| it.code() != api::ErrorCode::TimedOut)
-                    }
+                    Ok(reply) => reply
+                        .get_ref()
+                        .error
+                        .as_ref()
+                        .is_some_and(|it| it.code() != api::ErrorCode::TimedOut),
                     Err(status) => crate::connection::final_refusal(status).is_some(),
                 };
                 unresolved.fetch_sub(is_rejected.into(), Ordering::Relaxed);
                 answer
-            });
-        let ended = asking.await.and_then(|reply| TransactionOwner::of(&owner.id, &reply));
-        ended.map_err(|error| EndFailure { error, may_be_done: unresolved.load(Ordering::Relaxed) > 0 })
+            },
+        );
+        let ended = asking
+            .await
+            .and_then(|reply| TransactionOwner::of(&owner.id, &reply));
+        ended.map_err(|error| EndFailure {
+            error,
+            may_be_done: unresolved.load(Ordering::Relaxed) > 0,
+        })
     }
 
     pub(super) async fn commit_in_transaction(

@@ -24,7 +24,10 @@ pub(crate) fn open(bytes: &Bytes, next: Offset) -> Result<Vec<BatchView>, String
         }
         // Compaction can leave gaps between batches, but no offset may repeat.
         if header.base_offset < expected && !views.is_empty() {
-            return Err(format!("two batches overlap at offset {}", header.base_offset));
+            return Err(format!(
+                "two batches overlap at offset {}",
+                header.base_offset
+            ));
         }
         expected = header.next_offset();
         views.push(view);
@@ -77,7 +80,9 @@ mod tests {
     fn stored(base: u64, count: u8) -> Vec<u8> {
         let mut builder = Builder::new(Codec::None);
         for number in 0..count {
-            builder.push(Timestamp(0), None, Some(&[number]), &[]).expect("fits");
+            builder
+                .push(Timestamp(0), None, Some(&[number]), &[])
+                .expect("fits");
         }
         stamped(&builder.build(), Offset(base), Term(1)).concat()
     }
@@ -94,14 +99,20 @@ mod tests {
     #[test]
     fn skips_records_below_the_requested_offset() {
         let bytes = Bytes::from([stored(10, 5), stored(15, 3)].concat());
-        assert_eq!(offsets(&bytes, 12).expect("readable"), [12, 13, 14, 15, 16, 17]);
+        assert_eq!(
+            offsets(&bytes, 12).expect("readable"),
+            [12, 13, 14, 15, 16, 17]
+        );
         assert_eq!(offsets(&bytes, 16).expect("readable"), [16, 17]);
     }
 
     #[test]
     fn allows_offset_gaps_but_rejects_overlaps() {
         let bytes = Bytes::from([stored(10, 5), stored(16, 3)].concat());
-        assert_eq!(offsets(&bytes, 9).expect("readable"), [10, 11, 12, 13, 14, 16, 17, 18]);
+        assert_eq!(
+            offsets(&bytes, 9).expect("readable"),
+            [10, 11, 12, 13, 14, 16, 17, 18]
+        );
         let bytes = Bytes::from([stored(10, 5), stored(14, 3)].concat());
         let error = offsets(&bytes, 10).expect_err("14 comes twice");
         assert!(error.contains("14"), "{error}");
@@ -118,7 +129,11 @@ mod tests {
         let bytes = Bytes::from(
             [
                 &some[..],
-                &emptied(BatchView::open(&stored(15, 3).into()).expect("a batch").header()),
+                &emptied(
+                    BatchView::open(&stored(15, 3).into())
+                        .expect("a batch")
+                        .header(),
+                ),
                 &stored(20, 1),
             ]
             .concat(),

@@ -6,7 +6,9 @@ use super::{Chunk, Message};
 use crate::clock;
 use crate::cluster::{Backoff, Cluster, NO_LEADER, refusal};
 use crate::config::{ConsumerConfig, MissingTopic, OutOfRange};
-use crate::connection::{BROKER_DISCONNECTED, Stub, SubscriptionSlot, describe_status, final_refusal};
+use crate::connection::{
+    BROKER_DISCONNECTED, Stub, SubscriptionSlot, describe_status, final_refusal,
+};
 use crate::error::{ConsumeError, ErrorCode};
 use crate::limits::SUBSCRIPTION_MESSAGE_BYTES;
 use crate::start_at::StartAt;
@@ -63,7 +65,10 @@ impl Subscription {
                 StreamEnd::Moved => continue,
                 StreamEnd::Dropped => return,
                 StreamEnd::Failed(error) => {
-                    let failed = Message::Failed { generation: self.generation, error };
+                    let failed = Message::Failed {
+                        generation: self.generation,
+                        error,
+                    };
                     // The send fails only if the consumer was dropped.
                     let _ = self.messages.send(failed).await;
                     return;
@@ -85,13 +90,19 @@ impl Subscription {
 
     /// Connects to the partition's leader. `stale` is a version of the cached metadata that turned out to be wrong. The
     /// metadata is refreshed first, unless the cache is newer than that version and names a leader.
-    async fn find_leader(&mut self, stale: Option<u64>) -> Result<(Stub, SubscriptionSlot), StreamEnd> {
+    async fn find_leader(
+        &mut self,
+        stale: Option<u64>,
+    ) -> Result<(Stub, SubscriptionSlot), StreamEnd> {
         let mut view = self.cluster.view();
         let fresh = stale.is_none_or(|stale| view.version > stale);
         if !fresh || view.leader(&self.topic, self.partition.0).is_none() {
-            let refreshed = self.cluster.refresh(view.version, MissingTopic::Refuse).await;
-            view =
-                refreshed.map_err(|tried| StreamEnd::Pause(format!("no broker answered. Tried {tried}")))?;
+            let refreshed = self
+                .cluster
+                .refresh(view.version, MissingTopic::Refuse)
+                .await;
+            view = refreshed
+                .map_err(|tried| StreamEnd::Pause(format!("no broker answered. Tried {tried}")))?;
         }
         match view.leader(&self.topic, self.partition.0) {
             Some((_, address)) => self
@@ -107,7 +118,10 @@ impl Subscription {
                         refusal,
                     }));
                 }
-                let partition = view.topics.get(&*self.topic).map(|topic| topic.partitions.len());
+                let partition = view
+                    .topics
+                    .get(&*self.topic)
+                    .map(|topic| topic.partitions.len());
                 if partition.is_none_or(|count| count <= self.partition.0 as usize) {
                     return Err(self.handle_unknown_partition());
                 }
@@ -122,10 +136,16 @@ impl Subscription {
         let now = clock::monotonic();
         let waited = now.duration_since(*self.unknown_since.get_or_insert(now));
         if waited < self.config.unknown_timeout {
-            return StreamEnd::Refresh("the partition was not found: it may be new, or deleted".into());
+            return StreamEnd::Refresh(
+                "the partition was not found: it may be new, or deleted".into(),
+            );
         }
         let topic = self.topic.to_string();
-        StreamEnd::Failed(ConsumeError::UnknownPartition { topic, partition: self.partition, waited })
+        StreamEnd::Failed(ConsumeError::UnknownPartition {
+            topic,
+            partition: self.partition,
+            waited,
+        })
     }
 
     /// Replaces `StartAt::End` with the partition's current end offset. If the end were looked up again after a
@@ -141,7 +161,10 @@ impl Subscription {
             consistency: 0,
             isolation: self.config.isolation.convert().into(),
         };
-        let reply = stub.list_offset(request).await.map_err(|status| self.handle_call_failure(&status))?;
+        let reply = stub
+            .list_offset(request)
+            .await
+            .map_err(|status| self.handle_call_failure(&status))?;
         let reply = reply.into_inner();
         if let Some(error) = reply.error {
             return Err(self.handle_error(error));
@@ -156,7 +179,11 @@ impl Subscription {
         match final_refusal(status) {
             Some(refusal) if refusal.code == ErrorCode::NotAuthorized => {
                 let (topic, partition) = (self.topic.to_string(), self.partition);
-                StreamEnd::Failed(ConsumeError::Refused { topic, partition, refusal })
+                StreamEnd::Failed(ConsumeError::Refused {
+                    topic,
+                    partition,
+                    refusal,
+                })
             }
             Some(_) | None => StreamEnd::Refresh(describe_status(status)),
         }
@@ -197,7 +224,11 @@ impl Subscription {
     }
 
     async fn handle_response(&mut self, reply: api::FetchReply) -> Result<(), StreamEnd> {
-        if reply.raft_group != 0 && self.raft_group.is_some_and(|known| known != reply.raft_group) {
+        if reply.raft_group != 0
+            && self
+                .raft_group
+                .is_some_and(|known| known != reply.raft_group)
+        {
             return Err(StreamEnd::Failed(ConsumeError::TopicReplaced {
                 topic: self.topic.to_string(),
                 partition: self.partition,
@@ -206,7 +237,9 @@ impl Subscription {
         if let Some(error) = reply.error {
             return Err(self.handle_error(error));
         }
-        self.raft_group = self.raft_group.or((reply.raft_group != 0).then_some(reply.raft_group));
+        self.raft_group = self
+            .raft_group
+            .or((reply.raft_group != 0).then_some(reply.raft_group));
         let next = match self.next {
             StartAt::Offset(next) => next,
             StartAt::Start | StartAt::End | StartAt::Timestamp(_) => Offset(reply.from_offset),
@@ -219,11 +252,25 @@ impl Subscription {
                 reason,
             })
         })?;
-        let unpacked: usize = batches.iter().map(raftline_proto::batch::BatchView::decompressed_bytes).sum();
-        let bytes = unpacked.max(reply.batches.len()).clamp(1, self.config.prefetch_bytes.max(1));
+        let unpacked: usize = batches
+            .iter()
+            .map(raftline_proto::batch::BatchView::decompressed_bytes)
+            .sum();
+        let bytes = unpacked
+            .max(reply.batches.len())
+            .clamp(1, self.config.prefetch_bytes.max(1));
         let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let permit = self.budget.clone().acquire_many_owned(permits).await.map_err(|_| StreamEnd::Dropped)?;
-        self.next = StartAt::Offset(batches.last().map_or(next, |last| last.header().next_offset()));
+        let permit = self
+            .budget
+            .clone()
+            .acquire_many_owned(permits)
+            .await
+            .map_err(|_| StreamEnd::Dropped)?;
+        self.next = StartAt::Offset(
+            batches
+                .last()
+                .map_or(next, |last| last.header().next_offset()),
+        );
         let chunk = Chunk {
             topic: self.topic.clone(),
             partition: self.partition,
@@ -234,12 +281,16 @@ impl Subscription {
             batches: batches.into(),
             _permit: permit,
         };
-        self.messages.send(Message::Chunk(chunk)).await.map_err(|_| StreamEnd::Dropped)
+        self.messages
+            .send(Message::Chunk(chunk))
+            .await
+            .map_err(|_| StreamEnd::Dropped)
     }
 
     fn handle_error(&mut self, error: api::Error) -> StreamEnd {
         if let Some(leader) = error.leader_node {
-            self.cluster.note_leader(&self.topic, self.partition.0, NodeId(leader));
+            self.cluster
+                .note_leader(&self.topic, self.partition.0, NodeId(leader));
         }
         let hint = error.leader_node;
         let range = error.start_offset.zip(error.high_watermark);

@@ -56,7 +56,10 @@ impl ShareGroupDescription {
     /// Returns the backlog of all partitions, or `None` if one of them is unknown.
     #[must_use]
     pub fn backlog(&self) -> Option<u64> {
-        self.partitions.iter().map(|partition| partition.backlog).sum()
+        self.partitions
+            .iter()
+            .map(|partition| partition.backlog)
+            .sum()
     }
 
     pub(crate) fn of(reply: pb::DescribeShareGroupReply) -> Self {
@@ -66,15 +69,21 @@ impl ShareGroupDescription {
             client_host: member.client_host,
             topics: member.topics,
         });
-        let partitions = reply.partitions.into_iter().map(|found| ShareGroupPartition {
-            partition: TopicPartition::new(found.topic, PartitionIndex(found.partition)),
-            start_offset: Offset(found.start_offset),
-            backlog: found.backlog,
-            in_flight: found.in_flight,
-            delayed: found.delayed,
-            pending_dead_letters: found.pending_dead_letters,
-            oldest_age: found.oldest_age_ms.map(Duration::from_millis),
-        });
-        Self { members: members.collect(), partitions: partitions.collect() }
+        let partitions = reply
+            .partitions
+            .into_iter()
+            .map(|found| ShareGroupPartition {
+                partition: TopicPartition::new(found.topic, PartitionIndex(found.partition)),
+                start_offset: Offset(found.start_offset),
+                backlog: found.backlog,
+                in_flight: found.in_flight,
+                delayed: found.delayed,
+                pending_dead_letters: found.pending_dead_letters,
+                oldest_age: found.oldest_age_ms.map(Duration::from_millis),
+            });
+        Self {
+            members: members.collect(),
+            partitions: partitions.collect(),
+        }
     }
 }

@@ -34,14 +34,21 @@ impl Acknowledger {
 
     pub(super) fn track(&self, record: &ConsumedRecord) {
         self.0.send_modify(|open| {
-            open.count +=
-                usize::from(open.offsets.entry(record.topic_partition()).or_default().insert(record.offset));
+            open.count += usize::from(
+                open.offsets
+                    .entry(record.topic_partition())
+                    .or_default()
+                    .insert(record.offset),
+            );
         });
     }
 
     pub(super) fn forget(&self, partition: &TopicPartition) {
         self.0.send_modify(|open| {
-            open.count -= open.offsets.remove(partition).map_or(0, |offsets| offsets.len())
+            open.count -= open
+                .offsets
+                .remove(partition)
+                .map_or(0, |offsets| offsets.len())
         });
     }
 

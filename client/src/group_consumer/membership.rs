@@ -27,11 +27,18 @@ pub(super) enum MembershipUpdate {
     /// No update has arrived yet.
     Nothing,
     /// The member's new assignment. The consumer must release all other partitions.
-    Assigned { round: u64, partitions: Arc<BTreeSet<TopicPartition>> },
+    Assigned {
+        round: u64,
+        partitions: Arc<BTreeSet<TopicPartition>>,
+    },
     /// The member was removed from the group. The consumer must drop all partitions without committing.
     Lost { round: u64 },
     /// The member could not join the group within the join timeout. The heartbeat task keeps trying.
-    NotJoined { round: u64, waited: Duration, last_failure: String },
+    NotJoined {
+        round: u64,
+        waited: Duration,
+        last_failure: String,
+    },
     /// The group rejected the member. No update follows this one.
     Refused(Refusal),
 }
@@ -40,7 +47,10 @@ pub(super) enum MembershipUpdate {
 #[derive(Debug)]
 pub(super) enum MemberCommand {
     /// Reports the partitions that the consumer owns after applying the update numbered `round`.
-    ReportOwned { round: u64, partitions: BTreeSet<TopicPartition> },
+    ReportOwned {
+        round: u64,
+        partitions: BTreeSet<TopicPartition>,
+    },
     /// Replaces the topics that the member subscribes to by name.
     Subscribe(BTreeSet<String>),
     /// Commits these offsets, within a transaction if one is given.
@@ -110,7 +120,8 @@ impl Membership {
         told: watch::Sender<MembershipUpdate>,
         commands: mpsc::Receiver<MemberCommand>,
     ) -> Self {
-        let rebalance_timeout_ms = u32::try_from(config.rebalance_timeout.as_millis()).unwrap_or(u32::MAX);
+        let rebalance_timeout_ms =
+            u32::try_from(config.rebalance_timeout.as_millis()).unwrap_or(u32::MAX);
         Self {
             admin,
             group: group.to_owned(),
@@ -143,7 +154,10 @@ impl Membership {
     pub(super) async fn run(mut self) {
         let (mut next_beat, mut news) = (clock::monotonic(), Box::pin(self.wait_for_change()));
         loop {
-            let beats = matches!(self.state, MemberState::Joining | MemberState::Joined { .. });
+            let beats = matches!(
+                self.state,
+                MemberState::Joining | MemberState::Joined { .. }
+            );
             tokio::select! {
                 command = self.commands.recv() => match command {
                     Some(MemberCommand::ReportOwned { round, partitions }) => {
@@ -178,21 +192,37 @@ impl Membership {
     /// Returns a future that resolves when the group coordinator has a change for this member. The long poll behind it
     /// does not change the member's epoch, so offsets can be committed while it is pending.
     fn wait_for_change(&self) -> impl Future<Output = ()> + use<> {
-        let (admin, state, group, member_id) =
-            (self.admin.clone(), self.state, self.group.clone(), self.member_id.clone());
+        let (admin, state, group, member_id) = (
+            self.admin.clone(),
+            self.state,
+            self.group.clone(),
+            self.member_id.clone(),
+        );
         async move {
-            let MemberState::Joined { epoch: member_epoch } = state else {
+            let MemberState::Joined {
+                epoch: member_epoch,
+            } = state
+            else {
                 return std::future::pending().await;
             };
             tokio::time::sleep(HOLD_PAUSE).await;
-            admin.hold_heartbeat(&api::HoldHeartbeatRequest { group, member_id, member_epoch }).await;
+            admin
+                .hold_heartbeat(&api::HoldHeartbeatRequest {
+                    group,
+                    member_id,
+                    member_epoch,
+                })
+                .await;
         }
     }
 
     fn report(&self, offsets: &Positions, committed: &Result<(), CommitError>) {
         crate::meters::committed(&self.group, committed);
         match committed {
-            Ok(()) => self.interceptors.iter().for_each(|hook| hook.0.on_commit(offsets)),
+            Ok(()) => self
+                .interceptors
+                .iter()
+                .for_each(|hook| hook.0.on_commit(offsets)),
             Err(error) => tracing::warn!(
                 group = self.group,
                 error = %error.brief(),
@@ -217,7 +247,11 @@ impl Membership {
             MemberState::Joined { .. } => {
                 let mut owned = partitions;
                 if round != self.round {
-                    owned.extend(self.assigned.iter().flat_map(|assigned| assigned.iter().cloned()));
+                    owned.extend(
+                        self.assigned
+                            .iter()
+                            .flat_map(|assigned| assigned.iter().cloned()),
+                    );
                 }
                 let changed = self.owned != owned;
                 self.owned = owned;
@@ -233,11 +267,17 @@ impl Membership {
             MemberState::Joining | MemberState::Lost { .. } | MemberState::Refused => JOIN_EPOCH,
         };
         let sent = clock::monotonic();
-        match self.admin.heartbeat(self.heartbeat_timeout(), &self.request(epoch)).await {
+        match self
+            .admin
+            .heartbeat(self.heartbeat_timeout(), &self.request(epoch))
+            .await
+        {
             Ok(reply) => {
                 self.last_heartbeat = sent;
                 self.handle_response(&reply);
-                self.interval.min(Duration::from_millis(u64::from(reply.heartbeat_interval_ms.max(1))))
+                self.interval.min(Duration::from_millis(u64::from(
+                    reply.heartbeat_interval_ms.max(1),
+                )))
             }
             // A member that briefly loses its permission stays in the group until its session times out.
             Err(AdminError::Refused(refusal))
@@ -255,7 +295,9 @@ impl Membership {
                      if its session times out."
                 );
                 let silent = clock::monotonic().duration_since(self.last_heartbeat);
-                let over = self.session_timeout.is_some_and(|timeout| silent >= timeout);
+                let over = self
+                    .session_timeout
+                    .is_some_and(|timeout| silent >= timeout);
                 if over && matches!(self.state, MemberState::Joined { .. }) {
                     // The session has expired, so the partitions are reassigned.
                     self.mark_lost();
@@ -263,7 +305,11 @@ impl Membership {
                 // A rejection returns immediately and needs a delay. Other failures have already waited.
                 let is_refused = matches!(error, AdminError::Refused(_));
                 self.report_join_timeout(error);
-                if is_refused { self.interval } else { Duration::ZERO }
+                if is_refused {
+                    self.interval
+                } else {
+                    Duration::ZERO
+                }
             }
         }
     }
@@ -271,14 +317,19 @@ impl Membership {
     /// Returns how long one heartbeat may be retried.
     fn heartbeat_timeout(&self) -> Duration {
         match (self.state, self.join_timeout) {
-            (MemberState::Joining, Some(limit)) => limit.saturating_sub(self.joining_since.elapsed()),
+            (MemberState::Joining, Some(limit)) => {
+                limit.saturating_sub(self.joining_since.elapsed())
+            }
             _ => GROUP_REQUEST_TIMEOUT,
         }
     }
 
     /// Reports the error to the consumer if joining has failed for longer than the join timeout.
     fn report_join_timeout(&mut self, error: AdminError) {
-        let Some(waited) = self.join_timeout.filter(|limit| self.joining_since.elapsed() >= *limit) else {
+        let Some(waited) = self
+            .join_timeout
+            .filter(|limit| self.joining_since.elapsed() >= *limit)
+        else {
             return;
         };
         if self.state != MemberState::Joining {
@@ -290,7 +341,11 @@ impl Membership {
         };
         self.joining_since = clock::monotonic();
         self.round += 1;
-        self.updates.send_replace(MembershipUpdate::NotJoined { round: self.round, waited, last_failure });
+        self.updates.send_replace(MembershipUpdate::NotJoined {
+            round: self.round,
+            waited,
+            last_failure,
+        });
     }
 
     fn request(&self, member_epoch: i32) -> api::ConsumerGroupHeartbeatRequest {
@@ -310,7 +365,9 @@ impl Membership {
 
     fn handle_response(&mut self, reply: &api::ConsumerGroupHeartbeatReply) {
         self.session_timeout = Some(Duration::from_millis(u64::from(reply.session_timeout_ms)));
-        self.state = MemberState::Joined { epoch: reply.member_epoch };
+        self.state = MemberState::Joined {
+            epoch: reply.member_epoch,
+        };
         let partitions: BTreeSet<TopicPartition> =
             flatten_partitions(&reply.assignment.clone().convert()).collect();
         if self.assigned.as_deref() != Some(&partitions) {
@@ -318,13 +375,18 @@ impl Membership {
             let partitions = Arc::new(partitions);
             self.assigned = Some(partitions.clone());
             self.round += 1;
-            self.updates.send_replace(MembershipUpdate::Assigned { round: self.round, partitions });
+            self.updates.send_replace(MembershipUpdate::Assigned {
+                round: self.round,
+                partitions,
+            });
         }
     }
 
     fn handle_refusal(&mut self, refusal: Refusal) {
         match refusal.code {
-            ErrorCode::UnknownMember | ErrorCode::FencedMemberEpoch | ErrorCode::StaleMemberEpoch => {
+            ErrorCode::UnknownMember
+            | ErrorCode::FencedMemberEpoch
+            | ErrorCode::StaleMemberEpoch => {
                 // The broker's message tells a client what to do, and this consumer does that by itself.
                 let reason = match refusal.code {
                     ErrorCode::UnknownMember => "the group does not know this member",
@@ -341,7 +403,8 @@ impl Membership {
             }
             _ => {
                 self.state = MemberState::Refused;
-                self.updates.send_replace(MembershipUpdate::Refused(refusal));
+                self.updates
+                    .send_replace(MembershipUpdate::Refused(refusal));
             }
         }
     }
@@ -350,7 +413,8 @@ impl Membership {
         self.round += 1;
         self.assigned = None;
         self.state = MemberState::Lost { round: self.round };
-        self.updates.send_replace(MembershipUpdate::Lost { round: self.round });
+        self.updates
+            .send_replace(MembershipUpdate::Lost { round: self.round });
     }
 
     async fn commit(
@@ -359,9 +423,16 @@ impl Membership {
         raft_groups: &RaftGroups,
         transaction: Option<&TransactionOwner>,
     ) -> Result<(), CommitError> {
-        let not_a_member = || CommitError::NotAMember { group: self.group.clone() };
-        let MemberState::Joined { epoch } = self.state else { return Err(not_a_member()) };
-        let Err(error) = self.try_commit(epoch, offsets, raft_groups, transaction).await else {
+        let not_a_member = || CommitError::NotAMember {
+            group: self.group.clone(),
+        };
+        let MemberState::Joined { epoch } = self.state else {
+            return Err(not_a_member());
+        };
+        let Err(error) = self
+            .try_commit(epoch, offsets, raft_groups, transaction)
+            .await
+        else {
             return Ok(());
         };
         match error.code() {
@@ -369,9 +440,13 @@ impl Membership {
                 // The response with the new epoch was lost. Another heartbeat returns it again.
                 self.heartbeat().await;
                 let MemberState::Joined { epoch } = self.state else {
-                    return Err(CommitError::NotAMember { group: self.group.clone() });
+                    return Err(CommitError::NotAMember {
+                        group: self.group.clone(),
+                    });
                 };
-                Ok(self.try_commit(epoch, offsets, raft_groups, transaction).await?)
+                Ok(self
+                    .try_commit(epoch, offsets, raft_groups, transaction)
+                    .await?)
             }
             Some(ErrorCode::UnknownMember | ErrorCode::FencedMemberEpoch) => {
                 let error = not_a_member();
@@ -391,15 +466,32 @@ impl Membership {
     ) -> Result<(), AdminError> {
         let member = Some((self.member_id.as_str(), epoch));
         self.admin
-            .commit_as(GROUP_REQUEST_TIMEOUT, &self.group, member, transaction, offsets, raft_groups)
+            .commit_as(
+                GROUP_REQUEST_TIMEOUT,
+                &self.group,
+                member,
+                transaction,
+                offsets,
+                raft_groups,
+            )
             .await
     }
 
     async fn leave(self) {
         // Leave in the `Joining` state too, since a join whose response was lost may have succeeded.
-        if matches!(self.state, MemberState::Joined { .. } | MemberState::Joining) {
-            let epoch = if self.instance_id.is_some() { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH };
-            let left = self.admin.heartbeat(LEAVE_TIMEOUT, &self.request(epoch)).await;
+        if matches!(
+            self.state,
+            MemberState::Joined { .. } | MemberState::Joining
+        ) {
+            let epoch = if self.instance_id.is_some() {
+                STATIC_LEAVE_EPOCH
+            } else {
+                LEAVE_EPOCH
+            };
+            let left = self
+                .admin
+                .heartbeat(LEAVE_TIMEOUT, &self.request(epoch))
+                .await;
             if let Err(error) = left {
                 tracing::debug!(
                     group = self.group,
@@ -424,7 +516,10 @@ mod tests {
     use raftline_proto::ids::PartitionIndex;
 
     fn partitions(numbers: &[u32]) -> BTreeSet<TopicPartition> {
-        numbers.iter().map(|number| TopicPartition::new("t", PartitionIndex(*number))).collect()
+        numbers
+            .iter()
+            .map(|number| TopicPartition::new("t", PartitionIndex(*number)))
+            .collect()
     }
 
     /// Creates a group member to which the test feeds heartbeat responses. It needs a Tokio runtime to construct its
@@ -435,7 +530,17 @@ mod tests {
         let (sender, told) = watch::channel(MembershipUpdate::Nothing);
         let (_, commands) = mpsc::channel(1);
         let config = GroupConsumerConfig::default();
-        (Membership::new(admin, "g", BTreeSet::from(["t".to_owned()]), &config, sender, commands), told)
+        (
+            Membership::new(
+                admin,
+                "g",
+                BTreeSet::from(["t".to_owned()]),
+                &config,
+                sender,
+                commands,
+            ),
+            told,
+        )
     }
 
     fn assign(member: &mut Membership, member_epoch: i32, numbers: &[u32]) {
@@ -455,8 +560,15 @@ mod tests {
         assert!(
             matches!(&*told.borrow(), MembershipUpdate::Assigned { round: 1, partitions: of } if **of == partitions(&[0, 1]))
         );
-        assert_eq!(member.owned, partitions(&[0, 1]), "the handle may have begun to read");
-        assert!(!member.record_owned(1, partitions(&[0, 1])), "the owned set is unchanged");
+        assert_eq!(
+            member.owned,
+            partitions(&[0, 1]),
+            "the handle may have begun to read"
+        );
+        assert!(
+            !member.record_owned(1, partitions(&[0, 1])),
+            "the owned set is unchanged"
+        );
         assign(&mut member, 1, &[0, 1]);
         assert_eq!(member.round, 1, "an unchanged assignment starts no round");
 
@@ -474,18 +586,38 @@ mod tests {
         let (mut member, told) = member();
         assign(&mut member, 1, &[0]);
         member.record_owned(1, partitions(&[0]));
-        let fenced = Refusal { code: ErrorCode::FencedMemberEpoch, message: "fenced".to_owned() };
+        let fenced = Refusal {
+            code: ErrorCode::FencedMemberEpoch,
+            message: "fenced".to_owned(),
+        };
         member.handle_refusal(fenced);
-        assert!(matches!(*told.borrow(), MembershipUpdate::Lost { round: 2 }));
-        assert!(!member.record_owned(1, partitions(&[0])), "the report predates the removal");
+        assert!(matches!(
+            *told.borrow(),
+            MembershipUpdate::Lost { round: 2 }
+        ));
+        assert!(
+            !member.record_owned(1, partitions(&[0])),
+            "the report predates the removal"
+        );
         assert_eq!(member.state, MemberState::Lost { round: 2 });
         assert!(member.record_owned(2, BTreeSet::new()));
-        assert_eq!((member.state, member.request(JOIN_EPOCH).owned), (MemberState::Joining, vec![]));
+        assert_eq!(
+            (member.state, member.request(JOIN_EPOCH).owned),
+            (MemberState::Joining, vec![])
+        );
         // After rejoining, an unchanged assignment is sent to the handle again.
         assign(&mut member, 3, &[0]);
-        assert!(matches!(*told.borrow(), MembershipUpdate::Assigned { round: 3, .. }));
-        let full = Refusal { code: ErrorCode::LimitExceeded, message: "full".to_owned() };
+        assert!(matches!(
+            *told.borrow(),
+            MembershipUpdate::Assigned { round: 3, .. }
+        ));
+        let full = Refusal {
+            code: ErrorCode::LimitExceeded,
+            message: "full".to_owned(),
+        };
         member.handle_refusal(full);
-        assert!(matches!(&*told.borrow(), MembershipUpdate::Refused(refusal) if refusal.message == "full"));
+        assert!(
+            matches!(&*told.borrow(), MembershipUpdate::Refused(refusal) if refusal.message == "full")
+        );
     }
 }

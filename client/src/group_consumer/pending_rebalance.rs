@@ -29,8 +29,10 @@ impl PendingRebalance {
         kind: RebalanceKind,
         partitions: BTreeSet<TopicPartition>,
     ) -> Self {
-        let patience =
-            config.revoke_timeout.min(config.rebalance_timeout / 2).min(crate::limits::REVOKE_TIMEOUT_MAX);
+        let patience = config
+            .revoke_timeout
+            .min(config.rebalance_timeout / 2)
+            .min(crate::limits::REVOKE_TIMEOUT_MAX);
         let (deadline, mut hook) = (clock::monotonic() + patience, JoinSet::new());
         let positions = watch::Sender::default();
         if let Some(listener) = &config.on_rebalance {
@@ -41,7 +43,13 @@ impl PendingRebalance {
                 positions: positions.clone(),
             }));
         }
-        Self { kind, partitions, positions, deadline, hook }
+        Self {
+            kind,
+            partitions,
+            positions,
+            deadline,
+            hook,
+        }
     }
 
     /// Waits for the hook and for the partitions' outstanding acknowledgements, until the deadline.
@@ -53,7 +61,11 @@ impl PendingRebalance {
             }
         };
         if timeout_at(self.deadline, done).await.is_err() {
-            let late = if self.hook.is_empty() { "record processing" } else { "`on_rebalance` hook" };
+            let late = if self.hook.is_empty() {
+                "record processing"
+            } else {
+                "`on_rebalance` hook"
+            };
             tracing::warn!(
                 kind = ?self.kind,
                 "the application's {late} took too long, so the rebalance continued and records may be \

@@ -17,6 +17,8 @@ impl GroupConsumer {
     ) -> Result<(), GroupConsumeError> {
         let topics: BTreeSet<String> = topics.into_iter().map(Into::into).collect();
         let sent = self.commands.send(MemberCommand::Subscribe(topics)).await;
-        sent.map_err(|_| GroupConsumeError::Stopped { group: self.group.clone() })
+        sent.map_err(|_| GroupConsumeError::Stopped {
+            group: self.group.clone(),
+        })
     }
 }

@@ -62,8 +62,11 @@ impl BrokerLoad {
     fn wait(&self, now: Instant) -> Duration {
         let by_count = WAIT_PER_REQUEST * self.requests.saturating_sub(BACKLOG_THRESHOLD);
         // Only responses lower the average, so it must not delay the first records after a pause.
-        let is_current = self.answered_at.is_some_and(|at| self.requests > 0 || now < at + RECHECK_INTERVAL);
-        let by_time = Some(self.queueing * WAIT_PER_QUEUEING).filter(|wait| is_current && *wait >= WAIT_MIN);
+        let is_current = self
+            .answered_at
+            .is_some_and(|at| self.requests > 0 || now < at + RECHECK_INTERVAL);
+        let by_time =
+            Some(self.queueing * WAIT_PER_QUEUEING).filter(|wait| is_current && *wait >= WAIT_MIN);
         by_count.max(by_time.unwrap_or_default()).min(WAIT_MAX)
     }
 }
@@ -88,11 +91,18 @@ impl Backlog {
     /// Removes a request whose response arrived at `now`, and records how long that took.
     pub(super) fn answered(&mut self, id: u64, now: Instant) -> Option<Request> {
         let request = self.remove(id)?;
-        let (load, took) =
-            (self.brokers.get_mut(&request.node)?, now.saturating_duration_since(request.sent_at));
-        let fastest = *load.fastest.insert(load.fastest.map_or(took, |fastest| fastest.min(took)));
-        let queued =
-            if load.requests >= QUEUEING_THRESHOLD { (took - fastest).min(WAIT_MAX) } else { Duration::ZERO };
+        let (load, took) = (
+            self.brokers.get_mut(&request.node)?,
+            now.saturating_duration_since(request.sent_at),
+        );
+        let fastest = *load
+            .fastest
+            .insert(load.fastest.map_or(took, |fastest| fastest.min(took)));
+        let queued = if load.requests >= QUEUEING_THRESHOLD {
+            (took - fastest).min(WAIT_MAX)
+        } else {
+            Duration::ZERO
+        };
         load.queueing = (load.queueing * (RESPONSES_AVERAGED - 1) + queued) / RESPONSES_AVERAGED;
         load.answered_at = Some(now);
         Some(request)
@@ -101,7 +111,9 @@ impl Backlog {
     fn remove(&mut self, id: u64) -> Option<Request> {
         let request = self.requests.remove(&id)?;
         self.by_lane.remove(&(request.lane, id));
-        self.brokers.entry(request.node).and_modify(|load| load.requests -= 1);
+        self.brokers
+            .entry(request.node)
+            .and_modify(|load| load.requests -= 1);
         Some(request)
     }
 
@@ -117,14 +129,18 @@ impl Backlog {
     pub(super) fn retain(&mut self, stays: impl Fn(&Request) -> bool) {
         for (id, request) in self.requests.extract_if(|_, request| !stays(request)) {
             self.by_lane.remove(&(request.lane, id));
-            self.brokers.entry(request.node).and_modify(|load| load.requests -= 1);
+            self.brokers
+                .entry(request.node)
+                .and_modify(|load| load.requests -= 1);
         }
     }
 
     /// Returns how much longer than the configured linger a batch for `node` should wait to fill. It depends only on
     /// that broker's backlog, so a slow broker does not delay batches for other brokers.
     pub(super) fn wait(&self, node: NodeId, now: Instant) -> Duration {
-        self.brokers.get(&node).map_or(Duration::ZERO, |load| load.wait(now))
+        self.brokers
+            .get(&node)
+            .map_or(Duration::ZERO, |load| load.wait(now))
     }
 }
 
@@ -138,7 +154,15 @@ mod tests {
         let now = crate::clock::monotonic();
         let send = |backlog: &mut Backlog, lanes: std::ops::Range<usize>| {
             lanes.for_each(|lane| {
-                backlog.insert(lane as u64, Request { node: busy, lane, number: 0, sent_at: now })
+                backlog.insert(
+                    lane as u64,
+                    Request {
+                        node: busy,
+                        lane,
+                        number: 0,
+                        sent_at: now,
+                    },
+                )
             });
             backlog.wait(busy, now)
         };
@@ -147,9 +171,25 @@ mod tests {
         assert_eq!(send(&mut backlog, 228..9000), WAIT_MAX);
         assert_eq!(backlog.wait(other, now), Duration::ZERO);
         backlog.retain(|request| request.lane < 131);
-        backlog.insert(9000, Request { node: busy, lane: 3, number: 1, sent_at: now });
-        [3, 500].into_iter().for_each(|lane| backlog.remove_lane(lane));
-        assert_eq!((backlog.remove(7).map(|request| request.lane), backlog.remove(500)), (Some(7), None));
+        backlog.insert(
+            9000,
+            Request {
+                node: busy,
+                lane: 3,
+                number: 1,
+                sent_at: now,
+            },
+        );
+        [3, 500]
+            .into_iter()
+            .for_each(|lane| backlog.remove_lane(lane));
+        assert_eq!(
+            (
+                backlog.remove(7).map(|request| request.lane),
+                backlog.remove(500)
+            ),
+            (Some(7), None)
+        );
         assert_eq!(backlog.wait(busy, now), WAIT_PER_REQUEST);
     }
 
@@ -159,9 +199,20 @@ mod tests {
         let run = |in_flight: u64, slowest: u64| {
             let mut backlog = Backlog::default();
             for id in 0..2000 {
-                backlog.insert(id, Request { node, lane: 0, number: id, sent_at });
+                backlog.insert(
+                    id,
+                    Request {
+                        node,
+                        lane: 0,
+                        number: id,
+                        sent_at,
+                    },
+                );
                 if let Some(earlier) = id.checked_sub(in_flight) {
-                    backlog.answered(earlier, sent_at + millis(if earlier == 0 { 80 } else { slowest }));
+                    backlog.answered(
+                        earlier,
+                        sent_at + millis(if earlier == 0 { 80 } else { slowest }),
+                    );
                 }
             }
             backlog
@@ -172,7 +223,10 @@ mod tests {
             (Duration::ZERO, Duration::ZERO)
         );
         let mut busy = run(100, 90);
-        assert!((millis(19)..=millis(20)).contains(&busy.wait(node, now)), "{busy:?}");
+        assert!(
+            (millis(19)..=millis(20)).contains(&busy.wait(node, now)),
+            "{busy:?}"
+        );
         busy.retain(|_| false);
         assert_eq!(busy.wait(node, now + RECHECK_INTERVAL), Duration::ZERO);
     }

@@ -33,7 +33,11 @@ impl ProducerIdentity {
                 reply.producer_epoch
             )
         })?;
-        Ok(Self { id: ProducerId(reply.producer_id), epoch, is_transactional: false })
+        Ok(Self {
+            id: ProducerId(reply.producer_id),
+            epoch,
+            is_transactional: false,
+        })
     }
 }
 
@@ -59,7 +63,11 @@ pub(crate) struct OpenBatch {
 
 impl OpenBatch {
     pub(crate) fn new(compression: Compression) -> Self {
-        Self { builder: Builder::new(compression.convert()), compression, level: None }
+        Self {
+            builder: Builder::new(compression.convert()),
+            compression,
+            level: None,
+        }
     }
 
     pub(crate) fn at_level(mut self, level: Option<i32>) -> Self {
@@ -78,7 +86,9 @@ impl OpenBatch {
     pub(crate) fn push(&mut self, record: &Record, timestamp: Timestamp) -> Option<u32> {
         let index = self.builder.record_count();
         let (key, value) = (record.key.as_deref(), record.value.as_deref());
-        let pushed = with_headers(record, |headers| self.builder.push(timestamp, key, value, headers));
+        let pushed = with_headers(record, |headers| {
+            self.builder.push(timestamp, key, value, headers)
+        });
         pushed.ok().map(|()| index)
     }
 
@@ -99,8 +109,10 @@ fn with_headers<T>(record: &Record, use_them: impl FnOnce(&[Header<'_>]) -> T) -
         return use_them(&[]);
     }
     let headers = record.headers.iter();
-    let headers =
-        headers.map(|header| Header { name: header.name.as_bytes(), value: header.value.as_deref() });
+    let headers = headers.map(|header| Header {
+        name: header.name.as_bytes(),
+        value: header.value.as_deref(),
+    });
     use_them(&headers.collect::<Vec<_>>())
 }
 
@@ -142,7 +154,11 @@ impl SealedBatch {
         let gathered = self.builder.take();
         let mut builder = gathered.unwrap_or_else(|| to_builder(&self.bytes, self.compression));
         builder.set_level(self.level);
-        builder.set_producer(ProducerBatch { id: identity.id, epoch: identity.epoch, base_sequence });
+        builder.set_producer(ProducerBatch {
+            id: identity.id,
+            epoch: identity.epoch,
+            base_sequence,
+        });
         if identity.is_transactional {
             builder.set_transactional();
         }
@@ -180,12 +196,19 @@ mod tests {
     fn restamping_keeps_the_records() {
         let mut open = OpenBatch::new(Compression::Lz4);
         for number in 0..50_i64 {
-            let record = Record::to("t").key(format!("k{number}")).value(vec![7; 100]).header("h", "v");
+            let record = Record::to("t")
+                .key(format!("k{number}"))
+                .value(vec![7; 100])
+                .header("h", "v");
             let index = open.push(&record, Timestamp(1_000 + number)).expect("fits");
             assert_eq!(i64::from(index), number);
         }
         let mut sealed = open.close();
-        let identity = |id| ProducerIdentity { id: ProducerId(id), epoch: 0, is_transactional: false };
+        let identity = |id| ProducerIdentity {
+            id: ProducerId(id),
+            epoch: 0,
+            is_transactional: false,
+        };
         sealed.stamp(identity(1), 10);
         let first = BatchView::open(&sealed.bytes()).expect("valid");
         sealed.unstamp();
@@ -194,7 +217,9 @@ mod tests {
         assert_eq!(second.header().producer.expect("stamped").id, ProducerId(2));
         let records = |view: &BatchView| -> Vec<_> {
             let records = view.records().map(|record| record.expect("readable"));
-            records.map(|record| (record.timestamp, record.key.map(<[u8]>::to_vec))).collect()
+            records
+                .map(|record| (record.timestamp, record.key.map(<[u8]>::to_vec)))
+                .collect()
         };
         assert_eq!(records(&first), records(&second));
         assert_eq!(records(&first).len(), 50);

@@ -46,7 +46,10 @@ pub enum AppendError {
     },
     /// The records do not form one batch for the partition. Nothing was sent.
     #[error("nothing was appended to {partition}, because {reason}")]
-    InvalidBatch { partition: TopicPartition, reason: String },
+    InvalidBatch {
+        partition: TopicPartition,
+        reason: String,
+    },
     /// The topic does not exist, a record is too large, or the producer is closed. Nothing was sent.
     #[error(transparent)]
     Send(#[from] SendError),
@@ -61,9 +64,10 @@ impl AppendError {
     pub const fn outcome(&self) -> Outcome {
         match self {
             Self::OutcomeUnknown { .. } => Outcome::Unknown,
-            Self::UnexpectedOffset { .. } | Self::InvalidBatch { .. } | Self::Send(_) | Self::Request(_) => {
-                Outcome::NotStored
-            }
+            Self::UnexpectedOffset { .. }
+            | Self::InvalidBatch { .. }
+            | Self::Send(_)
+            | Self::Request(_) => Outcome::NotStored,
         }
     }
 }
@@ -104,11 +108,16 @@ impl Producer {
         records: impl IntoIterator<Item = Record>,
     ) -> Result<Delivery, AppendError> {
         let (shared, admin) = (&self.handle.shared, Admin::new(self.handle.cluster.clone()));
-        let mut batch = self.batch_for(partition, records.into_iter().collect()).await?;
+        let mut batch = self
+            .batch_for(partition, records.into_iter().collect())
+            .await?;
         let mut identity = shared.idle_identities.lock().remove(partition);
         if identity.is_none() && shared.config.idempotence == Idempotence::On {
             let granted = ProducerIdentity::of(&admin.init_producer().await?);
-            let invalid = |reason| AppendError::InvalidBatch { partition: partition.clone(), reason };
+            let invalid = |reason| AppendError::InvalidBatch {
+                partition: partition.clone(),
+                reason,
+            };
             identity = Some((granted.map_err(invalid)?, 0));
         }
         if let Some((identity, sequence)) = identity {
@@ -120,16 +129,34 @@ impl Producer {
             batch: batch.bytes(),
             ..api::ProduceRequest::default()
         };
-        let request = api::ProduceAtRequest { produce: Some(produce), expected_offset: expected.get() };
+        let request = api::ProduceAtRequest {
+            produce: Some(produce),
+            expected_offset: expected.get(),
+        };
         let attempts = Mutex::default();
-        let answer = admin.produce_at(shared.config.delivery_timeout, partition, &request, &attempts).await;
-        let (AppendAttempts { undecided, next_offset }, partition) =
-            (attempts.into_inner(), partition.clone());
+        let answer = admin
+            .produce_at(
+                shared.config.delivery_timeout,
+                partition,
+                &request,
+                &attempts,
+            )
+            .await;
+        let (
+            AppendAttempts {
+                undecided,
+                next_offset,
+            },
+            partition,
+        ) = (attempts.into_inner(), partition.clone());
         let keep_identity = |records: u32| {
             let next = identity.map(|(identity, sequence)| (identity, sequence + records));
             // An id is replaced before its sequence numbers would wrap around.
             let next = next.filter(|(_, sequence)| *sequence < SEQUENCE_MAX);
-            shared.idle_identities.lock().extend(next.map(|next| (partition.clone(), next)));
+            shared
+                .idle_identities
+                .lock()
+                .extend(next.map(|next| (partition.clone(), next)));
         };
         match (answer, next_offset) {
             (Ok(reply), _) => {
@@ -144,12 +171,18 @@ impl Producer {
                 })
             }
             // Even a failed condition proves nothing here: it may come from a deposed leader, which lacks the batch.
-            (Err(error), _) if undecided > 0 => {
-                Err(AppendError::OutcomeUnknown { partition, expected, last_failure: last_failure(error) })
-            }
+            (Err(error), _) if undecided > 0 => Err(AppendError::OutcomeUnknown {
+                partition,
+                expected,
+                last_failure: last_failure(error),
+            }),
             (Err(_), Some(actual)) => {
                 keep_identity(0);
-                Err(AppendError::UnexpectedOffset { partition, expected, actual: Offset(actual) })
+                Err(AppendError::UnexpectedOffset {
+                    partition,
+                    expected,
+                    actual: Offset(actual),
+                })
             }
             (Err(mut error), None) => {
                 if let AdminError::TimedOut { may_be_done, .. } = &mut error {
@@ -166,17 +199,22 @@ impl Producer {
         records: Vec<Record>,
     ) -> Result<SealedBatch, AppendError> {
         let shared = &self.handle.shared;
-        let invalid = |reason: String| AppendError::InvalidBatch { partition: partition.clone(), reason };
+        let invalid = |reason: String| AppendError::InvalidBatch {
+            partition: partition.clone(),
+            reason,
+        };
         if shared.closed.load(Ordering::Acquire) {
             return Err(SendError::Closed.into());
         } else if records.is_empty() {
             return Err(invalid("an append needs at least one record".into()));
         }
         let bytes_max = self.find_topic(&partition.topic).await?.message_bytes_max;
-        let mut batch = OpenBatch::new(shared.config.compression).at_level(shared.config.compression_level);
+        let mut batch =
+            OpenBatch::new(shared.config.compression).at_level(shared.config.compression_level);
         let now = clock::wall();
         for record in &records {
-            if record.topic != partition.topic || record.partition.is_some_and(|it| it != partition.partition)
+            if record.topic != partition.topic
+                || record.partition.is_some_and(|it| it != partition.partition)
             {
                 return Err(invalid(
                     "one of the records is addressed to a different topic or partition".into(),
@@ -184,7 +222,9 @@ impl Producer {
             }
             let record_bytes = check_size(record, bytes_max)?;
             if !batch.fits(record_bytes, bytes_max)
-                || batch.push(record, record.timestamp.unwrap_or(now)).is_none()
+                || batch
+                    .push(record, record.timestamp.unwrap_or(now))
+                    .is_none()
             {
                 return Err(invalid(format!(
                     "the records do not fit into one batch of {bytes_max} bytes: append fewer, or raise the topic's \
@@ -199,8 +239,12 @@ impl Producer {
 fn last_failure(error: AdminError) -> String {
     match error {
         AdminError::TimedOut { last_failure, .. } => last_failure,
-        gone if gone.code() == Some(ErrorCode::UnknownTopicOrPartition) => PARTITION_GONE.to_owned(),
-        other => format!("an earlier attempt was not confirmed. Only its retry was rejected: {other}"),
+        gone if gone.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+            PARTITION_GONE.to_owned()
+        }
+        other => {
+            format!("an earlier attempt was not confirmed. Only its retry was rejected: {other}")
+        }
     }
 }
 

@@ -138,7 +138,8 @@ impl Lane {
     /// Returns true if the partition could send another batch soon. If not, the caller should let records accumulate
     /// into a larger batch.
     pub(crate) fn can_accept(&self) -> bool {
-        self.unsettled.is_empty() || self.unsettled.len() < self.in_flight_allowed() && !self.recovering
+        self.unsettled.is_empty()
+            || self.unsettled.len() < self.in_flight_allowed() && !self.recovering
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -184,10 +185,16 @@ impl Lane {
     /// Returns true if [`Lane::send_next`] would return a batch.
     pub(crate) fn may_send(&self, now: Instant) -> bool {
         let under_way = self.in_flight();
-        if self.config.idempotent && self.identity.is_none() || self.resume_at.is_some_and(|at| now < at) {
+        if self.config.idempotent && self.identity.is_none()
+            || self.resume_at.is_some_and(|at| now < at)
+        {
             return false;
         }
-        let window_open = if self.recovering { under_way == 0 } else { under_way < self.in_flight_allowed() };
+        let window_open = if self.recovering {
+            under_way == 0
+        } else {
+            under_way < self.in_flight_allowed()
+        };
         window_open && under_way < self.unsettled.len()
     }
 
@@ -199,7 +206,10 @@ impl Lane {
         }
         self.recovering = false;
         self.resume_at = None;
-        let batch = self.unsettled.iter_mut().find(|batch| batch.state == SendState::Waiting)?;
+        let batch = self
+            .unsettled
+            .iter_mut()
+            .find(|batch| batch.state == SendState::Waiting)?;
         if let Some(identity) = self.identity.filter(|_| !batch.sealed.is_stamped()) {
             batch.sealed.stamp(identity, self.next_sequence);
             self.next_sequence = sequence_after(self.next_sequence, batch.sealed.record_count());
@@ -216,7 +226,9 @@ impl Lane {
 
     /// Removes a batch that the broker acknowledged, and reports the success to its records' futures.
     pub(crate) fn acknowledged(&mut self, number: u64, delivery: BatchDelivery) {
-        let Some(batch) = self.take(number) else { return };
+        let Some(batch) = self.take(number) else {
+            return;
+        };
         if batch.sealed.identity() == self.identity {
             self.established = true;
         }
@@ -225,15 +237,23 @@ impl Lane {
 
     /// Handles an error response for a batch.
     pub(crate) fn refused(&mut self, number: u64, refusal: Refusal) -> RetryAction {
-        let Some(position) = self.unsettled.iter().position(|batch| batch.number == number) else {
+        let Some(position) = self
+            .unsettled
+            .iter()
+            .position(|batch| batch.number == number)
+        else {
             return RetryAction::Continue;
         };
         self.unsettled[position].last_failure = refusal.to_string();
         self.recovering = true;
-        let is_transactional =
-            self.unsettled[position].sealed.identity().is_some_and(|it| it.is_transactional);
+        let is_transactional = self.unsettled[position]
+            .sealed
+            .identity()
+            .is_some_and(|it| it.is_transactional);
         match refusal.code {
-            ErrorCode::NotLeader | ErrorCode::NotCoordinator | ErrorCode::UnknownTopicOrPartition => {
+            ErrorCode::NotLeader
+            | ErrorCode::NotCoordinator
+            | ErrorCode::UnknownTopicOrPartition => {
                 self.unsettled[position].state = SendState::Waiting;
                 RetryAction::Refresh
             }
@@ -253,7 +273,9 @@ impl Lane {
                 self.fail_as_rejected(position, refusal);
                 RetryAction::Continue
             }
-            ErrorCode::OutOfOrderSequence | ErrorCode::ProducerFenced => self.out_of_order(position),
+            ErrorCode::OutOfOrderSequence | ErrorCode::ProducerFenced => {
+                self.out_of_order(position)
+            }
             _ => {
                 self.fail_as_rejected(position, refusal);
                 RetryAction::Continue
@@ -296,10 +318,18 @@ impl Lane {
 
     /// Fails the batches whose deadline has passed.
     pub(crate) fn expire(&mut self, now: Instant) {
-        while let Some(position) = self.unsettled.iter().position(|batch| batch.deadline <= now) {
+        while let Some(position) = self
+            .unsettled
+            .iter()
+            .position(|batch| batch.deadline <= now)
+        {
             let batch = &self.unsettled[position];
             let known = !batch.may_be_stored && batch.state == SendState::Waiting;
-            let outcome = if known { Outcome::NotStored } else { Outcome::Unknown };
+            let outcome = if known {
+                Outcome::NotStored
+            } else {
+                Outcome::Unknown
+            };
             let last_failure = match batch.state {
                 SendState::Waiting => batch.last_failure.clone(),
                 SendState::InFlight { .. } => "the broker did not answer".into(),
@@ -318,7 +348,9 @@ impl Lane {
     /// throttled batch. This keeps batches from timing out merely because a quota delays them.
     pub(crate) fn restart_timeouts(&mut self, throttled_at: Instant) {
         for batch in &mut self.unsettled {
-            batch.deadline = batch.deadline.max(throttled_at + self.config.delivery_timeout);
+            batch.deadline = batch
+                .deadline
+                .max(throttled_at + self.config.delivery_timeout);
         }
     }
 
@@ -355,7 +387,13 @@ impl Lane {
     /// deadline.
     pub(crate) fn wake_at(&self) -> Option<Instant> {
         let deadline = self.unsettled.iter().map(|batch| batch.deadline).min();
-        [deadline, self.resume_at.filter(|_| !self.unsettled.is_empty())].into_iter().flatten().min()
+        [
+            deadline,
+            self.resume_at.filter(|_| !self.unsettled.is_empty()),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Returns the stream and send time of the oldest batch in flight.
@@ -367,15 +405,25 @@ impl Lane {
     }
 
     fn in_flight_allowed(&self) -> usize {
-        if self.config.idempotent && !self.established { 1 } else { self.config.in_flight_max }
+        if self.config.idempotent && !self.established {
+            1
+        } else {
+            self.config.in_flight_max
+        }
     }
 
     fn in_flight(&self) -> usize {
-        self.unsettled.iter().filter(|batch| batch.state != SendState::Waiting).count()
+        self.unsettled
+            .iter()
+            .filter(|batch| batch.state != SendState::Waiting)
+            .count()
     }
 
     fn take(&mut self, number: u64) -> Option<Batch> {
-        let position = self.unsettled.iter().position(|batch| batch.number == number)?;
+        let position = self
+            .unsettled
+            .iter()
+            .position(|batch| batch.number == number)?;
         self.unsettled.remove(position)
     }
 
@@ -418,7 +466,9 @@ impl Lane {
     /// Fails a batch. If it already had a sequence number, this leaves a sequence gap before the later batches.
     fn give_up(&mut self, position: usize, error: impl FnOnce(&LaneConfig) -> DeliveryError) {
         self.forget_identity_of(position);
-        let Some(batch) = self.unsettled.remove(position) else { return };
+        let Some(batch) = self.unsettled.remove(position) else {
+            return;
+        };
         batch.settler.settle(Err(error(&self.config)));
     }
 

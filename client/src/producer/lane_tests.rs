@@ -30,7 +30,12 @@ impl Fixture {
             idempotent,
             delivery_timeout: Duration::from_secs(10),
         };
-        Self { lane: Lane::new(config), now: clock::monotonic(), tickets: Vec::new(), identities: 0 }
+        Self {
+            lane: Lane::new(config),
+            now: clock::monotonic(),
+            tickets: Vec::new(),
+            identities: 0,
+        }
     }
 
     /// Creates a lane (one partition's send state) whose first batch `a` is acknowledged, so that several batches may
@@ -46,11 +51,13 @@ impl Fixture {
     fn accept(&mut self, letters: &str) {
         for letter in letters.chars() {
             let mut open = OpenBatch::new(Compression::None);
-            open.push(&Record::to("t").value(letter.to_string()), Timestamp(0)).expect("fits");
+            open.push(&Record::to("t").value(letter.to_string()), Timestamp(0))
+                .expect("fits");
             let mut settler = Settler::new(PartitionIndex(0), Arc::new(Semaphore::new(0)));
             self.tickets.push(settler.ticket(0, 1));
             let deadline = self.now + Duration::from_secs(10);
-            self.lane.accept(open.close(), settler, Durability::Quorum, deadline);
+            self.lane
+                .accept(open.close(), settler, Durability::Quorum, deadline);
         }
     }
 
@@ -67,7 +74,13 @@ impl Fixture {
         let mut sent = Vec::new();
         while let Some(outgoing) = self.lane.send_next(STREAM, self.now) {
             let view = BatchView::open(&outgoing.bytes).expect("valid");
-            let letter = view.records().next().expect("one").expect("valid").value.expect("a letter");
+            let letter = view
+                .records()
+                .next()
+                .expect("one")
+                .expect("valid")
+                .value
+                .expect("a letter");
             let letter = String::from_utf8_lossy(letter).into_owned();
             sent.push(match view.header().producer {
                 Some(producer) => format!("{letter}{}.{}", producer.id, producer.base_sequence),
@@ -88,7 +101,13 @@ impl Fixture {
     }
 
     fn refuse(&mut self, number: u64, code: ErrorCode) -> RetryAction {
-        self.lane.refused(number, Refusal { code, message: "no".into() })
+        self.lane.refused(
+            number,
+            Refusal {
+                code,
+                message: "no".into(),
+            },
+        )
     }
 
     /// Returns one character per batch: `+` acknowledged, `.` pending, `!` certainly not stored, `?` unknown.
@@ -126,9 +145,19 @@ fn error_waits_for_all_responses_then_resends_in_order() {
     assert_eq!(bench.refuse(2, ErrorCode::Busy), RetryAction::Pause);
     bench.acknowledge(1);
     assert_eq!(bench.send_all(), "", "d and e are still in flight");
-    assert_eq!(bench.refuse(3, ErrorCode::OutOfOrderSequence), RetryAction::Continue);
-    assert_eq!(bench.refuse(4, ErrorCode::OutOfOrderSequence), RetryAction::Continue);
-    assert_eq!(bench.send_all(), "c1.2 d1.3 e1.4", "with the same sequence numbers");
+    assert_eq!(
+        bench.refuse(3, ErrorCode::OutOfOrderSequence),
+        RetryAction::Continue
+    );
+    assert_eq!(
+        bench.refuse(4, ErrorCode::OutOfOrderSequence),
+        RetryAction::Continue
+    );
+    assert_eq!(
+        bench.send_all(),
+        "c1.2 d1.3 e1.4",
+        "with the same sequence numbers"
+    );
 }
 
 #[test]
@@ -149,9 +178,14 @@ fn nothing_is_sent_during_a_backoff() {
     bench.accept("b");
     bench.send_all();
     bench.refuse(1, ErrorCode::NotLeader);
-    bench.lane.pause_until(bench.now + Duration::from_millis(100));
+    bench
+        .lane
+        .pause_until(bench.now + Duration::from_millis(100));
     assert_eq!(bench.send_all(), "");
-    assert_eq!(bench.lane.wake_at(), Some(bench.now + Duration::from_millis(100)));
+    assert_eq!(
+        bench.lane.wake_at(),
+        Some(bench.now + Duration::from_millis(100))
+    );
     bench.now += Duration::from_millis(100);
     assert_eq!(bench.send_all(), "b1.1");
 }
@@ -162,10 +196,16 @@ fn lost_stream_keeps_stamps_and_order() {
     bench.accept("bcd");
     bench.send_all();
     bench.acknowledge(2);
-    assert_eq!(bench.lane.stream_lost(STREAM, "reset"), RetryAction::Refresh);
+    assert_eq!(
+        bench.lane.stream_lost(STREAM, "reset"),
+        RetryAction::Refresh
+    );
     assert_eq!(bench.lane.stream(), None);
     assert_eq!(bench.send_all(), "b1.1 d1.3");
-    assert_eq!(bench.lane.stream_lost(StreamId(9), "another"), RetryAction::Continue);
+    assert_eq!(
+        bench.lane.stream_lost(StreamId(9), "another"),
+        RetryAction::Continue
+    );
 }
 
 #[test]
@@ -174,10 +214,18 @@ fn permanent_failure_restamps_later_batches() {
     bench.accept("bcd");
     assert_eq!(bench.send_all(), "b1.1 c1.2 d1.3");
     bench.refuse(1, ErrorCode::BatchTooLarge);
-    assert_eq!(bench.send_all(), "", "c and d are still in flight under the old producer id");
+    assert_eq!(
+        bench.send_all(),
+        "",
+        "c and d are still in flight under the old producer id"
+    );
     bench.refuse(2, ErrorCode::OutOfOrderSequence);
     bench.refuse(3, ErrorCode::OutOfOrderSequence);
-    assert_eq!(bench.send_all(), "c2.0", "under a new producer id, and alone until acknowledged");
+    assert_eq!(
+        bench.send_all(),
+        "c2.0",
+        "under a new producer id, and alone until acknowledged"
+    );
     bench.acknowledge(2);
     assert_eq!(bench.send_all(), "d2.1");
     bench.acknowledge(3);
@@ -191,11 +239,19 @@ fn possibly_stored_batch_is_never_restamped() {
     bench.send_all();
     bench.lane.stream_lost(STREAM, "reset");
     bench.refuse(1, ErrorCode::BatchTooLarge);
-    assert_eq!(bench.send_all(), "c1.2", "its first attempt may have been stored");
+    assert_eq!(
+        bench.send_all(),
+        "c1.2",
+        "its first attempt may have been stored"
+    );
     bench.accept("d");
     bench.refuse(2, ErrorCode::OutOfOrderSequence);
     assert_eq!(bench.outcomes(), "+??.");
-    assert_eq!(bench.send_all(), "d2.0", "the old producer id has a gap and is not reused");
+    assert_eq!(
+        bench.send_all(),
+        "d2.0",
+        "the old producer id has a gap and is not reused"
+    );
 }
 
 #[test]

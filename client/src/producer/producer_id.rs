@@ -11,7 +11,10 @@ use tokio::sync::mpsc;
 
 /// Requests a producer id until a broker grants or denies it, or the sender task ends. If several brokers are asked and
 /// each grants an id, the unused ids do no harm.
-pub(super) async fn fetch_producer_id(cluster: Arc<Cluster>, answers: mpsc::UnboundedSender<Event>) {
+pub(super) async fn fetch_producer_id(
+    cluster: Arc<Cluster>,
+    answers: mpsc::UnboundedSender<Event>,
+) {
     let mut backoff = Backoff::new(&cluster.config);
     while !answers.is_closed() {
         let identity = first_response(cluster.candidates(None), |address| {

@@ -72,7 +72,13 @@ pub(crate) enum Wake {
 
 impl Queue {
     pub(crate) fn new(topic: Arc<str>, partition: PartitionIndex, lane: usize) -> Self {
-        Self { topic, partition, lane, usable: AtomicBool::new(true), state: Mutex::default() }
+        Self {
+            topic,
+            partition,
+            lane,
+            usable: AtomicBool::new(true),
+            state: Mutex::default(),
+        }
     }
 
     /// Adds a record to the open batch, or to a new batch if it does not fit.
@@ -82,7 +88,8 @@ impl Queue {
     pub(crate) fn push(&self, record: &Record, terms: &PushParams<'_>) -> (Ticket, Wake) {
         let mut state = self.state.lock();
         let fits = |open: &QueuedBatch| {
-            open.durability == terms.durability && open.batch.fits(terms.record_bytes, terms.batch_bytes)
+            open.durability == terms.durability
+                && open.batch.fits(terms.record_bytes, terms.batch_bytes)
         };
         let mut index = None;
         if let Some(open) = state.open.as_mut().filter(|open| fits(open)) {
@@ -92,9 +99,11 @@ impl Queue {
         let index = index.unwrap_or_else(|| {
             let full = state.open.take();
             state.closed.extend(full);
-            let mut batch = OpenBatch::new(terms.config.compression).at_level(terms.config.compression_level);
-            let index =
-                batch.push(record, terms.timestamp).expect("the record's size and headers were checked");
+            let mut batch =
+                OpenBatch::new(terms.config.compression).at_level(terms.config.compression_level);
+            let index = batch
+                .push(record, terms.timestamp)
+                .expect("the record's size and headers were checked");
             let since = clock::monotonic();
             let observers = Observers {
                 topic: self.topic.clone(),
@@ -102,12 +111,21 @@ impl Queue {
                 interceptors: terms.config.interceptors.clone(),
             };
             let settler = Settler::new(self.partition, terms.budget.clone()).observed_by(observers);
-            state.open = Some(QueuedBatch { batch, settler, durability: terms.durability, since });
+            state.open = Some(QueuedBatch {
+                batch,
+                settler,
+                durability: terms.durability,
+                since,
+            });
             index
         });
         let open = state.open.as_mut().expect("opened above if there was none");
         let ticket = open.settler.ticket(index, terms.charged_bytes);
-        let wake = if std::mem::replace(&mut state.noticed, true) { Wake::Nobody } else { Wake::Sender };
+        let wake = if std::mem::replace(&mut state.noticed, true) {
+            Wake::Nobody
+        } else {
+            Wake::Sender
+        };
         (ticket, wake)
     }
 
@@ -119,7 +137,11 @@ impl Queue {
     ) -> (Vec<QueuedBatch>, Option<Instant>) {
         let mut state = self.state.lock();
         let mut taken: Vec<QueuedBatch> = state.closed.drain(..).collect();
-        if state.open.as_ref().is_some_and(|open| take_open(open.since)) {
+        if state
+            .open
+            .as_ref()
+            .is_some_and(|open| take_open(open.since))
+        {
             taken.extend(state.open.take());
         }
         let left = state.open.as_ref().map(|open| open.since);

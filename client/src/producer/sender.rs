@@ -180,7 +180,9 @@ impl Sender {
             Event::IdentityDenied(refusal) => {
                 self.identifying = false;
                 self.mark_waiting();
-                self.lanes.iter_mut().for_each(|entry| entry.lane.deny_identity(&refusal));
+                self.lanes
+                    .iter_mut()
+                    .for_each(|entry| entry.lane.deny_identity(&refusal));
             }
             Event::Flush(reply) => {
                 let tickets = self.flush();
@@ -238,8 +240,12 @@ impl Sender {
 
     fn reply(&mut self, reply: api::ProduceReply) {
         let now = clock::monotonic();
-        let Some(Request { node, lane: index, number, .. }) =
-            self.in_flight.answered(reply.correlation_id, now)
+        let Some(Request {
+            node,
+            lane: index,
+            number,
+            ..
+        }) = self.in_flight.answered(reply.correlation_id, now)
         else {
             return;
         };
@@ -266,7 +272,11 @@ impl Sender {
             }
             Some(api::produce_reply::Result::Error(error)) => {
                 if let Some(leader) = error.leader_node {
-                    self.cluster.note_leader(&entry.queue.topic, entry.queue.partition.0, NodeId(leader));
+                    self.cluster.note_leader(
+                        &entry.queue.topic,
+                        entry.queue.partition.0,
+                        NodeId(leader),
+                    );
                 }
                 let advice = entry.lane.refused(number, refusal(error));
                 self.apply_retry(index, advice);
@@ -277,9 +287,10 @@ impl Sender {
                     number,
                     Refusal {
                         code: ErrorCode::StorageError,
-                        message: "this client cannot understand the broker's response. Upgrade the \
+                        message:
+                            "this client cannot understand the broker's response. Upgrade the \
                             client"
-                            .into(),
+                                .into(),
                     },
                 );
                 self.apply_retry(index, advice);
@@ -297,7 +308,9 @@ impl Sender {
                 entry.queue.note_usable(false);
             }
         }
-        entry.lane.pause_until(clock::monotonic() + entry.backoff.next_delay());
+        entry
+            .lane
+            .pause_until(clock::monotonic() + entry.backoff.next_delay());
         if advice == RetryAction::Refresh {
             self.refresh();
         }
@@ -315,8 +328,9 @@ impl Sender {
             let entry = &mut self.lanes[index];
             let mut advice = entry.lane.stream_lost(id, &reason);
             let queue = &entry.queue;
-            let routed_there =
-                view.leader(&queue.topic, queue.partition.0).is_some_and(|(leader, _)| leader == node);
+            let routed_there = view
+                .leader(&queue.topic, queue.partition.0)
+                .is_some_and(|(leader, _)| leader == node);
             if routed_there && !entry.lane.is_empty() {
                 entry.lane.note_failure(&reason);
                 advice = RetryAction::Refresh;
@@ -327,7 +341,8 @@ impl Sender {
             }
         }
         let lanes = &self.lanes;
-        self.in_flight.retain(|request| request.node != node && lanes[request.lane].lane.stream().is_some());
+        self.in_flight
+            .retain(|request| request.node != node && lanes[request.lane].lane.stream().is_some());
     }
 
     fn refreshed(&mut self, result: Result<Arc<View>, Attempts>) {
@@ -339,7 +354,9 @@ impl Sender {
                 for entry in &mut self.lanes {
                     entry.lane.note_failure(&reason);
                     if !entry.lane.is_empty() {
-                        entry.lane.pause_until(clock::monotonic() + entry.backoff.next_delay());
+                        entry
+                            .lane
+                            .pause_until(clock::monotonic() + entry.backoff.next_delay());
                     }
                 }
             }
@@ -407,7 +424,9 @@ impl Sender {
         while self.lanes[index].lane.may_send(now) {
             let Some(node) = self.route(index) else { break };
             let id = self.streams[&node].id;
-            let Some(outgoing) = self.lanes[index].lane.send_next(id, now) else { break };
+            let Some(outgoing) = self.lanes[index].lane.send_next(id, now) else {
+                break;
+            };
             self.send(index, node, outgoing, now);
         }
         if self.lanes[index].stall_check_at.is_none() {
@@ -429,7 +448,12 @@ impl Sender {
         });
         for gathered in taken {
             let deadline = gathered.since + config.delivery_timeout;
-            entry.lane.accept(gathered.batch.close(), gathered.settler, gathered.durability, deadline);
+            entry.lane.accept(
+                gathered.batch.close(),
+                gathered.settler,
+                gathered.durability,
+                deadline,
+            );
         }
         if entry.lane.is_empty() {
             entry.queue.note_usable(true);
@@ -442,17 +466,31 @@ impl Sender {
     fn linger(&self, index: usize, now: Instant) -> Option<Duration> {
         let (config, LaneEntry { lane, sent_to, .. }) = (&self.shared.config, &self.lanes[index]);
         let by_backlog = sent_to.map_or(Duration::ZERO, |node| self.in_flight.wait(node, now));
-        let has_room = if by_backlog.is_zero() { lane.can_accept() } else { lane.is_empty() };
-        has_room.then(|| config.linger.max(by_backlog.min(config.delivery_timeout / 4)))
+        let has_room = if by_backlog.is_zero() {
+            lane.can_accept()
+        } else {
+            lane.is_empty()
+        };
+        has_room.then(|| {
+            config
+                .linger
+                .max(by_backlog.min(config.delivery_timeout / 4))
+        })
     }
 
     fn give_identity(&mut self, index: usize) {
-        match self.identity.filter(|identity| self.lanes[index].identity != Some(*identity)) {
+        match self
+            .identity
+            .filter(|identity| self.lanes[index].identity != Some(*identity))
+        {
             Some(identity) => {
                 self.lanes[index].identity = Some(identity);
                 self.lanes[index].lane.set_identity(identity);
             }
-            None if self.identity.is_some_and(|identity| identity.is_transactional) => {
+            None if self
+                .identity
+                .is_some_and(|identity| identity.is_transactional) =>
+            {
                 let refusal = transaction_refusal(EARLIER_FAILURE);
                 self.lanes[index].lane.deny_identity(&refusal);
             }
@@ -464,16 +502,26 @@ impl Sender {
     fn route(&mut self, index: usize) -> Option<NodeId> {
         let entry = &mut self.lanes[index];
         if let Some(id) = entry.lane.stream() {
-            return self.streams.iter().find(|(_, stream)| stream.id == id).map(|(node, _)| *node);
+            return self
+                .streams
+                .iter()
+                .find(|(_, stream)| stream.id == id)
+                .map(|(node, _)| *node);
         }
         let view = self.cluster.view();
-        let stale = entry.stale_view.is_some_and(|version| view.version <= version);
-        let leader = view.leader(&entry.queue.topic, entry.queue.partition.0).filter(|_| !stale);
+        let stale = entry
+            .stale_view
+            .is_some_and(|version| view.version <= version);
+        let leader = view
+            .leader(&entry.queue.topic, entry.queue.partition.0)
+            .filter(|_| !stale);
         let Some((node, address)) = leader else {
             if !stale {
                 // Even the refreshed view has no leader, so refresh again after a backoff.
                 entry.stale_view = Some(view.version);
-                entry.lane.pause_until(clock::monotonic() + entry.backoff.next_delay());
+                entry
+                    .lane
+                    .pause_until(clock::monotonic() + entry.backoff.next_delay());
                 entry.lane.note_failure(NO_LEADER);
                 return None;
             }
@@ -493,14 +541,26 @@ impl Sender {
         self.next_id += 1;
         let id = StreamId(self.next_id);
         let (requests, receiver) = mpsc::unbounded_channel();
-        self.streams.insert(node, Stream { id, up: false, dialled_at: clock::monotonic(), requests });
+        self.streams.insert(
+            node,
+            Stream {
+                id,
+                up: false,
+                dialled_at: clock::monotonic(),
+                requests,
+            },
+        );
         match self.cluster.connections.stub(Purpose::Requests, address) {
             Ok(stub) => {
                 tokio::spawn(stream::run(stub, node, id, receiver, self.answers.clone()));
             }
             Err(error) => {
                 // Cannot fail, because this task holds the receiver.
-                let _ = self.answers.send(Event::StreamDown { node, id, reason: error.to_string() });
+                let _ = self.answers.send(Event::StreamDown {
+                    node,
+                    id,
+                    reason: error.to_string(),
+                });
             }
         }
     }
@@ -510,8 +570,15 @@ impl Sender {
         let queue = &self.lanes[index].queue;
         self.next_id += 1;
         let correlation_id = self.next_id;
-        self.in_flight
-            .insert(correlation_id, Request { node, lane: index, number: outgoing.number, sent_at });
+        self.in_flight.insert(
+            correlation_id,
+            Request {
+                node,
+                lane: index,
+                number: outgoing.number,
+                sent_at,
+            },
+        );
         let timeout = time_left(outgoing.deadline).unwrap_or(Duration::from_millis(1));
         let request = api::ProduceRequest {
             correlation_id,
@@ -532,10 +599,15 @@ impl Sender {
         let (config, linger) = (&self.shared.config, self.linger(index, now));
         let entry = &mut self.lanes[index];
         let gathering = gathering_since.map(|since| match linger {
-            Some(linger) => (since + linger).min(now + RECHECK_INTERVAL).max(since + config.linger),
+            Some(linger) => (since + linger)
+                .min(now + RECHECK_INTERVAL)
+                .max(since + config.linger),
             None => since + config.delivery_timeout,
         });
-        let at = [entry.lane.wake_at(), gathering, entry.stall_check_at].into_iter().flatten().min();
+        let at = [entry.lane.wake_at(), gathering, entry.stall_check_at]
+            .into_iter()
+            .flatten()
+            .min();
         if at == entry.timer {
             return;
         }
@@ -561,14 +633,20 @@ impl Sender {
 
     fn ask_identity(&mut self) {
         // A transactional producer gets its identity when a transaction begins.
-        if self.shared.transactional_id.is_some() || std::mem::replace(&mut self.identifying, true) {
+        if self.shared.transactional_id.is_some() || std::mem::replace(&mut self.identifying, true)
+        {
             return;
         }
-        tokio::spawn(fetch_producer_id(self.cluster.clone(), self.answers.clone()));
+        tokio::spawn(fetch_producer_id(
+            self.cluster.clone(),
+            self.answers.clone(),
+        ));
     }
 
     fn idle(&self) -> bool {
-        self.lanes.iter().all(|entry| entry.lane.is_empty() && entry.queue.is_empty())
+        self.lanes
+            .iter()
+            .all(|entry| entry.lane.is_empty() && entry.queue.is_empty())
             && self.shared.queues.lock().len() == self.lanes.len()
     }
 }
@@ -583,7 +661,10 @@ const EARLIER_FAILURE: &str = "an earlier record of the transaction failed, and 
     the reason. Abort the transaction, then repeat it";
 
 fn transaction_refusal(message: &str) -> Refusal {
-    Refusal { code: ErrorCode::InvalidTransactionState, message: message.to_owned() }
+    Refusal {
+        code: ErrorCode::InvalidTransactionState,
+        message: message.to_owned(),
+    }
 }
 
 async fn sleep_until(at: Option<Instant>) {

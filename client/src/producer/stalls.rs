@@ -33,7 +33,10 @@ impl Stalls {
     /// Returns true if an unanswered request to `node` justifies a metadata refresh now. If so, notes the time, so that
     /// other unanswered requests do not trigger another refresh too soon.
     pub(super) fn take_refresh(&mut self, node: NodeId, now: Instant) -> bool {
-        let is_busy = self.answered_at.get(&node).is_some_and(|at| now < *at + STALL);
+        let is_busy = self
+            .answered_at
+            .get(&node)
+            .is_some_and(|at| now < *at + STALL);
         let interval = if is_busy { BUSY_INTERVAL } else { STALL / 2 };
         let is_due = self.refreshed_at.is_none_or(|at| now >= at + interval);
         if is_due {
@@ -58,6 +61,9 @@ mod tests {
             });
             refreshes.count()
         };
-        assert_eq!([NodeId(1), NodeId(2)].map(refreshes_in_six_seconds), [2, 24]);
+        assert_eq!(
+            [NodeId(1), NodeId(2)].map(refreshes_in_six_seconds),
+            [2, 24]
+        );
     }
 }

@@ -40,7 +40,10 @@ impl Ticket {
         self.settlement.partition
     }
 
-    fn of_record(&self, result: &Result<BatchDelivery, DeliveryError>) -> Result<Delivery, DeliveryError> {
+    fn of_record(
+        &self,
+        result: &Result<BatchDelivery, DeliveryError>,
+    ) -> Result<Delivery, DeliveryError> {
         result.as_ref().map_err(Clone::clone).map(|batch| Delivery {
             partition: self.settlement.partition,
             offset: batch.base_offset + u64::from(self.index),
@@ -122,7 +125,10 @@ pub(crate) struct Observers {
 
 impl Settler {
     pub(crate) fn new(partition: PartitionIndex, budget: Arc<Semaphore>) -> Self {
-        let settlement = Settlement { partition, state: Mutex::new(TicketState::Pending(Vec::new())) };
+        let settlement = Settlement {
+            partition,
+            state: Mutex::new(TicketState::Pending(Vec::new())),
+        };
         Self {
             settlement: Arc::new(settlement),
             budget,
@@ -143,12 +149,20 @@ impl Settler {
     pub(crate) fn ticket(&mut self, index: u32, charged_bytes: usize) -> Ticket {
         self.charged_bytes += charged_bytes;
         self.records += 1;
-        Ticket { settlement: self.settlement.clone(), index, waker: None }
+        Ticket {
+            settlement: self.settlement.clone(),
+            index,
+            waker: None,
+        }
     }
 
     /// Creates a delivery future for the whole batch, which a flush waits for.
     pub(crate) fn watch(&self) -> Ticket {
-        Ticket { settlement: self.settlement.clone(), index: 0, waker: None }
+        Ticket {
+            settlement: self.settlement.clone(),
+            index: 0,
+            waker: None,
+        }
     }
 
     /// Records that the batch was sent, and so may be in the log.
@@ -161,15 +175,27 @@ impl Settler {
     }
 
     fn finish(&mut self, result: Result<BatchDelivery, DeliveryError>) {
-        if let Some(Observers { topic, since, interceptors }) = self.observers.take() {
+        if let Some(Observers {
+            topic,
+            since,
+            interceptors,
+        }) = self.observers.take()
+        {
             meters::produced(&topic, self.records, since.elapsed(), &result);
             let partition = TopicPartition::new(topic, self.settlement.partition);
             for hook in interceptors {
-                hook.0.on_acknowledgement(&partition, self.records, self.watch().of_record(&result).as_ref());
+                hook.0.on_acknowledgement(
+                    &partition,
+                    self.records,
+                    self.watch().of_record(&result).as_ref(),
+                );
             }
         }
         self.settled = true;
-        let before = std::mem::replace(&mut *self.settlement.state.lock(), TicketState::Settled(result));
+        let before = std::mem::replace(
+            &mut *self.settlement.state.lock(),
+            TicketState::Settled(result),
+        );
         self.budget.add_permits(self.charged_bytes);
         let TicketState::Pending(wakers) = before else {
             unreachable!("a batch is settled once: settle takes self")
@@ -181,7 +207,9 @@ impl Settler {
 impl Drop for Settler {
     fn drop(&mut self) {
         if !self.settled {
-            self.finish(Err(DeliveryError::Stopped { outcome: self.outcome }));
+            self.finish(Err(DeliveryError::Stopped {
+                outcome: self.outcome,
+            }));
         }
     }
 }
@@ -206,7 +234,10 @@ mod tests {
         tokio::task::yield_now().await;
         settler.settle(Ok(delivery));
         assert_eq!(first.await.expect("delivered").offset, Offset(100));
-        assert_eq!(waiting.await.expect("joined").expect("delivered").offset, Offset(101));
+        assert_eq!(
+            waiting.await.expect("joined").expect("delivered").offset,
+            Offset(101)
+        );
         assert_eq!(budget.available_permits(), 30);
     }
 
@@ -216,6 +247,9 @@ mod tests {
         let ticket = settler.ticket(0, 1);
         settler.note_sent();
         drop(settler);
-        assert_eq!(ticket.await.expect_err("stopped").outcome(), Outcome::Unknown);
+        assert_eq!(
+            ticket.await.expect_err("stopped").outcome(),
+            Outcome::Unknown
+        );
     }
 }

@@ -9,7 +9,9 @@ use crate::cluster::{Backoff, refusal};
 use crate::connection::{BROKER_DISCONNECTED, describe_status, final_refusal};
 use crate::consumer::chunk;
 use crate::error::ErrorCode;
-use crate::limits::{QUEUE_ACKNOWLEDGEMENTS_IN_FLIGHT_MAX, QUEUE_EARLY_MARGIN_MS, QUEUE_FETCH_WAIT_MS};
+use crate::limits::{
+    QUEUE_ACKNOWLEDGEMENTS_IN_FLIGHT_MAX, QUEUE_EARLY_MARGIN_MS, QUEUE_FETCH_WAIT_MS,
+};
 use crate::record::{ConsumedRecord, DUE_HEADER};
 use raftline_proto::batch::BatchView;
 use raftline_proto::ids::{Offset, PartitionIndex};
@@ -35,21 +37,33 @@ pub(super) async fn run(
     mut partitions: watch::Receiver<Partitions>,
 ) -> Result<(), AcknowledgeError> {
     let mut backoff = Backoff::new(&shared.cluster.config);
-    while partitions.wait_for(|led| !led.is_empty()).await.is_ok() && partitions.has_changed().is_ok() {
+    while partitions.wait_for(|led| !led.is_empty()).await.is_ok()
+        && partitions.has_changed().is_ok()
+    {
         let (requests, unsent) = mpsc::unbounded_channel();
         let mut stream = BrokerStream::new(&shared, requests);
         let ended = stream.run(&address, unsent, &mut partitions).await;
         if stream.fetches > 1 {
             backoff.reset();
         }
-        let cause = ended.as_ref().err().map_or_else(|| STREAM_ENDED.to_owned(), describe_status);
+        let cause = ended
+            .as_ref()
+            .err()
+            .map_or_else(|| STREAM_ENDED.to_owned(), describe_status);
         let failure = stream.finish(&cause);
         if partitions.has_changed().is_err() {
             return failure.map_or(Ok(()), Err);
         }
-        tracing::debug!(address, cause, "a queue consumer lost a broker connection; it reconnects by itself");
+        tracing::debug!(
+            address,
+            cause,
+            "a queue consumer lost a broker connection; it reconnects by itself"
+        );
         if let Some(refusal) = ended.err().as_ref().and_then(final_refusal) {
-            shared.report(QueueError::Refused { group: shared.group.clone(), refusal });
+            shared.report(QueueError::Refused {
+                group: shared.group.clone(),
+                refusal,
+            });
         }
         shared.leaders_changed.notify_one();
         sleep(backoff.next_delay()).await;
@@ -63,7 +77,10 @@ struct BrokerStream<'a> {
     /// Bounded by the protocol: one fetch, its cancellation, and a few acknowledge requests.
     requests: mpsc::UnboundedSender<pb::QueueRequest>,
     /// The channel from this stream's deliveries. It is bounded by their number.
-    commands: (mpsc::UnboundedSender<Command>, mpsc::UnboundedReceiver<Command>),
+    commands: (
+        mpsc::UnboundedSender<Command>,
+        mpsc::UnboundedReceiver<Command>,
+    ),
     /// The locked records whose last command was not sent yet, each with the number of its fetch.
     held: HashMap<(PartitionId, u64), u64>,
     /// The commands that wait for the next acknowledge request.
@@ -134,7 +151,10 @@ impl<'a> BrokerStream<'a> {
             self.acknowledge();
             if !self.is_closing {
                 self.fetch(&partitions.borrow());
-            } else if self.fetching.is_none() && self.queued.is_empty() && self.unconfirmed.is_empty() {
+            } else if self.fetching.is_none()
+                && self.queued.is_empty()
+                && self.unconfirmed.is_empty()
+            {
                 return Ok(());
             }
             let stale_at = self.stale_at();
@@ -192,31 +212,53 @@ impl<'a> BrokerStream<'a> {
 
     fn on_fetched(&mut self, fetched: pb::Fetched) {
         let (asked, mut deliveries) = (self.fetching.take().unwrap_or_default(), Vec::new());
-        let locked = (clock::monotonic(), Duration::from_millis(fetched.lock_duration_ms.into()));
+        let locked = (
+            clock::monotonic(),
+            Duration::from_millis(fetched.lock_duration_ms.into()),
+        );
         for mut result in fetched.partitions {
             let named = decode(result.partition.take());
-            let Some((partition, topic)) = asked.get_key_value(&named) else { continue };
+            let Some((partition, topic)) = asked.get_key_value(&named) else {
+                continue;
+            };
             if let Some(refusal) = result.error.take().map(refusal) {
-                if matches!(refusal.code, ErrorCode::NotAuthorized | ErrorCode::InvalidRequest) {
-                    self.shared.report(QueueError::Refused { group: self.shared.group.clone(), refusal });
+                if matches!(
+                    refusal.code,
+                    ErrorCode::NotAuthorized | ErrorCode::InvalidRequest
+                ) {
+                    self.shared.report(QueueError::Refused {
+                        group: self.shared.group.clone(),
+                        refusal,
+                    });
                 } else {
                     self.on_leader_lost(partition);
                 }
                 continue;
             }
-            let (mut records, corruption) = decode_records(&result, topic, PartitionIndex(partition.1));
+            let (mut records, corruption) =
+                decode_records(&result, topic, PartitionIndex(partition.1));
             let mut missing = None;
             for range in &result.locked {
                 for offset in range.first_offset..=range.last_offset {
-                    let lock = RecordLock { partition: partition.clone(), offset, fetch: self.fetches };
+                    let lock = RecordLock {
+                        partition: partition.clone(),
+                        offset,
+                        fetch: self.fetches,
+                    };
                     self.held.insert((partition.clone(), offset), self.fetches);
                     if let Some(record) = records.remove(&offset) {
-                        let (record, stream) = ((record, range.delivery_count), self.commands.0.clone());
+                        let (record, stream) =
+                            ((record, range.delivery_count), self.commands.0.clone());
                         deliveries.push(QueueDelivery::new(record, lock, locked, stream));
                     } else {
                         missing.get_or_insert(Offset(offset));
                         let kind = AcknowledgementType::Release;
-                        self.queued.push(Command { lock, kind, delay: None, confirmation: None });
+                        self.queued.push(Command {
+                            lock,
+                            kind,
+                            delay: None,
+                            confirmation: None,
+                        });
                     }
                 }
             }
@@ -225,7 +267,12 @@ impl<'a> BrokerStream<'a> {
                     "the broker assigned the record to this consumer, but did not send its contents".into()
                 });
                 let (topic, partition) = (topic.to_string(), PartitionIndex(partition.1));
-                self.shared.report(QueueError::Corrupt { topic, partition, offset, reason });
+                self.shared.report(QueueError::Corrupt {
+                    topic,
+                    partition,
+                    offset,
+                    reason,
+                });
             }
         }
         self.deliver(deliveries);
@@ -235,9 +282,14 @@ impl<'a> BrokerStream<'a> {
         if self.is_closing || deliveries.is_empty() {
             return deliveries.into_iter().for_each(QueueDelivery::give_back);
         }
-        let (mut inbox, latest) = (self.shared.inbox.lock(), clock::wall().0 + QUEUE_EARLY_MARGIN_MS);
+        let (mut inbox, latest) = (
+            self.shared.inbox.lock(),
+            clock::wall().0 + QUEUE_EARLY_MARGIN_MS,
+        );
         if !inbox.has_warned_of_due_time
-            && deliveries.iter().any(|it| it.due_time().is_some_and(|due| due.0 > latest))
+            && deliveries
+                .iter()
+                .any(|it| it.due_time().is_some_and(|due| due.0 > latest))
         {
             inbox.has_warned_of_due_time = true;
             tracing::warn!(
@@ -253,8 +305,12 @@ impl<'a> BrokerStream<'a> {
 
     /// Sends the queued commands in one request. While earlier requests await their commit, commands accumulate.
     fn acknowledge(&mut self) {
-        while !self.queued.is_empty() && self.unconfirmed.len() < QUEUE_ACKNOWLEDGEMENTS_IN_FLIGHT_MAX {
-            let rest = self.queued.split_off(self.queued.len().min(ACKNOWLEDGED_OFFSETS_MAX));
+        while !self.queued.is_empty()
+            && self.unconfirmed.len() < QUEUE_ACKNOWLEDGEMENTS_IN_FLIGHT_MAX
+        {
+            let rest = self
+                .queued
+                .split_off(self.queued.len().min(ACKNOWLEDGED_OFFSETS_MAX));
             let (mut runs, mut sent) = (BTreeMap::<_, Vec<u64>>::new(), Vec::new());
             for command in std::mem::replace(&mut self.queued, rest) {
                 let key = (command.lock.partition.clone(), command.lock.offset);
@@ -268,20 +324,34 @@ impl<'a> BrokerStream<'a> {
                     self.held.remove(&key);
                 }
                 // Renewals sort first, because another command for the same record may follow.
-                runs.entry((is_final, key.0, command.kind, command.delay)).or_default().push(key.1);
+                runs.entry((is_final, key.0, command.kind, command.delay))
+                    .or_default()
+                    .push(key.1);
                 sent.push(command);
             }
             let acknowledgements =
-                runs.into_iter().map(|((_, partition, kind, delay), offsets)| pb::Acknowledgement {
-                    partition: Some(encode(&partition)),
-                    offsets,
-                    r#type: kind.into(),
-                    delay_ms: delay
-                        .map(|delay| delay.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)),
-                });
+                runs.into_iter()
+                    .map(
+                        |((_, partition, kind, delay), offsets)| pb::Acknowledgement {
+                            partition: Some(encode(&partition)),
+                            offsets,
+                            r#type: kind.into(),
+                            delay_ms: delay.map(|delay| {
+                                delay
+                                    .as_nanos()
+                                    .div_ceil(1_000_000)
+                                    .try_into()
+                                    .unwrap_or(u64::MAX)
+                            }),
+                        },
+                    );
             self.acknowledgements += 1;
-            let (correlation_id, acknowledgements) = (self.acknowledgements, acknowledgements.collect());
-            self.send(Request::Acknowledge(pb::Acknowledge { correlation_id, acknowledgements }));
+            let (correlation_id, acknowledgements) =
+                (self.acknowledgements, acknowledgements.collect());
+            self.send(Request::Acknowledge(pb::Acknowledge {
+                correlation_id,
+                acknowledgements,
+            }));
             self.unconfirmed.insert(correlation_id, sent);
         }
     }
@@ -289,17 +359,29 @@ impl<'a> BrokerStream<'a> {
     fn on_acknowledged(&mut self, acknowledged: pb::Acknowledged) {
         let mut errors = HashMap::new();
         for failure in acknowledged.failures {
-            let (partition, refusal) =
-                (decode(failure.partition), refusal(failure.error.unwrap_or_default()));
-            if matches!(refusal.code, ErrorCode::NotLeader | ErrorCode::LeadershipLost) {
+            let (partition, refusal) = (
+                decode(failure.partition),
+                refusal(failure.error.unwrap_or_default()),
+            );
+            if matches!(
+                refusal.code,
+                ErrorCode::NotLeader | ErrorCode::LeadershipLost
+            ) {
                 self.on_leader_lost(&partition);
             }
             let error = AcknowledgeError::of(refusal);
             errors.extend(
-                failure.offsets.into_iter().map(|offset| ((partition.clone(), offset), error.clone())),
+                failure
+                    .offsets
+                    .into_iter()
+                    .map(|offset| ((partition.clone(), offset), error.clone())),
             );
         }
-        for command in self.unconfirmed.remove(&acknowledged.correlation_id).unwrap_or_default() {
+        for command in self
+            .unconfirmed
+            .remove(&acknowledged.correlation_id)
+            .unwrap_or_default()
+        {
             let error = errors.get(&(command.lock.partition.clone(), command.lock.offset));
             self.confirm(command, error.cloned().map_or(Ok(()), Err));
         }
@@ -315,11 +397,18 @@ impl<'a> BrokerStream<'a> {
     fn finish(mut self, cause: &str) -> Option<AcknowledgeError> {
         self.commands.1.close();
         self.give_back(|_| true);
-        for command in std::mem::take(&mut self.unconfirmed).into_values().flatten() {
+        for command in std::mem::take(&mut self.unconfirmed)
+            .into_values()
+            .flatten()
+        {
             let reason = format!("no answer arrived: {cause}");
             self.confirm(command, Err(AcknowledgeError::OutcomeUnknown { reason }));
         }
-        while let Some(command) = self.queued.pop().or_else(|| self.commands.1.try_recv().ok()) {
+        while let Some(command) = self
+            .queued
+            .pop()
+            .or_else(|| self.commands.1.try_recv().ok())
+        {
             self.confirm(command, Err(AcknowledgeError::lock_lost(STREAM_ENDED)));
         }
         self.failure
@@ -334,7 +423,10 @@ impl<'a> BrokerStream<'a> {
 
     /// Gives back this stream's matching prefetched records, and returns their number.
     fn give_back(&self, is_returned: impl Fn(&QueueDelivery) -> bool) -> usize {
-        self.shared.inbox.lock().give_back(|it| it.stream.same_channel(&self.commands.0) && is_returned(it))
+        self.shared
+            .inbox
+            .lock()
+            .give_back(|it| it.stream.same_channel(&self.commands.0) && is_returned(it))
     }
 
     /// Returns the time at which this stream's oldest prefetched record has used half of its lock.
@@ -349,7 +441,9 @@ impl<'a> BrokerStream<'a> {
 
     fn send(&self, request: Request) {
         // If the stream has broken, its replies report that.
-        drop(self.requests.send(pb::QueueRequest { request: Some(request) }));
+        drop(self.requests.send(pb::QueueRequest {
+            request: Some(request),
+        }));
     }
 }
 
@@ -366,8 +460,12 @@ fn decode_records(
         let view = BatchView::open(batch).map_err(|error| format!("{error:#}"));
         match view.and_then(|view| chunk::records(&view, first, topic, partition)) {
             Ok(found) => {
-                records
-                    .extend(found.into_iter().take_while(|it| it.offset <= last).map(|it| (it.offset.0, it)));
+                records.extend(
+                    found
+                        .into_iter()
+                        .take_while(|it| it.offset <= last)
+                        .map(|it| (it.offset.0, it)),
+                );
             }
             Err(reason) => corruption = corruption.or(Some(reason)),
         }
@@ -376,7 +474,10 @@ fn decode_records(
 }
 
 fn encode((topic_id, partition): &PartitionId) -> pb::QueuePartition {
-    pb::QueuePartition { topic_id: topic_id.to_string(), partition: *partition }
+    pb::QueuePartition {
+        topic_id: topic_id.to_string(),
+        partition: *partition,
+    }
 }
 
 fn decode(named: Option<pb::QueuePartition>) -> PartitionId {

@@ -63,7 +63,14 @@ impl QueueDelivery {
         locked: (Instant, Duration),
         stream: mpsc::UnboundedSender<Command>,
     ) -> Self {
-        Self { record, delivery_count, lock, locked: Mutex::new(locked), stream, is_settled: false }
+        Self {
+            record,
+            delivery_count,
+            lock,
+            locked: Mutex::new(locked),
+            stream,
+            is_settled: false,
+        }
     }
 
     #[must_use]
@@ -138,9 +145,15 @@ impl QueueDelivery {
         delay: Option<Duration>,
         confirmation: Option<oneshot::Sender<Result<(), AcknowledgeError>>>,
     ) {
-        if let Err(unsent) = self.stream.send(Command { lock: self.lock.clone(), kind, delay, confirmation })
-        {
-            unsent.0.confirm(Err(AcknowledgeError::lock_lost(STREAM_ENDED)));
+        if let Err(unsent) = self.stream.send(Command {
+            lock: self.lock.clone(),
+            kind,
+            delay,
+            confirmation,
+        }) {
+            unsent
+                .0
+                .confirm(Err(AcknowledgeError::lock_lost(STREAM_ENDED)));
         }
     }
 }

@@ -41,7 +41,9 @@ pub enum QueueError {
 #[non_exhaustive]
 pub enum AcknowledgeError {
     /// The consumer no longer holds the lock, which has expired or has ended with a leader change or a connection.
-    #[error("the acknowledgement had no effect, so the record may be delivered again. Cause: {reason}")]
+    #[error(
+        "the acknowledgement had no effect, so the record may be delivered again. Cause: {reason}"
+    )]
     LockLost { reason: String },
     /// The request was sent, but its result is unknown.
     #[error(
@@ -59,22 +61,26 @@ pub enum AcknowledgeError {
 impl AcknowledgeError {
     pub(super) fn of(refusal: Refusal) -> Self {
         match refusal.code {
-            ErrorCode::TimedOut | ErrorCode::LeadershipLost => {
-                Self::OutcomeUnknown { reason: refusal.message }
-            }
-            ErrorCode::RecordNotLocked | ErrorCode::UnknownTopicOrPartition => {
-                Self::LockLost { reason: refusal.message }
-            }
+            ErrorCode::TimedOut | ErrorCode::LeadershipLost => Self::OutcomeUnknown {
+                reason: refusal.message,
+            },
+            ErrorCode::RecordNotLocked | ErrorCode::UnknownTopicOrPartition => Self::LockLost {
+                reason: refusal.message,
+            },
             ErrorCode::NotLeader => Self::lock_lost("the partition's leader has changed"),
             _ => Self::Refused(refusal),
         }
     }
 
     pub(super) fn lock_lost(cause: &str) -> Self {
-        Self::LockLost { reason: format!("{cause}, which ended this consumer's lock on the record") }
+        Self::LockLost {
+            reason: format!("{cause}, which ended this consumer's lock on the record"),
+        }
     }
 
     pub(super) fn stopped() -> Self {
-        Self::OutcomeUnknown { reason: "the consumer stopped before the broker answered".into() }
+        Self::OutcomeUnknown {
+            reason: "the consumer stopped before the broker answered".into(),
+        }
     }
 }

@@ -35,8 +35,10 @@ struct Streams {
 
 impl ShareMember {
     pub async fn join(shared: Arc<QueueContext>, topics: Vec<String>) -> Result<Self, AdminError> {
-        let (admin, patience) =
-            (Admin::new(Arc::clone(&shared.cluster)), shared.cluster.config.request_timeout);
+        let (admin, patience) = (
+            Admin::new(Arc::clone(&shared.cluster)),
+            shared.cluster.config.request_timeout,
+        );
         let heartbeat = ShareGroupHeartbeatRequest {
             group: shared.group.clone(),
             member_id: format!("{:032x}", rand::random::<u128>()),
@@ -44,7 +46,13 @@ impl ShareMember {
             topics,
         };
         let assignment = watch::Sender::default();
-        let mut membership = Self { shared, admin, heartbeat, interval: Duration::ZERO, assignment };
+        let mut membership = Self {
+            shared,
+            admin,
+            heartbeat,
+            interval: Duration::ZERO,
+            assignment,
+        };
         membership.send_heartbeat(patience).await?;
         Ok(membership)
     }
@@ -60,7 +68,11 @@ impl ShareMember {
         }
         let result = timeout(shared.cluster.config.request_timeout, streams.close()).await;
         self.heartbeat.member_epoch = LEAVE;
-        if let Err(error) = self.admin.share_heartbeat(LEAVE_TIMEOUT, &self.heartbeat).await {
+        if let Err(error) = self
+            .admin
+            .share_heartbeat(LEAVE_TIMEOUT, &self.heartbeat)
+            .await
+        {
             tracing::debug!(%error, "failed to leave the share group; this member stays listed until its session times out");
         }
         result.unwrap_or_else(|_| Err(AcknowledgeError::stopped()))
@@ -81,7 +93,10 @@ impl ShareMember {
                     self.heartbeat.member_epoch = JOIN;
                 }
                 Err(AdminError::Refused(refusal)) => {
-                    self.shared.report(QueueError::Refused { group: self.shared.group.clone(), refusal });
+                    self.shared.report(QueueError::Refused {
+                        group: self.shared.group.clone(),
+                        refusal,
+                    });
                 }
                 Err(error) => {
                     tracing::debug!(%error, "a share group's heartbeat failed. The consumer retries by itself.")
@@ -91,11 +106,20 @@ impl ShareMember {
     }
 
     async fn send_heartbeat(&mut self, patience: Duration) -> Result<(), AdminError> {
-        let reply = self.admin.share_heartbeat(patience, &self.heartbeat).await?;
+        let reply = self
+            .admin
+            .share_heartbeat(patience, &self.heartbeat)
+            .await?;
         self.heartbeat.member_epoch = reply.member_epoch;
         self.interval = Duration::from_millis(reply.heartbeat_interval_ms.into());
-        if let Some(assignment) = reply.assignment.filter(|new| new.topics != *self.assignment.borrow()) {
-            assignment.topics.iter().for_each(|topic| self.shared.cluster.track_topic(&topic.name));
+        if let Some(assignment) = reply
+            .assignment
+            .filter(|new| new.topics != *self.assignment.borrow())
+        {
+            assignment
+                .topics
+                .iter()
+                .for_each(|topic| self.shared.cluster.track_topic(&topic.name));
             self.assignment.send_replace(assignment.topics);
         }
         Ok(())
@@ -112,7 +136,9 @@ impl Streams {
         let (cluster, mut backoff) = (&shared.cluster, Backoff::new(&shared.cluster.config));
         loop {
             // If no broker answers, the known leaders stay in use.
-            let refreshed = cluster.refresh(cluster.view().version, MissingTopic::Refuse).await;
+            let refreshed = cluster
+                .refresh(cluster.view().version, MissingTopic::Refuse)
+                .await;
             let view = refreshed.unwrap_or_else(|_| cluster.view());
             let is_complete = self.route(shared, &view, &assignment.borrow_and_update());
             sleep(backoff.next_delay()).await;
@@ -127,15 +153,26 @@ impl Streams {
     }
 
     /// Distributes the partitions, and returns whether each has a leader.
-    fn route(&mut self, shared: &Arc<QueueContext>, view: &View, assignment: &[AssignedTopic]) -> bool {
+    fn route(
+        &mut self,
+        shared: &Arc<QueueContext>,
+        view: &View,
+        assignment: &[AssignedTopic],
+    ) -> bool {
         let (mut led, mut is_complete) = (HashMap::<&str, Partitions>::new(), true);
         for topic in assignment {
-            let (id, name): (Arc<str>, Arc<str>) = (topic.id.as_str().into(), topic.name.as_str().into());
-            let is_known = view.topics.get(&topic.name).is_some_and(|known| known.id == topic.id);
+            let (id, name): (Arc<str>, Arc<str>) =
+                (topic.id.as_str().into(), topic.name.as_str().into());
+            let is_known = view
+                .topics
+                .get(&topic.name)
+                .is_some_and(|known| known.id == topic.id);
             for index in 0..topic.partitions {
                 match view.leader(&name, index).filter(|_| is_known) {
                     Some((_, address)) => {
-                        led.entry(address).or_default().insert((Arc::clone(&id), index), Arc::clone(&name));
+                        led.entry(address)
+                            .or_default()
+                            .insert((Arc::clone(&id), index), Arc::clone(&name));
                     }
                     None => is_complete = false,
                 }
@@ -150,7 +187,11 @@ impl Streams {
         for (address, partitions) in led {
             let (sender, receiver) = watch::channel(partitions);
             self.partitions.insert(address.to_owned(), sender);
-            self.tasks.spawn(broker_stream::run(Arc::clone(shared), address.to_owned(), receiver));
+            self.tasks.spawn(broker_stream::run(
+                Arc::clone(shared),
+                address.to_owned(),
+                receiver,
+            ));
         }
         is_complete
     }

@@ -58,10 +58,12 @@ impl Table {
         loop {
             let (number, revision, lease) = match self.get(key).await? {
                 Some(entry) => {
-                    let number =
-                        std::str::from_utf8(&entry.value).ok().and_then(|text| text.parse::<i64>().ok());
-                    let invalid =
-                        || self.invalid_counter(key, "the key's value is not a decimal 64-bit integer");
+                    let number = std::str::from_utf8(&entry.value)
+                        .ok()
+                        .and_then(|text| text.parse::<i64>().ok());
+                    let invalid = || {
+                        self.invalid_counter(key, "the key's value is not a decimal 64-bit integer")
+                    };
                     (number.ok_or_else(invalid)?, entry.mod_revision, entry.lease)
                 }
                 None => (0, Revision(0), None),
@@ -72,8 +74,14 @@ impl Table {
                 Some(lease) => Operation::put_with_lease(key, sum.to_string(), lease),
                 None => Operation::put(key, sum.to_string()),
             };
-            let txn = Txn::new().when(Compare::mod_revision(key, Relation::Equal, revision)).then(put);
-            if self.execute(action, Resend::IfNotExecuted, txn).await?.succeeded {
+            let txn = Txn::new()
+                .when(Compare::mod_revision(key, Relation::Equal, revision))
+                .then(put);
+            if self
+                .execute(action, Resend::IfNotExecuted, txn)
+                .await?
+                .succeeded
+            {
                 return Ok(sum);
             }
             let Some(left) = time_left(deadline) else {
@@ -102,6 +110,10 @@ impl Table {
 
     fn invalid_counter(&self, key: &[u8], reason: &str) -> TableError {
         let key = key.escape_ascii().to_string();
-        TableError::InvalidCounter { table: self.name.to_string(), key, reason: reason.to_owned() }
+        TableError::InvalidCounter {
+            table: self.name.to_string(),
+            key,
+            reason: reason.to_owned(),
+        }
     }
 }

@@ -2,7 +2,9 @@
 
 use super::lock::{queue, queue_end};
 use super::transport::Resend;
-use super::{Compare, KeyValue, Lock, Operation, Revision, Table, TableError, Txn, Watch, WatchEvent};
+use super::{
+    Compare, KeyValue, Lock, Operation, Revision, Table, TableError, Txn, Watch, WatchEvent,
+};
 use bytes::Bytes;
 use futures_util::stream::{self, Stream};
 use raftline_proto::etcdserverpb::range_request::SortOrder;
@@ -19,7 +21,10 @@ impl Table {
     /// Returns a handle to the election `name`, which uses all keys that start with `name` and a slash.
     #[must_use]
     pub fn election(&self, name: impl Into<String>) -> Election {
-        Election { table: self.clone(), name: name.into() }
+        Election {
+            table: self.clone(),
+            name: name.into(),
+        }
     }
 }
 
@@ -29,8 +34,15 @@ impl Election {
     ///
     /// # Errors
     /// As [`Table::lock`].
-    pub async fn campaign(&self, value: impl Into<Bytes>, ttl: Duration) -> Result<Leadership, TableError> {
-        self.table.acquire("join an election", &self.name, value.into(), ttl).await.map(Leadership)
+    pub async fn campaign(
+        &self,
+        value: impl Into<Bytes>,
+        ttl: Duration,
+    ) -> Result<Leadership, TableError> {
+        self.table
+            .acquire("join an election", &self.name, value.into(), ttl)
+            .await
+            .map(Leadership)
     }
 
     /// Returns the current leader's key, or `None` if there is no candidate. The key holds the published value, and its
@@ -42,12 +54,23 @@ impl Election {
     /// Follows the leader and its published value, without becoming a candidate.
     #[must_use]
     pub fn observe(&self) -> LeaderWatch {
-        LeaderWatch { election: self.clone(), changes: None, leader: None, has_reported: false }
+        LeaderWatch {
+            election: self.clone(),
+            changes: None,
+            leader: None,
+            has_reported: false,
+        }
     }
 
     async fn read_leader(&self) -> Result<(Option<KeyValue>, Revision), TableError> {
-        let mut reply = self.table.read(queue_end(&self.name, SortOrder::Ascend)).await?;
-        Ok((reply.kvs.pop().map(KeyValue::from_wire), Revision::of(reply.header.as_ref())))
+        let mut reply = self
+            .table
+            .read(queue_end(&self.name, SortOrder::Ascend))
+            .await?;
+        Ok((
+            reply.kvs.pop().map(KeyValue::from_wire),
+            Revision::of(reply.header.as_ref()),
+        ))
     }
 }
 
@@ -66,8 +89,16 @@ impl Leadership {
     pub async fn proclaim(&self, value: impl Into<Bytes>) -> Result<(), TableError> {
         let put = Operation::put_with_lease(self.0.key(), value, self.0.lease().id());
         let txn = Txn::new().when(self.fence()).then(put);
-        let outcome = self.0.table.execute("proclaim a new value", Resend::IfNotExecuted, txn).await?;
-        if outcome.succeeded { Ok(()) } else { Err(self.0.lost_error()) }
+        let outcome = self
+            .0
+            .table
+            .execute("proclaim a new value", Resend::IfNotExecuted, txn)
+            .await?;
+        if outcome.succeeded {
+            Ok(())
+        } else {
+            Err(self.0.lost_error())
+        }
     }
 
     /// Returns the fencing token, which is greater than that of every earlier leader.
@@ -115,13 +146,21 @@ impl LeaderWatch {
             let leader = match &mut self.changes {
                 None => {
                     let (leader, revision) = self.election.read_leader().await?;
-                    self.changes =
-                        Some(self.election.table.watch_from(queue(&self.election.name), revision.next()));
+                    self.changes = Some(
+                        self.election
+                            .table
+                            .watch_from(queue(&self.election.name), revision.next()),
+                    );
                     leader
                 }
                 Some(changes) => match changes.next().await {
                     // Other candidates come and go behind the leader.
-                    Ok(event) if self.leader.as_ref().is_some_and(|leader| leader.key != event.key()) => {
+                    Ok(event)
+                        if self
+                            .leader
+                            .as_ref()
+                            .is_some_and(|leader| leader.key != event.key()) =>
+                    {
                         continue;
                     }
                     Ok(WatchEvent::Put(entry)) => Some(entry),
@@ -144,6 +183,8 @@ impl LeaderWatch {
 
     /// Returns the results of [`LeaderWatch::next`] as an endless stream.
     pub fn into_stream(self) -> impl Stream<Item = Result<Option<KeyValue>, TableError>> + Send {
-        stream::unfold(self, |mut observer| async { Some((observer.next().await, observer)) })
+        stream::unfold(self, |mut observer| async {
+            Some((observer.next().await, observer))
+        })
     }
 }

@@ -101,11 +101,14 @@ pub enum TableError {
 }
 
 /// The last failure of an increment that kept losing the race for its key.
-pub(super) const CONTENDED: &str =
-    "another client changed the key first. Try again, or let fewer clients update this counter at once";
+pub(super) const CONTENDED: &str = "another client changed the key first. Try again, or let fewer clients update this counter at once";
 
 /// Suggests a health check, unless the failure has its own advice.
 fn health_hint(last_failure: &str) -> &'static str {
     let has_advice = last_failure == CONTENDED || last_failure.contains("raftline cluster health");
-    if has_advice { "" } else { ". Check `raftline cluster health`" }
+    if has_advice {
+        ""
+    } else {
+        ". Check `raftline cluster health`"
+    }
 }

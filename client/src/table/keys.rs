@@ -88,7 +88,10 @@ impl KeyRange {
     /// Selects exactly one key.
     #[must_use]
     pub fn key(key: impl AsRef<[u8]>) -> Self {
-        Self { key: Bytes::copy_from_slice(key.as_ref()), range_end: Bytes::new() }
+        Self {
+            key: Bytes::copy_from_slice(key.as_ref()),
+            range_end: Bytes::new(),
+        }
     }
 
     /// Selects the keys that start with `prefix`. An empty prefix selects the whole table.
@@ -108,7 +111,10 @@ impl KeyRange {
     pub fn starting_at(from: impl AsRef<[u8]>) -> Self {
         // Brokers reject the empty key, and the zero byte is the next one.
         let key = Bytes::copy_from_slice(from.as_ref().max(ZERO_BYTE));
-        Self { key, range_end: Bytes::from_static(ZERO_BYTE) }
+        Self {
+            key,
+            range_end: Bytes::from_static(ZERO_BYTE),
+        }
     }
 
     /// Selects the keys from `from` (inclusive) up to `up_to` (exclusive).
@@ -116,17 +122,31 @@ impl KeyRange {
     pub fn between(from: impl AsRef<[u8]>, up_to: impl AsRef<[u8]>) -> Self {
         if up_to.as_ref() <= ZERO_BYTE {
             // No key is below these two bounds, but on the wire they would select one key or all keys.
-            return Self { key: Bytes::from_static(&[1]), range_end: Bytes::from_static(&[1]) };
+            return Self {
+                key: Bytes::from_static(&[1]),
+                range_end: Bytes::from_static(&[1]),
+            };
         }
-        Self { range_end: Bytes::copy_from_slice(up_to.as_ref()), ..Self::starting_at(from) }
+        Self {
+            range_end: Bytes::copy_from_slice(up_to.as_ref()),
+            ..Self::starting_at(from)
+        }
     }
 
     pub(super) fn into_read(self) -> RangeRequest {
-        RangeRequest { key: self.key, range_end: self.range_end, ..RangeRequest::default() }
+        RangeRequest {
+            key: self.key,
+            range_end: self.range_end,
+            ..RangeRequest::default()
+        }
     }
 
     pub(super) fn into_delete(self) -> DeleteRangeRequest {
-        DeleteRangeRequest { key: self.key, range_end: self.range_end, prev_kv: false }
+        DeleteRangeRequest {
+            key: self.key,
+            range_end: self.range_end,
+            prev_kv: false,
+        }
     }
 }
 
@@ -149,7 +169,10 @@ mod tests {
     #[test]
     fn prefixes_end_before_the_next_prefix() {
         assert_eq!(KeyRange::prefix("a/"), KeyRange::between("a/", "a0"));
-        assert_eq!(KeyRange::prefix(b"a\xff\xff"), KeyRange::between(b"a\xff\xff", "b"));
+        assert_eq!(
+            KeyRange::prefix(b"a\xff\xff"),
+            KeyRange::between(b"a\xff\xff", "b")
+        );
         assert_eq!(KeyRange::prefix(b"\xff"), KeyRange::starting_at(b"\xff"));
         assert_eq!(KeyRange::prefix(""), KeyRange::all());
     }
@@ -157,7 +180,10 @@ mod tests {
     #[test]
     fn the_lowest_upper_bounds_select_nothing() {
         for range in [KeyRange::between("a", ""), KeyRange::between("", "\0")] {
-            assert!(range.key == range.range_end && range.range_end != ZERO_BYTE, "{range:?}");
+            assert!(
+                range.key == range.range_end && range.range_end != ZERO_BYTE,
+                "{range:?}"
+            );
         }
     }
 }

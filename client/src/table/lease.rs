@@ -31,23 +31,39 @@ impl Table {
     /// Creates a lease, and renews it three times per `ttl` until it is dropped. `ttl` is rounded up to whole seconds,
     /// and brokers grant at least 2 s. Choose a `ttl` well above the time that a leader election takes.
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, TableError> {
-        let seconds = ttl.as_secs().saturating_add(u64::from(ttl.subsec_nanos() > 0));
-        let message = LeaseGrantRequest { ttl: signed(seconds), id: 0 };
+        let seconds = ttl
+            .as_secs()
+            .saturating_add(u64::from(ttl.subsec_nanos() > 0));
+        let message = LeaseGrantRequest {
+            ttl: signed(seconds),
+            id: 0,
+        };
         let call = |session, request| async move {
             let sent = clock::monotonic();
-            Ok(LeaseClient::new(session).lease_grant(request).await?.map(|reply| (sent, reply)))
+            Ok(LeaseClient::new(session)
+                .lease_grant(request)
+                .await?
+                .map(|reply| (sent, reply)))
         };
         let mut grants = 0;
         loop {
             // A lease that is granted but never used expires by itself, so a second grant does no harm.
-            let (sent, reply) = self.request("create a lease", Resend::Always, message, call).await?;
+            let (sent, reply) = self
+                .request("create a lease", Resend::Always, message, call)
+                .await?;
             let (id, ttl) = (LeaseId(reply.id), Duration::from_secs(unsigned(reply.ttl)));
             grants += 1;
             // A grant that waited for an election would count as lost almost at once.
             if clock::monotonic() < sent + ttl / 2 || grants == LEASE_GRANTS_MAX {
                 let expiry = Expiry(watch::Sender::new(Some(sent + ttl)));
                 let task = tokio::spawn(self.clone().maintain_lease(id, ttl, sent, expiry.clone()));
-                return Ok(Lease { id, ttl, expiry, task, table: self.clone() });
+                return Ok(Lease {
+                    id,
+                    ttl,
+                    expiry,
+                    task,
+                    table: self.clone(),
+                });
             }
         }
     }
@@ -69,8 +85,17 @@ impl Table {
             }
         }
         expiry.end();
-        let call = |session, request| async move { LeaseClient::new(session).lease_revoke(request).await };
-        match self.request("revoke a lease", Resend::Always, LeaseRevokeRequest { id: id.0 }, call).await {
+        let call =
+            |session, request| async move { LeaseClient::new(session).lease_revoke(request).await };
+        match self
+            .request(
+                "revoke a lease",
+                Resend::Always,
+                LeaseRevokeRequest { id: id.0 },
+                call,
+            )
+            .await
+        {
             Ok(_) | Err(TableError::LeaseEnded { .. }) => Ok(()),
             Err(error) => Err(error),
         }
@@ -87,9 +112,14 @@ impl Table {
     ) -> TableError {
         let call = |session, request| async move {
             let (sent, (request, _open)) = (clock::monotonic(), open_stream(request));
-            let mut replies = LeaseClient::new(session).lease_keep_alive(request).await?.into_inner();
+            let mut replies = LeaseClient::new(session)
+                .lease_keep_alive(request)
+                .await?
+                .into_inner();
             let reply = replies.message().await?.ok_or_else(|| {
-                Status::unavailable("the broker closed the stream without confirming the lease renewal")
+                Status::unavailable(
+                    "the broker closed the stream without confirming the lease renewal",
+                )
             })?;
             Ok(Response::new((sent, reply.ttl)))
         };
@@ -97,13 +127,20 @@ impl Table {
         let waited = interval.min(LEASE_RENEWAL_TIMEOUT_MAX);
         loop {
             tokio::time::sleep_until(renewed + interval).await;
-            match self.request_within(waited, "renew a lease", Resend::Always, message, call).await {
+            match self
+                .request_within(waited, "renew a lease", Resend::Always, message, call)
+                .await
+            {
                 Ok((sent, seconds @ 1..)) => {
                     // The leader restarted the lease's time after `sent`, so this client always gives up first.
                     expiry.extend(sent + Duration::from_secs(unsigned(seconds)));
                     renewed = sent;
                 }
-                Ok(_) => return TableError::LeaseEnded { table: self.name.to_string() },
+                Ok(_) => {
+                    return TableError::LeaseEnded {
+                        table: self.name.to_string(),
+                    };
+                }
                 Err(TableError::TimedOut { .. }) => {}
                 Err(error) => return error,
             }
@@ -145,7 +182,11 @@ impl Lease {
         self.expiry.end();
         (&mut self.task).await.unwrap_or_else(|error| {
             let (table, last_failure) = (self.table.name.to_string(), error.to_string());
-            Err(TableError::OutcomeUnknown { table, action: "revoke a lease", last_failure })
+            Err(TableError::OutcomeUnknown {
+                table,
+                action: "revoke a lease",
+                last_failure,
+            })
         })
     }
 }
@@ -170,7 +211,9 @@ impl Expiry {
     pub(super) async fn reached(self) {
         let mut changes = self.0.subscribe();
         loop {
-            let Some(until) = remaining(&changes.borrow_and_update()) else { return };
+            let Some(until) = remaining(&changes.borrow_and_update()) else {
+                return;
+            };
             // `self` is a sender, so the channel cannot close.
             _ = tokio::time::timeout_at(until, changes.changed()).await;
         }
@@ -178,7 +221,8 @@ impl Expiry {
 
     /// Moves the expiry, unless it has passed: the application may already have seen the lease as lost.
     fn extend(&self, until: Instant) {
-        self.0.send_modify(|expiry| *expiry = remaining(expiry).map(|earlier| earlier.max(until)));
+        self.0
+            .send_modify(|expiry| *expiry = remaining(expiry).map(|earlier| earlier.max(until)));
     }
 }
 

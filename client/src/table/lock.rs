@@ -7,7 +7,8 @@
 use super::lease::Expiry;
 use super::transport::Resend;
 use super::{
-    Compare, KeyRange, KeyValue, Lease, Operation, Relation, Revision, Table, TableError, Txn, WatchEvent,
+    Compare, KeyRange, KeyValue, Lease, Operation, Relation, Revision, Table, TableError, Txn,
+    WatchEvent,
 };
 use bytes::Bytes;
 use raftline_proto::etcdserverpb::RangeRequest;
@@ -110,14 +111,28 @@ impl Table {
         // A second attempt finds the key that the first one wrote.
         let outcome = match self.execute(action, Resend::Always, txn).await {
             Err(TableError::LeaseEnded { table }) => {
-                return Err(TableError::LockLost { table, name: name.to_owned() });
+                return Err(TableError::LockLost {
+                    table,
+                    name: name.to_owned(),
+                });
             }
             result => result?,
         };
         let written = outcome.revision;
-        let token = outcome.into_entry().map_or(written, |entry| entry.create_revision);
-        tokio::spawn(self.clone().end_lease_on_delete(key.clone(), token, lease.expiry.clone()));
-        Ok(Lock { table: self.clone(), name: name.to_owned(), key, token, lease })
+        let token = outcome
+            .into_entry()
+            .map_or(written, |entry| entry.create_revision);
+        tokio::spawn(
+            self.clone()
+                .end_lease_on_delete(key.clone(), token, lease.expiry.clone()),
+        );
+        Ok(Lock {
+            table: self.clone(),
+            name: name.to_owned(),
+            key,
+            token,
+            lease,
+        })
     }
 
     /// Marks a contender's lease as lost once its key is deleted or can no longer be watched.
@@ -197,14 +212,19 @@ impl Lock {
     }
 
     pub(super) fn lost_error(&self) -> TableError {
-        TableError::LockLost { table: self.table.name.to_string(), name: self.name.clone() }
+        TableError::LockLost {
+            table: self.table.name.to_string(),
+            name: self.name.clone(),
+        }
     }
 
     async fn wait_for_turn(&self) -> Result<(), TableError> {
         let wait = Box::pin(async {
             // A predecessor may have been only a waiter that gave up, so look again after each one.
             while let Some((entry, seen)) = self.predecessor().await? {
-                self.table.wait_for_delete(&entry.key, entry.create_revision, seen).await?;
+                self.table
+                    .wait_for_delete(&entry.key, entry.create_revision, seen)
+                    .await?;
             }
             Ok(())
         });
@@ -224,8 +244,14 @@ impl Lock {
             ..queue_end(&self.name, SortOrder::Descend)
         };
         let txn = Txn::new().when(self.fence()).then(Operation::read(earlier));
-        let outcome =
-            self.table.execute("read the waiting list of a lock or election", Resend::Always, txn).await?;
+        let outcome = self
+            .table
+            .execute(
+                "read the waiting list of a lock or election",
+                Resend::Always,
+                txn,
+            )
+            .await?;
         if !outcome.succeeded || self.lease.is_lost() {
             return Err(self.lost_error());
         }

@@ -103,20 +103,37 @@ impl RedisTable {
             .concat()
             .into();
         let call = |session, request| async move { stub(session).execute_commands(request).await };
-        let reply = self.0.request(action, resend, ExecuteRequest { commands }, call).await?;
-        decode_replies(&reply.replies).filter(|replies| replies.len() == count).ok_or_else(|| {
-            let last_failure = "this client cannot parse the broker's reply. Check that their versions are \
+        let reply = self
+            .0
+            .request(action, resend, ExecuteRequest { commands }, call)
+            .await?;
+        decode_replies(&reply.replies)
+            .filter(|replies| replies.len() == count)
+            .ok_or_else(|| {
+                let last_failure =
+                    "this client cannot parse the broker's reply. Check that their versions are \
                 compatible"
-                .to_owned();
-            TableError::OutcomeUnknown { table: self.name().to_owned(), action, last_failure }
-        })
+                        .to_owned();
+                TableError::OutcomeUnknown {
+                    table: self.name().to_owned(),
+                    action,
+                    last_failure,
+                }
+            })
     }
 
     /// Returns the table's regions with their leaders and sizes.
     pub async fn status(&self) -> Result<RedisTableStatus, TableError> {
         let call = |session, request| async move { stub(session).describe_regions(request).await };
-        let reply =
-            self.0.request("describe the Redis data", Resend::Always, DescribeRequest {}, call).await?;
+        let reply = self
+            .0
+            .request(
+                "describe the Redis data",
+                Resend::Always,
+                DescribeRequest {},
+                call,
+            )
+            .await?;
         Ok(RedisTableStatus {
             is_sharded: reply.is_sharded,
             regions: reply.regions.into_iter().map(region).collect(),
@@ -129,7 +146,15 @@ impl RedisTable {
     /// [`TableError::Refused`] if the table is not sharded, a region already starts there, or another split is running.
     pub async fn begin_split(&self, slot: u32) -> Result<(), TableError> {
         let call = |session, request| async move { stub(session).split_region(request).await };
-        self.0.request("split a hash slot range", Resend::Always, SplitRequest { slot }, call).await.map(drop)
+        self.0
+            .request(
+                "split a hash slot range",
+                Resend::Always,
+                SplitRequest { slot },
+                call,
+            )
+            .await
+            .map(drop)
     }
 }
 

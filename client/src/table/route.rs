@@ -5,7 +5,9 @@
 
 use super::Table;
 use crate::clock;
-use crate::limits::{SILENCE_MAX, TABLE_FAILURE_MEMORY, TABLE_FALLBACK_CACHE_TIME, TABLE_LEADER_CACHE_TIME};
+use crate::limits::{
+    SILENCE_MAX, TABLE_FAILURE_MEMORY, TABLE_FALLBACK_CACHE_TIME, TABLE_LEADER_CACHE_TIME,
+};
 use crate::task::in_own_task;
 use parking_lot::Mutex;
 use raftline_proto::api;
@@ -26,33 +28,54 @@ pub(super) struct Route {
 impl Route {
     /// Makes the next request prefer another broker to the one at `address`.
     pub(super) fn note_failure(&self, address: &str) {
-        self.failures.lock().insert(address.to_owned(), clock::monotonic());
+        self.failures
+            .lock()
+            .insert(address.to_owned(), clock::monotonic());
         self.chosen.lock().take_if(|(chosen, _)| chosen == address);
     }
 
     fn cached(&self) -> Option<String> {
         let chosen = self.chosen.lock();
-        chosen.as_ref().filter(|(_, until)| clock::monotonic() < *until).map(|(address, _)| address.clone())
+        chosen
+            .as_ref()
+            .filter(|(_, until)| clock::monotonic() < *until)
+            .map(|(address, _)| address.clone())
     }
 
     /// Picks the leader, or else another broker, and passes over brokers that are down or have failed recently.
     fn choose(&self, metadata: &api::MetadataReply, known: Vec<String>) -> String {
         let now = clock::monotonic();
-        let leader = metadata.topics.first().and_then(|topic| topic.partitions.first()?.leader_node);
-        let leader = metadata.brokers.iter().find(|broker| Some(broker.node) == leader);
+        let leader = metadata
+            .topics
+            .first()
+            .and_then(|topic| topic.partitions.first()?.leader_node);
+        let leader = metadata
+            .brokers
+            .iter()
+            .find(|broker| Some(broker.node) == leader);
         let leader = leader.map(|broker| broker.grpc_address.clone());
         let is_down = |address: &String| {
-            metadata.brokers.iter().any(|broker| !broker.alive && broker.grpc_address == *address)
+            metadata
+                .brokers
+                .iter()
+                .any(|broker| !broker.alive && broker.grpc_address == *address)
         };
         let mut failures = self.failures.lock();
         failures.retain(|_, failed| now < *failed + TABLE_FAILURE_MEMORY);
-        let listed = metadata.brokers.iter().map(|broker| broker.grpc_address.clone());
+        let listed = metadata
+            .brokers
+            .iter()
+            .map(|broker| broker.grpc_address.clone());
         let candidates = leader.iter().cloned().chain(known).chain(listed);
         let address = candidates
             .min_by_key(|address| (is_down(address), failures.get(address).copied()))
             .expect("a client has at least one bootstrap address");
         let is_leader = leader.as_ref() == Some(&address);
-        let valid = if is_leader { TABLE_LEADER_CACHE_TIME } else { TABLE_FALLBACK_CACHE_TIME };
+        let valid = if is_leader {
+            TABLE_LEADER_CACHE_TIME
+        } else {
+            TABLE_FALLBACK_CACHE_TIME
+        };
         *self.chosen.lock() = Some((address.clone(), now + valid));
         address
     }
@@ -73,8 +96,12 @@ impl Table {
             return address;
         }
         let fetched = Box::pin(self.cluster.fetch_metadata(vec![self.name.to_string()]));
-        let metadata = tokio::time::timeout(SILENCE_MAX, fetched).await.ok().and_then(Result::ok);
-        self.route.choose(&metadata.unwrap_or_default(), self.cluster.candidates(None))
+        let metadata = tokio::time::timeout(SILENCE_MAX, fetched)
+            .await
+            .ok()
+            .and_then(Result::ok);
+        self.route
+            .choose(&metadata.unwrap_or_default(), self.cluster.candidates(None))
     }
 }
 
@@ -90,10 +117,16 @@ mod tests {
             alive: node != 1,
             ..api::BrokerInfo::default()
         };
-        let partitions = vec![api::PartitionInfo { leader_node: Some(3), ..api::PartitionInfo::default() }];
+        let partitions = vec![api::PartitionInfo {
+            leader_node: Some(3),
+            ..api::PartitionInfo::default()
+        }];
         let metadata = api::MetadataReply {
             brokers: (1..=3).map(broker).collect(),
-            topics: vec![api::TopicInfo { partitions, ..api::TopicInfo::default() }],
+            topics: vec![api::TopicInfo {
+                partitions,
+                ..api::TopicInfo::default()
+            }],
             ..api::MetadataReply::default()
         };
         let route = Route::default();

@@ -114,10 +114,22 @@ impl Scan {
     async fn fetch_page(&mut self) -> Result<(), TableError> {
         let reply = loop {
             // A limit of 0 would mean no limit on the wire.
-            let (limit, count_only) = (signed(self.page_keys.min(self.remaining)), self.remaining == 0);
-            match self.table.read(RangeRequest { limit, count_only, ..self.request.clone() }).await {
+            let (limit, count_only) = (
+                signed(self.page_keys.min(self.remaining)),
+                self.remaining == 0,
+            );
+            match self
+                .table
+                .read(RangeRequest {
+                    limit,
+                    count_only,
+                    ..self.request.clone()
+                })
+                .await
+            {
                 Err(TableError::Refused { refusal, .. })
-                    if refusal.code == ErrorCode::LimitExceeded && self.page_keys > SCAN_FIRST_PAGE_KEYS =>
+                    if refusal.code == ErrorCode::LimitExceeded
+                        && self.page_keys > SCAN_FIRST_PAGE_KEYS =>
                 {
                     // The values have become so much larger that the page exceeds the size limit of a response.
                     self.page_keys = SCAN_FIRST_PAGE_KEYS;
@@ -146,7 +158,11 @@ impl Scan {
             self.request.key = [&last.key[..], &[0]].concat().into();
         }
         let keys = self.page.len() as u64;
-        let bytes: u64 = self.page.iter().map(|entry| (entry.key.len() + entry.value.len()) as u64).sum();
+        let bytes: u64 = self
+            .page
+            .iter()
+            .map(|entry| (entry.key.len() + entry.value.len()) as u64)
+            .sum();
         self.remaining = self.remaining.saturating_sub(keys);
         self.page_keys = (SCAN_PAGE_BYTES * keys / bytes.max(1)).clamp(1, SCAN_PAGE_KEYS_MAX);
         Ok(())

@@ -42,11 +42,22 @@ impl Table {
         message: Q,
         call: impl Fn(Session, Request<Q>) -> F,
     ) -> Result<R, TableError> {
-        self.request_within(self.cluster.config.request_timeout, action, resend, message, call).await
+        self.request_within(
+            self.cluster.config.request_timeout,
+            action,
+            resend,
+            message,
+            call,
+        )
+        .await
     }
 
     /// Sends a request, and retries it as `resend` allows until `waited` has elapsed.
-    pub(super) async fn request_within<Q: Clone, R, F: Future<Output = Result<Response<R>, Status>>>(
+    pub(super) async fn request_within<
+        Q: Clone,
+        R,
+        F: Future<Output = Result<Response<R>, Status>>,
+    >(
         &self,
         waited: Duration,
         action: &'static str,
@@ -62,7 +73,11 @@ impl Table {
         {
             let mut request = self.addressed(message.clone())?;
             request.set_timeout(left);
-            let failure = match self.cluster.connections.session(Purpose::Requests, &address) {
+            let failure = match self
+                .cluster
+                .connections
+                .session(Purpose::Requests, &address)
+            {
                 Ok(session) => tokio::select! {
                     biased;
                     result = Box::pin(call(session, request)) => match result {
@@ -101,13 +116,20 @@ impl Table {
             }
             tokio::time::sleep_until(deadline.min(next_attempt)).await;
         }
-        Err(TableError::TimedOut { table: self.name.to_string(), action, waited, last_failure })
+        Err(TableError::TimedOut {
+            table: self.name.to_string(),
+            action,
+            waited,
+            last_failure,
+        })
     }
 
     /// Wraps a message in a request that names this table.
     pub(super) fn addressed<Q>(&self, message: Q) -> Result<Request<Q>, TableError> {
         // Every valid topic name is a valid header value.
-        let name = self.name.parse().map_err(|_| TableError::NotFound { table: self.name.to_string() })?;
+        let name = self.name.parse().map_err(|_| TableError::NotFound {
+            table: self.name.to_string(),
+        })?;
         let mut request = Request::new(message);
         request.metadata_mut().insert(TABLE_HEADER, name);
         Ok(request)
@@ -123,7 +145,10 @@ pub(super) fn kv_stub(session: Session) -> KvClient<Session> {
 pub(super) fn open_stream<Q>(request: Request<Q>) -> (Request<ReceiverStream<Q>>, mpsc::Sender<Q>) {
     let (sender, receiver) = mpsc::channel(1);
     let request = request.map(|message| {
-        assert!(sender.try_send(message).is_ok(), "a new channel has space for one message");
+        assert!(
+            sender.try_send(message).is_ok(),
+            "a new channel has space for one message"
+        );
         ReceiverStream::new(receiver)
     });
     (request, sender)
@@ -132,9 +157,14 @@ pub(super) fn open_stream<Q>(request: Request<Q>) -> (Request<ReceiverStream<Q>>
 /// Interprets a failed call. etcd's API identifies errors by their exact text. An unfamiliar failure counts as possibly
 /// executed, unless its code says that the broker rejected the request.
 pub(super) fn classify(table: &str, status: &Status) -> CallFailure {
-    let detail = status.metadata().get_bin(ERROR_DETAIL_HEADER).and_then(|detail| detail.to_bytes().ok());
-    let reason =
-        detail.map_or_else(|| describe_status(status), |detail| String::from_utf8_lossy(&detail).into());
+    let detail = status
+        .metadata()
+        .get_bin(ERROR_DETAIL_HEADER)
+        .and_then(|detail| detail.to_bytes().ok());
+    let reason = detail.map_or_else(
+        || describe_status(status),
+        |detail| String::from_utf8_lossy(&detail).into(),
+    );
     let mut causes = std::iter::successors(status.source(), |&error| error.source());
     if causes.any(<dyn Error>::is::<tonic::ConnectError>) {
         return CallFailure::NotExecuted(reason);
@@ -145,14 +175,18 @@ pub(super) fn classify(table: &str, status: &Status) -> CallFailure {
     }
     let table = table.to_owned();
     CallFailure::Final(match status.message() {
-        "etcdserver: no leader" | "etcdserver: too many requests" | LOGIN_EXPIRED | LOGIN_INTERRUPTED => {
+        "etcdserver: no leader"
+        | "etcdserver: too many requests"
+        | LOGIN_EXPIRED
+        | LOGIN_INTERRUPTED => {
             return CallFailure::NotExecuted(reason);
         }
         "etcdserver: table not found" => TableError::NotFound { table },
         "etcdserver: not capable" => TableError::NotATable { table },
-        "etcdserver: mvcc: required revision has been compacted" => {
-            TableError::Compacted { table, oldest: None }
-        }
+        "etcdserver: mvcc: required revision has been compacted" => TableError::Compacted {
+            table,
+            oldest: None,
+        },
         "etcdserver: mvcc: database space exceeded" => TableError::QuotaExceeded { table, reason },
         "etcdserver: requested lease not found" => TableError::LeaseEnded { table },
         message => {
@@ -169,7 +203,13 @@ pub(super) fn classify(table: &str, status: &Status) -> CallFailure {
                 | Code::Unimplemented => ErrorCode::InvalidRequest,
                 _ => return CallFailure::MaybeExecuted(reason),
             };
-            TableError::Refused { table, refusal: Refusal { code, message: reason } }
+            TableError::Refused {
+                table,
+                refusal: Refusal {
+                    code,
+                    message: reason,
+                },
+            }
         }
     })
 }
@@ -183,23 +223,44 @@ mod tests {
     fn only_certain_failures_count_as_not_executed() {
         let refused = std::io::Error::from(std::io::ErrorKind::ConnectionRefused);
         let unreachable = Status::from_error(Box::new(tonic::ConnectError(refused.into())));
-        for status in
-            [unreachable, Status::unavailable("etcdserver: no leader"), Status::unavailable(LOGIN_EXPIRED)]
-        {
-            assert!(matches!(classify("t", &status), CallFailure::NotExecuted(_)), "{status:?}");
+        for status in [
+            unreachable,
+            Status::unavailable("etcdserver: no leader"),
+            Status::unavailable(LOGIN_EXPIRED),
+        ] {
+            assert!(
+                matches!(classify("t", &status), CallFailure::NotExecuted(_)),
+                "{status:?}"
+            );
         }
-        let broken = Status::from_error(Box::new(std::io::Error::from(std::io::ErrorKind::ConnectionReset)));
-        for status in [broken, Status::unavailable("etcdserver: request timed out"), Status::internal("new")]
-        {
-            assert!(matches!(classify("t", &status), CallFailure::MaybeExecuted(_)), "{status:?}");
+        let broken = Status::from_error(Box::new(std::io::Error::from(
+            std::io::ErrorKind::ConnectionReset,
+        )));
+        for status in [
+            broken,
+            Status::unavailable("etcdserver: request timed out"),
+            Status::internal("new"),
+        ] {
+            assert!(
+                matches!(classify("t", &status), CallFailure::MaybeExecuted(_)),
+                "{status:?}"
+            );
         }
     }
 
     #[test]
     fn errors_show_the_brokers_explanation() {
         let mut status = Status::invalid_argument("etcdserver: key is not provided");
-        status.metadata_mut().insert_bin(ERROR_DETAIL_HEADER, MetadataValue::from_bytes(b"the key is empty"));
-        let CallFailure::Final(error) = classify("t", &status) else { panic!("an invalid request is final") };
-        assert_eq!(error.to_string(), "table `t` rejected the request: the key is empty");
+        status.metadata_mut().insert_bin(
+            ERROR_DETAIL_HEADER,
+            MetadataValue::from_bytes(b"the key is empty"),
+        );
+        let CallFailure::Final(error) = classify("t", &status) else {
+            panic!("an invalid request is final")
+        };
+        assert_eq!(
+            error.to_string(),
+            "table `t` rejected the request: the key is empty"
+        );
     }
 }

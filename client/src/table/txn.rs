@@ -7,7 +7,9 @@ use bytes::Bytes;
 use raftline_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use raftline_proto::etcdserverpb::request_op::Request;
 use raftline_proto::etcdserverpb::response_op::Response;
-use raftline_proto::etcdserverpb::{self as wire, RangeRequest, RequestOp, TxnRequest, TxnResponse};
+use raftline_proto::etcdserverpb::{
+    self as wire, RangeRequest, RequestOp, TxnRequest, TxnResponse,
+};
 
 /// A transaction in one table, which [`Table::commit`] executes. It may have 128 operations, and may write each key once.
 ///
@@ -44,13 +46,17 @@ impl Txn {
 
     /// Adds an operation to run if all conditions hold.
     pub fn then(mut self, operation: Operation) -> Self {
-        self.0.success.push(RequestOp { request: Some(operation.0) });
+        self.0.success.push(RequestOp {
+            request: Some(operation.0),
+        });
         self
     }
 
     /// Adds an operation to run if a condition does not hold.
     pub fn otherwise(mut self, operation: Operation) -> Self {
-        self.0.failure.push(RequestOp { request: Some(operation.0) });
+        self.0.failure.push(RequestOp {
+            request: Some(operation.0),
+        });
         self
     }
 }
@@ -86,13 +92,23 @@ impl Compare {
     /// Compares the key's value, byte by byte.
     #[must_use]
     pub fn value(key: impl AsRef<[u8]>, relation: Relation, value: impl Into<Bytes>) -> Self {
-        Self::new(key.as_ref(), relation, CompareTarget::Value, TargetUnion::Value(value.into()))
+        Self::new(
+            key.as_ref(),
+            relation,
+            CompareTarget::Value,
+            TargetUnion::Value(value.into()),
+        )
     }
 
     /// Compares the number of writes since the key was created.
     #[must_use]
     pub fn version(key: impl AsRef<[u8]>, relation: Relation, version: u64) -> Self {
-        Self::new(key.as_ref(), relation, CompareTarget::Version, TargetUnion::Version(signed(version)))
+        Self::new(
+            key.as_ref(),
+            relation,
+            CompareTarget::Version,
+            TargetUnion::Version(signed(version)),
+        )
     }
 
     /// Compares the revision that created the key.
@@ -109,13 +125,23 @@ impl Compare {
     /// Compares the revision that last wrote the key.
     #[must_use]
     pub fn mod_revision(key: impl AsRef<[u8]>, relation: Relation, revision: Revision) -> Self {
-        Self::new(key.as_ref(), relation, CompareTarget::Mod, TargetUnion::ModRevision(revision.to_wire()))
+        Self::new(
+            key.as_ref(),
+            relation,
+            CompareTarget::Mod,
+            TargetUnion::ModRevision(revision.to_wire()),
+        )
     }
 
     /// Holds if the key is attached to this lease.
     #[must_use]
     pub fn lease(key: impl AsRef<[u8]>, lease: LeaseId) -> Self {
-        Self::new(key.as_ref(), Relation::Equal, CompareTarget::Lease, TargetUnion::Lease(lease.0))
+        Self::new(
+            key.as_ref(),
+            Relation::Equal,
+            CompareTarget::Lease,
+            TargetUnion::Lease(lease.0),
+        )
     }
 
     fn new(key: &[u8], relation: Relation, target: CompareTarget, operand: TargetUnion) -> Self {
@@ -149,13 +175,21 @@ impl Operation {
     /// Creates or replaces a key.
     #[must_use]
     pub fn put(key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Self {
-        Self(Request::RequestPut(put_request(key.as_ref(), value.into(), None)))
+        Self(Request::RequestPut(put_request(
+            key.as_ref(),
+            value.into(),
+            None,
+        )))
     }
 
     /// Writes a key that the table deletes when the lease ends.
     #[must_use]
     pub fn put_with_lease(key: impl AsRef<[u8]>, value: impl Into<Bytes>, lease: LeaseId) -> Self {
-        Self(Request::RequestPut(put_request(key.as_ref(), value.into(), Some(lease))))
+        Self(Request::RequestPut(put_request(
+            key.as_ref(),
+            value.into(),
+            Some(lease),
+        )))
     }
 
     /// Deletes all keys in a range.
@@ -202,21 +236,34 @@ pub enum OperationResult {
 
 impl TxnOutcome {
     fn from_wire(reply: TxnResponse, revision: Revision) -> Self {
-        let results =
-            reply.responses.into_iter().filter_map(|result| result.response).map(|result| match result {
+        let results = reply
+            .responses
+            .into_iter()
+            .filter_map(|result| result.response)
+            .map(|result| match result {
                 Response::ResponseRange(read) => {
                     OperationResult::Get(read.kvs.into_iter().map(KeyValue::from_wire).collect())
                 }
                 Response::ResponsePut(_) => OperationResult::Put,
-                Response::ResponseDeleteRange(delete) => OperationResult::Delete(unsigned(delete.deleted)),
-                Response::ResponseTxn(nested) => OperationResult::Nested(Self::from_wire(nested, revision)),
+                Response::ResponseDeleteRange(delete) => {
+                    OperationResult::Delete(unsigned(delete.deleted))
+                }
+                Response::ResponseTxn(nested) => {
+                    OperationResult::Nested(Self::from_wire(nested, revision))
+                }
             });
-        Self { succeeded: reply.succeeded, revision, results: results.collect() }
+        Self {
+            succeeded: reply.succeeded,
+            revision,
+            results: results.collect(),
+        }
     }
 
     /// Returns the key that the last operation read, if it was a read and found one.
     pub(super) fn into_entry(mut self) -> Option<KeyValue> {
-        let OperationResult::Get(mut entries) = self.results.pop()? else { return None };
+        let OperationResult::Get(mut entries) = self.results.pop()? else {
+            return None;
+        };
         entries.pop()
     }
 }
@@ -238,7 +285,11 @@ impl Table {
     /// # Errors
     /// As [`Table::put_with_lease`], and [`TableError::Refused`] for too many operations or two writes to one key.
     pub async fn commit(&self, txn: Txn) -> Result<TxnOutcome, TableError> {
-        let resend = if is_read_only(&txn.0) { Resend::Always } else { Resend::IfNotExecuted };
+        let resend = if is_read_only(&txn.0) {
+            Resend::Always
+        } else {
+            Resend::IfNotExecuted
+        };
         self.execute("commit a transaction", resend, txn).await
     }
 
@@ -254,14 +305,18 @@ impl Table {
     ) -> Result<Swap, TableError> {
         let key = key.as_ref();
         let condition = match expected {
-            Some(expected) => Compare::value(key, Relation::Equal, Bytes::copy_from_slice(expected)),
+            Some(expected) => {
+                Compare::value(key, Relation::Equal, Bytes::copy_from_slice(expected))
+            }
             None => Compare::absent(key),
         };
         let txn = Txn::new()
             .when(condition)
             .then(Operation::put(key, value))
             .otherwise(Operation::get(KeyRange::key(key)));
-        let outcome = self.execute("compare and swap a key", Resend::IfNotExecuted, txn).await?;
+        let outcome = self
+            .execute("compare and swap a key", Resend::IfNotExecuted, txn)
+            .await?;
         Ok(if outcome.succeeded {
             Swap::Written(outcome.revision)
         } else {
@@ -283,11 +338,14 @@ impl Table {
 }
 
 fn is_read_only(txn: &TxnRequest) -> bool {
-    txn.success.iter().chain(&txn.failure).all(|operation| match &operation.request {
-        Some(Request::RequestRange(_)) | None => true,
-        Some(Request::RequestTxn(nested)) => is_read_only(nested),
-        Some(Request::RequestPut(_) | Request::RequestDeleteRange(_)) => false,
-    })
+    txn.success
+        .iter()
+        .chain(&txn.failure)
+        .all(|operation| match &operation.request {
+            Some(Request::RequestRange(_)) | None => true,
+            Some(Request::RequestTxn(nested)) => is_read_only(nested),
+            Some(Request::RequestPut(_) | Request::RequestDeleteRange(_)) => false,
+        })
 }
 
 #[cfg(test)]

@@ -63,7 +63,10 @@ impl WatchEvent {
         let entry = KeyValue::from_wire(event.kv?);
         Some(match kind {
             EventType::Put => Self::Put(entry),
-            EventType::Delete => Self::Delete { key: entry.key, revision: entry.mod_revision },
+            EventType::Delete => Self::Delete {
+                key: entry.key,
+                revision: entry.mod_revision,
+            },
         })
     }
 }
@@ -85,8 +88,13 @@ impl Table {
             ready: VecDeque::new(),
             call: None,
         };
-        let events = stream::unfold(cursor, |mut cursor| async { Some((cursor.next_event().await, cursor)) });
-        Watch { events: events.boxed(), failure: None }
+        let events = stream::unfold(cursor, |mut cursor| async {
+            Some((cursor.next_event().await, cursor))
+        });
+        Watch {
+            events: events.boxed(),
+            failure: None,
+        }
     }
 }
 
@@ -100,7 +108,10 @@ impl Watch {
     pub async fn next(&mut self) -> Result<WatchEvent, TableError> {
         match StreamExt::next(self).await {
             Some(result) => result,
-            None => Err(self.failure.clone().expect("a watch ends only after an error")),
+            None => Err(self
+                .failure
+                .clone()
+                .expect("a watch ends only after an error")),
         }
     }
 }
@@ -122,7 +133,10 @@ impl Stream for Watch {
 
 impl fmt::Debug for Watch {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Watch").field("failure", &self.failure).finish_non_exhaustive()
+        formatter
+            .debug_struct("Watch")
+            .field("failure", &self.failure)
+            .finish_non_exhaustive()
     }
 }
 
@@ -165,7 +179,12 @@ impl WatchCursor {
                 Ok(call) => self.call = Some(call),
                 Err(CallFailure::Final(error)) => return Err(error),
                 Err(CallFailure::NotExecuted(cause) | CallFailure::MaybeExecuted(cause)) => {
-                    tracing::debug!(table = self.table.name(), address, cause, "resuming a watch");
+                    tracing::debug!(
+                        table = self.table.name(),
+                        address,
+                        cause,
+                        "resuming a watch"
+                    );
                     self.table.route.note_failure(&address);
                     tokio::time::sleep(backoff.next_delay()).await;
                 }
@@ -183,16 +202,32 @@ impl WatchCursor {
             fragment: true,
             ..WatchCreateRequest::default()
         };
-        let message = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        let (mut request, requests) = open_stream(self.table.addressed(message).map_err(CallFailure::Final)?);
+        let message = WatchRequest {
+            request_union: Some(RequestUnion::CreateRequest(create)),
+        };
+        let (mut request, requests) =
+            open_stream(self.table.addressed(message).map_err(CallFailure::Final)?);
         // A broker that is cut off from the leader then ends the call, instead of staying silent.
-        request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+        request
+            .metadata_mut()
+            .insert("hasleader", MetadataValue::from_static("true"));
         let reserved = self.table.cluster.connections.reserve_stream(address);
-        let (session, slot) = reserved.map_err(|error| CallFailure::NotExecuted(error.to_string()))?;
-        let mut stub = WatchClient::new(session).max_decoding_message_size(TABLE_RESPONSE_BYTES_MAX);
-        let responses = stub.watch(request).await.map_err(|status| classify(self.table.name(), &status))?;
+        let (session, slot) =
+            reserved.map_err(|error| CallFailure::NotExecuted(error.to_string()))?;
+        let mut stub =
+            WatchClient::new(session).max_decoding_message_size(TABLE_RESPONSE_BYTES_MAX);
+        let responses = stub
+            .watch(request)
+            .await
+            .map_err(|status| classify(self.table.name(), &status))?;
         let (address, responses) = (address.to_owned(), responses.into_inner());
-        Ok(WatchCall { address, responses, is_created: false, _requests: requests, _slot: slot })
+        Ok(WatchCall {
+            address,
+            responses,
+            is_created: false,
+            _requests: requests,
+            _slot: slot,
+        })
     }
 
     /// Receives one response with all its fragments. A response holds only whole revisions, so the watch can resume after
@@ -218,12 +253,16 @@ impl WatchCursor {
         if last.canceled {
             let table = self.table.name.to_string();
             return Err(match u64::try_from(last.compact_revision) {
-                Ok(oldest @ 1..) => {
-                    CallFailure::Final(TableError::Compacted { table, oldest: Some(Revision(oldest)) })
-                }
+                Ok(oldest @ 1..) => CallFailure::Final(TableError::Compacted {
+                    table,
+                    oldest: Some(Revision(oldest)),
+                }),
                 _ if call.is_created => interrupted(&last.cancel_reason),
                 _ => {
-                    let refusal = Refusal { code: ErrorCode::InvalidRequest, message: last.cancel_reason };
+                    let refusal = Refusal {
+                        code: ErrorCode::InvalidRequest,
+                        message: last.cancel_reason,
+                    };
                     CallFailure::Final(TableError::Refused { table, refusal })
                 }
             });

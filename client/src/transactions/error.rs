@@ -60,10 +60,19 @@ pub enum TransactionError {
 /// Explains a failure to initialise or to abort. After a timeout, the application has no state to check first.
 fn request_failure(error: &AdminError) -> String {
     match error {
-        AdminError::TimedOut { question, waited, last_failure, .. } => format!(
+        AdminError::TimedOut {
+            question,
+            waited,
+            last_failure,
+            ..
+        } => format!(
             "the request to {question} timed out after {}. {}. Last attempt: {}",
             format_duration(*waited),
-            if question.starts_with("abort") { "The next `begin` retries the abort" } else { "Try again" },
+            if question.starts_with("abort") {
+                "The next `begin` retries the abort"
+            } else {
+                "Try again"
+            },
             cause_only(last_failure)
         ),
         other => other.to_string(),
@@ -99,8 +108,17 @@ impl AbortCause {
     fn summary(&self) -> String {
         match self {
             Self::Delivery(
-                DeliveryError::TimedOut { topic, partition, last_failure, .. }
-                | DeliveryError::OutcomeUnknown { topic, partition, last_failure },
+                DeliveryError::TimedOut {
+                    topic,
+                    partition,
+                    last_failure,
+                    ..
+                }
+                | DeliveryError::OutcomeUnknown {
+                    topic,
+                    partition,
+                    last_failure,
+                },
             ) => format!(
                 "topic `{topic}` partition {partition} did not acknowledge a record. Last attempt: {}",
                 cause_only(last_failure)

@@ -51,12 +51,18 @@ pub struct PipelineBatch<'a> {
 
 impl Pipeline {
     pub(crate) fn new(producer: TransactionalProducer, consumer: GroupConsumer) -> Self {
-        Self { producer, consumer, uncommitted: BTreeMap::new() }
+        Self {
+            producer,
+            consumer,
+            uncommitted: BTreeMap::new(),
+        }
     }
 
     pub(crate) fn consumer_config(mut config: GroupConsumerConfig) -> GroupConsumerConfig {
         config.consumer.isolation = Isolation::ReadCommitted;
-        config.auto_commit(AutoCommit::Never).processed(Processed::WhenNextIsAsked)
+        config
+            .auto_commit(AutoCommit::Never)
+            .processed(Processed::WhenNextIsAsked)
     }
 
     /// Waits for one record, and returns it with any prefetched records, up to `records_max` in total. If the previous
@@ -65,7 +71,10 @@ impl Pipeline {
     /// # Errors
     /// Those of [`TransactionalProducer::begin`], and [`TransactionError::Consume`]. The call can be repeated after any
     /// error except [`TransactionError::Fenced`].
-    pub async fn next_batch(&mut self, records_max: usize) -> Result<PipelineBatch<'_>, TransactionError> {
+    pub async fn next_batch(
+        &mut self,
+        records_max: usize,
+    ) -> Result<PipelineBatch<'_>, TransactionError> {
         let batch = self.next_batch_within(records_max, Duration::MAX).await?;
         Ok(batch.expect("the wait has no end"))
     }
@@ -79,17 +88,30 @@ impl Pipeline {
         records_max: usize,
         wait: Duration,
     ) -> Result<Option<PipelineBatch<'_>>, TransactionError> {
-        let Self { producer, consumer, uncommitted } = self;
+        let Self {
+            producer,
+            consumer,
+            uncommitted,
+        } = self;
         // This ends the previous transaction, so that the committed offsets show its outcome.
         let transaction = producer.begin().await?;
         consumer.rewind(uncommitted).await?;
         uncommitted.clear();
-        let Some(first) = consumer.next_within(wait).await? else { return Ok(None) };
+        let Some(first) = consumer.next_within(wait).await? else {
+            return Ok(None);
+        };
         let records = consumer.batch_from(first, records_max);
         for record in &records {
-            uncommitted.entry(record.topic_partition()).or_insert(record.offset);
+            uncommitted
+                .entry(record.topic_partition())
+                .or_insert(record.offset);
         }
-        Ok(Some(PipelineBatch { records, transaction, consumer, uncommitted }))
+        Ok(Some(PipelineBatch {
+            records,
+            transaction,
+            consumer,
+            uncommitted,
+        }))
     }
 
     /// Waits until a dropped batch's transaction is aborted, and leaves the group.
@@ -125,14 +147,23 @@ impl PipelineBatch<'_> {
     /// As [`Transaction::commit`]. After any error except [`TransactionError::Fenced`], continue with the next batch:
     /// it repeats these records exactly if they were not committed.
     pub async fn commit(self) -> Result<(), TransactionError> {
-        let mut offsets: BTreeMap<_, _> =
-            self.records.iter().map(|it| (it.topic_partition(), it.offset.next())).collect();
+        let mut offsets: BTreeMap<_, _> = self
+            .records
+            .iter()
+            .map(|it| (it.topic_partition(), it.offset.next()))
+            .collect();
         for (of, next) in &mut offsets {
             // The consumer's position is also past the markers that follow the last record.
-            *next = self.consumer.position(&of.topic, of.partition).unwrap_or(*next);
+            *next = self
+                .consumer
+                .position(&of.topic, of.partition)
+                .unwrap_or(*next);
         }
         // The transaction remembers a failure, and its commit reports it.
-        let _ = self.transaction.send_member_offsets(self.consumer, &offsets).await;
+        let _ = self
+            .transaction
+            .send_member_offsets(self.consumer, &offsets)
+            .await;
         self.transaction.commit().await?;
         self.uncommitted.clear();
         Ok(())

@@ -52,7 +52,12 @@ impl FirstFailure {
 }
 
 impl ProducerInterceptor for FirstFailure {
-    fn on_acknowledgement(&self, _: &TopicPartition, _: u32, result: Result<&Delivery, &DeliveryError>) {
+    fn on_acknowledgement(
+        &self,
+        _: &TopicPartition,
+        _: u32,
+        result: Result<&Delivery, &DeliveryError>,
+    ) {
         if let Err(error) = result {
             self.note(AbortCause::Delivery(error.clone()));
         }
@@ -67,8 +72,14 @@ impl ProducerSession {
     ) -> Result<Self, TransactionError> {
         let (admin, failure) = (client.admin(), FirstFailure::default());
         let id = Arc::new(TransactionalId::new(id, config.timeout));
-        let owner = admin.init_transactions(&id, None).await.map_err(TransactionError::Request)?;
-        let config = config.producer.idempotence(Idempotence::On).interceptor(failure.clone());
+        let owner = admin
+            .init_transactions(&id, None)
+            .await
+            .map_err(TransactionError::Request)?;
+        let config = config
+            .producer
+            .idempotence(Idempotence::On)
+            .interceptor(failure.clone());
         Ok(Self {
             admin,
             request_timeout: client.cluster.config.request_timeout,
@@ -92,13 +103,18 @@ impl ProducerSession {
         }
         *self.failure.0.lock() = None;
         *self.unfinished_commits.get_mut() = 0;
-        self.producer.begin_transaction(self.owner.producer_id, self.owner.epoch);
+        self.producer
+            .begin_transaction(self.owner.producer_id, self.owner.epoch);
         Ok(())
     }
 
     pub(super) async fn send(&self, record: Record) -> Result<Ticket, TransactionError> {
         self.check()?;
-        let ticket = self.producer.send(record).await.map_err(|error| self.fail(AbortCause::Send(error)))?;
+        let ticket = self
+            .producer
+            .send(record)
+            .await
+            .map_err(|error| self.fail(AbortCause::Send(error)))?;
         self.is_open.store(true, Ordering::Relaxed);
         Ok(ticket)
     }
@@ -109,7 +125,14 @@ impl ProducerSession {
         offsets: &BTreeMap<TopicPartition, Offset>,
     ) -> Result<(), TransactionError> {
         let (owner, unchecked) = (Some(&self.owner), BTreeMap::new());
-        let commit = self.admin.commit_as(self.request_timeout, group, None, owner, offsets, &unchecked);
+        let commit = self.admin.commit_as(
+            self.request_timeout,
+            group,
+            None,
+            owner,
+            offsets,
+            &unchecked,
+        );
         self.add_offsets(offsets, async { Ok(commit.await?) }).await
     }
 
@@ -118,7 +141,11 @@ impl ProducerSession {
         consumer: &GroupConsumer,
         offsets: &BTreeMap<TopicPartition, Offset>,
     ) -> Result<(), TransactionError> {
-        self.add_offsets(offsets, consumer.commit_in_transaction(self.owner.clone(), offsets)).await
+        self.add_offsets(
+            offsets,
+            consumer.commit_in_transaction(self.owner.clone(), offsets),
+        )
+        .await
     }
 
     pub(super) async fn commit(&mut self) -> Result<(), TransactionError> {
@@ -138,7 +165,11 @@ impl ProducerSession {
             return Ok(());
         }
         self.producer.end_transaction().await;
-        let failure = match self.admin.end_transaction(&self.owner, Outcome::Commit).await {
+        let failure = match self
+            .admin
+            .end_transaction(&self.owner, Outcome::Commit)
+            .await
+        {
             Ok(next) => {
                 self.continue_as(next);
                 return Ok(());
@@ -156,7 +187,11 @@ impl ProducerSession {
         // An attempt without an answer may have committed before another producer took over. Only a successful
         // resumption proves that the coordinator aborted the transaction.
         let is_unknown = failure.may_be_done && !matches!(error, TransactionError::TimedOut { .. });
-        Err(if is_unknown { TransactionError::OutcomeUnknown { last_failure } } else { error })
+        Err(if is_unknown {
+            TransactionError::OutcomeUnknown { last_failure }
+        } else {
+            error
+        })
     }
 
     /// Ends the open transaction, if there is one. It is aborted, unless a commit with an unknown outcome succeeded.
@@ -165,7 +200,11 @@ impl ProducerSession {
             return Ok(());
         }
         self.producer.end_transaction().await;
-        match self.admin.end_transaction(&self.owner, Outcome::Abort).await {
+        match self
+            .admin
+            .end_transaction(&self.owner, Outcome::Abort)
+            .await
+        {
             Ok(next) => {
                 self.continue_as(next);
                 Ok(())
@@ -193,7 +232,11 @@ impl ProducerSession {
 
     /// Obtains the identity for the next transaction, without fencing a producer that has taken over.
     async fn resume(&mut self) -> Result<(), TransactionError> {
-        match self.admin.init_transactions(&self.owner.id, Some(&self.owner)).await {
+        match self
+            .admin
+            .init_transactions(&self.owner.id, Some(&self.owner))
+            .await
+        {
             Ok(next) => {
                 self.continue_as(next);
                 Ok(())
@@ -211,16 +254,24 @@ impl ProducerSession {
     }
 
     /// Returns the error of a commit that failed with `cause`, given the result of the attempt to continue.
-    fn not_committed(&self, cause: AbortCause, continued: Result<(), TransactionError>) -> TransactionError {
+    fn not_committed(
+        &self,
+        cause: AbortCause,
+        continued: Result<(), TransactionError>,
+    ) -> TransactionError {
         match continued {
-            Ok(()) if cause.is_fencing() => TransactionError::TimedOut { timeout: self.owner.id.timeout },
+            Ok(()) if cause.is_fencing() => TransactionError::TimedOut {
+                timeout: self.owner.id.timeout,
+            },
             Err(fenced @ TransactionError::Fenced { .. }) => fenced,
             Ok(()) | Err(_) => TransactionError::Aborted(cause),
         }
     }
 
     fn check(&self) -> Result<(), TransactionError> {
-        self.failure.get().map_or(Ok(()), |cause| Err(TransactionError::MustAbort(cause)))
+        self.failure
+            .get()
+            .map_or(Ok(()), |cause| Err(TransactionError::MustAbort(cause)))
     }
 
     fn fail(&self, cause: AbortCause) -> TransactionError {
@@ -228,7 +279,9 @@ impl ProducerSession {
     }
 
     fn fenced(&self) -> TransactionError {
-        TransactionError::Fenced { transactional_id: self.owner.id.name.clone() }
+        TransactionError::Fenced {
+            transactional_id: self.owner.id.name.clone(),
+        }
     }
 }
 
@@ -237,6 +290,10 @@ impl ProducerSession {
 fn needs_new_identity(error: &AdminError) -> bool {
     matches!(
         error.code(),
-        Some(ErrorCode::ProducerFenced | ErrorCode::UnknownProducerId | ErrorCode::InvalidTransactionState)
+        Some(
+            ErrorCode::ProducerFenced
+                | ErrorCode::UnknownProducerId
+                | ErrorCode::InvalidTransactionState
+        )
     )
 }

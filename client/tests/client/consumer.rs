@@ -2,8 +2,8 @@
 
 use crate::mock::Mock;
 use raftline_client::{
-    AdminError, Client, ClientConfig, ConnectError, ConsumeError, Consumer, ConsumerConfig, ErrorCode,
-    GroupConsumerConfig, NewTopic, OutOfRange, ProducerConfig, Record, StartAt,
+    AdminError, Client, ClientConfig, ConnectError, ConsumeError, Consumer, ConsumerConfig,
+    ErrorCode, GroupConsumerConfig, NewTopic, OutOfRange, ProducerConfig, Record, StartAt,
 };
 use raftline_client::{Offset, PartitionIndex};
 use std::time::Duration;
@@ -21,7 +21,10 @@ async fn filled(nodes: u32) -> (Mock, Client) {
 async fn fill(client: &Client, values: std::ops::Range<usize>) {
     let producer = client.producer(ProducerConfig::default().linger(Duration::from_secs(3600)));
     for value in values {
-        let record = Record::to("t").partition(ZERO).value(value.to_string()).header("h", "v");
+        let record = Record::to("t")
+            .partition(ZERO)
+            .value(value.to_string())
+            .header("h", "v");
         drop(producer.send(record).await.expect("taken"));
         if value % 10 == 9 {
             producer.flush().await.expect("stored");
@@ -46,10 +49,16 @@ async fn starts_and_seeks_inside_a_batch() {
     let mut consumer = client.consumer(ConsumerConfig::default());
     consumer.assign("t", ZERO, StartAt::Offset(Offset(37)));
     check_next(&mut consumer, 37..60).await;
-    consumer.seek("t", ZERO, StartAt::Offset(Offset(5))).expect("assigned");
+    consumer
+        .seek("t", ZERO, StartAt::Offset(Offset(5)))
+        .expect("assigned");
     check_next(&mut consumer, 5..100).await;
     assert_eq!(consumer.high_watermark("t", ZERO), Some(Offset(100)));
-    assert!(consumer.seek("t", PartitionIndex(1), StartAt::Start).is_err());
+    assert!(
+        consumer
+            .seek("t", PartitionIndex(1), StartAt::Start)
+            .is_err()
+    );
 }
 
 #[tokio::test]
@@ -86,7 +95,11 @@ async fn out_of_range_offset_fails_or_resets_as_configured() {
     assert!(
         matches!(
             error,
-            ConsumeError::OffsetOutOfRange { asked: Offset(101), high_watermark: Offset(100), .. }
+            ConsumeError::OffsetOutOfRange {
+                asked: Offset(101),
+                high_watermark: Offset(100),
+                ..
+            }
         ),
         "{error}"
     );
@@ -119,10 +132,24 @@ async fn unknown_partition_returns_an_error() {
     let (_mock, client) = filled(1).await;
     let config = ConsumerConfig::default().unknown_timeout(Duration::from_millis(100));
     let mut consumer = client.consumer(config);
-    assert!(consumer.assign_topic("nowhere", StartAt::Start).await.is_err());
+    assert!(
+        consumer
+            .assign_topic("nowhere", StartAt::Start)
+            .await
+            .is_err()
+    );
     consumer.assign("t", PartitionIndex(7), StartAt::Start);
     let error = consumer.next().await.expect_err("no such partition");
-    assert!(matches!(error, ConsumeError::UnknownPartition { partition: PartitionIndex(7), .. }), "{error}");
+    assert!(
+        matches!(
+            error,
+            ConsumeError::UnknownPartition {
+                partition: PartitionIndex(7),
+                ..
+            }
+        ),
+        "{error}"
+    );
 }
 
 #[tokio::test]
@@ -134,9 +161,19 @@ async fn admin_requests_reach_the_controller_or_leader() {
     let error = admin.create_topic(&topic).await.expect_err("there already");
     assert_eq!(error.code(), Some(ErrorCode::TopicExists));
     assert_eq!(admin.offset("t", ZERO, StartAt::End).await, Ok(Offset(100)));
-    let error = admin.offset("t", PartitionIndex(9), StartAt::End).await.expect_err("no such partition");
-    assert_eq!(error.code(), Some(ErrorCode::UnknownTopicOrPartition), "{error}");
-    let error = admin.delete_topic("new").await.expect_err("malformed calls are not repeated");
+    let error = admin
+        .offset("t", PartitionIndex(9), StartAt::End)
+        .await
+        .expect_err("no such partition");
+    assert_eq!(
+        error.code(),
+        Some(ErrorCode::UnknownTopicOrPartition),
+        "{error}"
+    );
+    let error = admin
+        .delete_topic("new")
+        .await
+        .expect_err("malformed calls are not repeated");
     assert!(matches!(error, AdminError::Refused(_)), "{error}");
 }
 
@@ -144,14 +181,20 @@ async fn admin_requests_reach_the_controller_or_leader() {
 async fn connect_error_names_the_brokers_tried() {
     let config = ClientConfig::default().connect_timeout(Duration::from_millis(200));
     // Use a port that was just released, so that nothing listens on it.
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
+        .await
+        .expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
     drop(listener);
-    let error = Client::connect([address.clone()], config.clone()).await.expect_err("nobody there");
+    let error = Client::connect([address.clone()], config.clone())
+        .await
+        .expect_err("nobody there");
     assert!(matches!(error, ConnectError::Unreachable { .. }));
     assert!(error.to_string().contains(&address), "{error}");
     assert_eq!(
-        Client::connect(Vec::<String>::new(), config).await.expect_err("none"),
+        Client::connect(Vec::<String>::new(), config)
+            .await
+            .expect_err("none"),
         ConnectError::NoBrokers
     );
 }
@@ -173,7 +216,12 @@ async fn unauthorized_member_keeps_the_heartbeat_interval() {
             changed.await;
         }
     };
-    let heartbeats = tokio::time::timeout(Duration::from_secs(30), heard).await.expect("heartbeats continue");
+    let heartbeats = tokio::time::timeout(Duration::from_secs(30), heard)
+        .await
+        .expect("heartbeats continue");
     let shortest = heartbeats.windows(2).map(|pair| pair[1] - pair[0]).min();
-    assert!(shortest >= Some(INTERVAL), "{shortest:?} between two heartbeats");
+    assert!(
+        shortest >= Some(INTERVAL),
+        "{shortest:?} between two heartbeats"
+    );
 }

@@ -53,15 +53,20 @@ impl Mock {
         let mut addresses = Vec::new();
         let mut stops = Vec::new();
         for node in 1..=nodes {
-            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
+                .await
+                .expect("a free port");
             let address = listener.local_addr().expect("bound").to_string();
             shared.state.lock().brokers.insert(node, address.clone());
             addresses.push(address);
             let (stop, stopped) = oneshot::channel::<()>();
             stops.push(Some(stop));
-            let service = BrokerServer::new(service::Node { node, shared: shared.clone() })
-                .max_decoding_message_size(MESSAGE_BYTES_MAX)
-                .max_encoding_message_size(MESSAGE_BYTES_MAX);
+            let service = BrokerServer::new(service::Node {
+                node,
+                shared: shared.clone(),
+            })
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX);
             tokio::spawn(async move {
                 let serving = tonic::transport::Server::builder()
                     .add_service(service)
@@ -73,17 +78,25 @@ impl Mock {
                 }
             });
         }
-        Self { shared, addresses, stops: Mutex::new(stops) }
+        Self {
+            shared,
+            addresses,
+            stops: Mutex::new(stops),
+        }
     }
 
     pub async fn client(&self) -> Client {
         let config = ClientConfig::default().request_timeout(Duration::from_secs(10));
-        Client::connect(self.addresses.clone(), config).await.expect("the mock answers")
+        Client::connect(self.addresses.clone(), config)
+            .await
+            .expect("the mock answers")
     }
 
     /// Freezes a node, as SIGSTOP would.
     pub fn pause(&self, node: u32) {
-        self.shared.paused.send_modify(|paused| paused.extend([node]));
+        self.shared
+            .paused
+            .send_modify(|paused| paused.extend([node]));
     }
 
     /// Stops a node's server.
@@ -101,7 +114,9 @@ impl Mock {
     }
 
     pub fn batch_count(&self, partition: usize) -> usize {
-        self.shared.state.lock().topics["t"][partition].batches.len()
+        self.shared.state.lock().topics["t"][partition]
+            .batches
+            .len()
     }
 
     pub fn lead(&self, partition: usize, node: u32) {

@@ -15,8 +15,15 @@ const TIMES: usize = 12;
 
 async fn send(client: &Client, value: usize) {
     let producer = client.producer(ProducerConfig::default());
-    let record = Record::to("t").partition(PartitionIndex(0)).value(value.to_string());
-    producer.send(record).await.expect("taken").await.expect("stored");
+    let record = Record::to("t")
+        .partition(PartitionIndex(0))
+        .value(value.to_string());
+    producer
+        .send(record)
+        .await
+        .expect("taken")
+        .await
+        .expect("stored");
 }
 
 /// A metadata request has its own timeout of two seconds. A shorter connect timeout must still take effect.
@@ -26,9 +33,14 @@ async fn connect_respects_its_timeout() {
     let address = listener.local_addr().expect("bound").to_string();
     let config = ClientConfig::default().connect_timeout(Duration::from_millis(100));
     let connecting = Client::connect([address], config);
-    let ended = tokio::time::timeout(Duration::from_millis(1500), connecting).await.expect("in time");
+    let ended = tokio::time::timeout(Duration::from_millis(1500), connecting)
+        .await
+        .expect("in time");
     let error = ended.expect_err("nobody answers");
-    assert!(error.to_string().contains("no answer within 100ms"), "{error}");
+    assert!(
+        error.to_string().contains("no answer within 100ms"),
+        "{error}"
+    );
 }
 
 #[tokio::test]
@@ -44,7 +56,9 @@ async fn requests_bypass_a_frozen_broker() {
             offsets.await.expect("joined").expect("answered");
         }
     };
-    tokio::time::timeout(SOON * 4, all).await.expect("no request waits for the frozen broker");
+    tokio::time::timeout(SOON * 4, all)
+        .await
+        .expect("no request waits for the frozen broker");
     assert_eq!(mock.values(0).len(), TIMES);
 }
 
@@ -55,7 +69,9 @@ async fn producer_id_request_does_not_wait_for_a_frozen_broker() {
     mock.pause(2);
     // Reject the first request, as during a controller election.
     mock.shared.state.lock().identity_refusals = 1;
-    tokio::time::timeout(SOON, send(&client, 0)).await.expect("the other one is asked again");
+    tokio::time::timeout(SOON, send(&client, 0))
+        .await
+        .expect("the other one is asked again");
 }
 
 #[tokio::test]
@@ -63,8 +79,17 @@ async fn clients_switch_from_a_frozen_leader_to_the_new_one() {
     let mock = Mock::start(2, 1).await;
     let client = mock.client().await;
     let producer = client.producer(ProducerConfig::default());
-    let record = |value: usize| Record::to("t").partition(PartitionIndex(0)).value(value.to_string());
-    producer.send(record(0)).await.expect("taken").await.expect("stored");
+    let record = |value: usize| {
+        Record::to("t")
+            .partition(PartitionIndex(0))
+            .value(value.to_string())
+    };
+    producer
+        .send(record(0))
+        .await
+        .expect("taken")
+        .await
+        .expect("stored");
     let mut consumer = client.consumer(raftline_client::ConsumerConfig::default());
     consumer.assign("t", PartitionIndex(0), raftline_client::StartAt::Start);
     consumer.next().await.expect("readable");
@@ -80,7 +105,9 @@ async fn clients_switch_from_a_frozen_leader_to_the_new_one() {
             consumer.next().await.expect("readable");
         }
     };
-    tokio::time::timeout(SOON, all).await.expect("the new leader is found");
+    tokio::time::timeout(SOON, all)
+        .await
+        .expect("the new leader is found");
     let mut values = mock.values(0);
     values.sort();
     assert_eq!(values, ["0", "1", "2"], "each once");
@@ -91,11 +118,22 @@ async fn only_a_timed_out_write_says_that_it_may_have_taken_effect() {
     let mock = Mock::start(1, 1).await;
     let config = ClientConfig::default().request_timeout(Duration::from_millis(100));
     let addresses: Vec<String> = mock.shared.state.lock().brokers.values().cloned().collect();
-    let admin = Client::connect(addresses, config).await.expect("the mock answers").admin();
+    let admin = Client::connect(addresses, config)
+        .await
+        .expect("the mock answers")
+        .admin();
     mock.pause(1);
-    let read = admin.committed_offsets("g", &[]).await.expect_err("nobody answers").to_string();
+    let read = admin
+        .committed_offsets("g", &[])
+        .await
+        .expect_err("nobody answers")
+        .to_string();
     let topic = NewTopic::new("u");
-    let change = admin.create_topic(&topic).await.expect_err("nobody answers").to_string();
+    let change = admin
+        .create_topic(&topic)
+        .await
+        .expect_err("nobody answers")
+        .to_string();
     let speaks = |said: &str| said.contains("may or may not have taken effect");
     assert!(!speaks(&read) && speaks(&change), "{read}; {change}");
 }

@@ -11,12 +11,16 @@ use raftline_proto::api;
 use std::time::Duration;
 
 fn record(value: usize) -> Record {
-    Record::to("t").partition(PartitionIndex(0)).value(value.to_string())
+    Record::to("t")
+        .partition(PartitionIndex(0))
+        .value(value.to_string())
 }
 
 /// Returns a config with small batches, so that several are in flight.
 fn small() -> ProducerConfig {
-    ProducerConfig::default().batch_bytes(256).delivery_timeout(Duration::from_secs(20))
+    ProducerConfig::default()
+        .batch_bytes(256)
+        .delivery_timeout(Duration::from_secs(20))
 }
 
 async fn send(producer: &Producer, values: std::ops::Range<usize>) -> Vec<Ticket> {
@@ -53,13 +57,23 @@ async fn check_faults(faults: impl IntoIterator<Item = Fault>) -> Mock {
 #[tokio::test]
 async fn waiting_records_are_batched() {
     let mock = check_faults([]).await;
-    assert!(mock.batch_count(0) < 100, "{} batches for 400 records", mock.batch_count(0));
+    assert!(
+        mock.batch_count(0) < 100,
+        "{} batches for 400 records",
+        mock.batch_count(0)
+    );
 }
 
 #[tokio::test]
 async fn connection_lost_after_the_append_causes_no_duplicates() {
     check_faults([Fault::None, Fault::BreakAfter]).await;
-    check_faults([Fault::BreakAfter, Fault::BreakAfter, Fault::None, Fault::BreakAfter]).await;
+    check_faults([
+        Fault::BreakAfter,
+        Fault::BreakAfter,
+        Fault::None,
+        Fault::BreakAfter,
+    ])
+    .await;
 }
 
 #[tokio::test]
@@ -69,9 +83,12 @@ async fn connection_lost_before_the_append_loses_no_records() {
 
 #[tokio::test]
 async fn rejected_batch_is_not_overtaken_by_later_batches() {
-    for code in
-        [api::ErrorCode::Busy, api::ErrorCode::NotLeader, api::ErrorCode::Stopping, api::ErrorCode::DiskFull]
-    {
+    for code in [
+        api::ErrorCode::Busy,
+        api::ErrorCode::NotLeader,
+        api::ErrorCode::Stopping,
+        api::ErrorCode::DiskFull,
+    ] {
         check_faults([Fault::Refuse(code), Fault::None, Fault::Refuse(code)]).await;
     }
 }
@@ -79,7 +96,12 @@ async fn rejected_batch_is_not_overtaken_by_later_batches() {
 #[tokio::test]
 async fn retry_resolves_an_unknown_outcome() {
     for code in [api::ErrorCode::TimedOut, api::ErrorCode::LeadershipLost] {
-        check_faults([Fault::AppendThen(code), Fault::Refuse(code), Fault::AppendThen(code)]).await;
+        check_faults([
+            Fault::AppendThen(code),
+            Fault::Refuse(code),
+            Fault::AppendThen(code),
+        ])
+        .await;
     }
 }
 
@@ -124,7 +146,12 @@ async fn switches_from_a_killed_leader_to_the_new_one() {
 async fn permanently_rejected_batch_does_not_fail_later_batches() {
     let mock = Mock::start(1, 1).await;
     let producer = mock.client().await.producer(small());
-    send(&producer, 0..1).await.pop().expect("one").await.expect("stored");
+    send(&producer, 0..1)
+        .await
+        .pop()
+        .expect("one")
+        .await
+        .expect("stored");
     mock.inject([Fault::Refuse(api::ErrorCode::BatchTooLarge)]);
     let tickets = send(&producer, 1..200).await;
     let mut refused = Vec::new();
@@ -142,7 +169,11 @@ async fn permanently_rejected_batch_does_not_fail_later_batches() {
         }
     }
     assert!(!refused.is_empty() && refused.len() < 199);
-    assert_eq!(mock.values(0), stored, "records after the rejected batch are stored once and in order");
+    assert_eq!(
+        mock.values(0),
+        stored,
+        "records after the rejected batch are stored once and in order"
+    );
 }
 
 #[tokio::test]
@@ -180,9 +211,16 @@ async fn close_flushes_lingering_records() {
     assert!(tickets.iter().all(|ticket| ticket.outcome_now().is_none()));
     let clone = producer.clone();
     producer.close().await.expect("all stored");
-    assert_eq!(mock.batch_count(0), 1, "the lingering records share a batch");
+    assert_eq!(
+        mock.batch_count(0),
+        1,
+        "the lingering records share a batch"
+    );
     check_all_stored_once(&mock, tickets).await;
-    assert_eq!(clone.send(record(0)).await.expect_err("closed"), SendError::Closed);
+    assert_eq!(
+        clone.send(record(0)).await.expect_err("closed"),
+        SendError::Closed
+    );
 }
 
 #[tokio::test]
@@ -200,25 +238,56 @@ async fn delivery_timeout_reports_whether_the_record_may_be_stored() {
     let config = small().delivery_timeout(Duration::from_millis(300));
     let producer = mock.client().await.producer(config);
     mock.inject([Fault::Silent]);
-    let unknown = producer.send(record(0)).await.expect("taken").await.expect_err("no answer");
+    let unknown = producer
+        .send(record(0))
+        .await
+        .expect("taken")
+        .await
+        .expect_err("no answer");
     assert_eq!(unknown.outcome(), Outcome::Unknown);
     mock.lead(0, 0);
-    let not_sent = producer.send(record(1)).await.expect("taken").await.expect_err("no leader");
+    let not_sent = producer
+        .send(record(1))
+        .await
+        .expect("taken")
+        .await
+        .expect_err("no leader");
     assert_eq!(not_sent.outcome(), Outcome::NotStored, "{not_sent}");
     mock.lead(0, 1);
-    producer.send(record(2)).await.expect("taken").await.expect("a later record succeeds");
+    producer
+        .send(record(2))
+        .await
+        .expect("taken")
+        .await
+        .expect("a later record succeeds");
     assert_eq!(mock.values(0), ["0", "2"]);
 }
 
 #[tokio::test]
 async fn without_idempotence_an_unknown_outcome_is_final() {
     let mock = Mock::start(1, 1).await;
-    let producer = mock.client().await.producer(small().idempotence(Idempotence::Off));
+    let producer = mock
+        .client()
+        .await
+        .producer(small().idempotence(Idempotence::Off));
     mock.inject([Fault::BreakAfter]);
-    let error = producer.send(record(0)).await.expect("taken").await.expect_err("no answer");
-    assert!(matches!(error, DeliveryError::OutcomeUnknown { .. }), "{error}");
+    let error = producer
+        .send(record(0))
+        .await
+        .expect("taken")
+        .await
+        .expect_err("no answer");
+    assert!(
+        matches!(error, DeliveryError::OutcomeUnknown { .. }),
+        "{error}"
+    );
     mock.inject([Fault::Refuse(api::ErrorCode::Busy)]);
-    producer.send(record(1)).await.expect("taken").await.expect("a rejected batch is retried");
+    producer
+        .send(record(1))
+        .await
+        .expect("taken")
+        .await
+        .expect("a rejected batch is retried");
     assert_eq!(mock.values(0), ["0", "1"]);
 }
 
@@ -226,11 +295,28 @@ async fn without_idempotence_an_unknown_outcome_is_final() {
 async fn send_rejects_unknown_targets_and_oversized_records() {
     let mock = Mock::start(1, 2).await;
     let producer = mock.client().await.producer(small());
-    let error = producer.send(Record::to("nowhere").value("x")).await.expect_err("no such topic");
-    assert_eq!(error, SendError::UnknownTopic { topic: "nowhere".into() });
-    let error = producer.send(record(0).partition(PartitionIndex(2))).await.expect_err("no such partition");
-    assert!(matches!(error, SendError::NoSuchPartition { partitions: 2, .. }), "{error}");
-    let error = producer.send(record(0).value(vec![0; 2 << 20])).await.expect_err("too large");
+    let error = producer
+        .send(Record::to("nowhere").value("x"))
+        .await
+        .expect_err("no such topic");
+    assert_eq!(
+        error,
+        SendError::UnknownTopic {
+            topic: "nowhere".into()
+        }
+    );
+    let error = producer
+        .send(record(0).partition(PartitionIndex(2)))
+        .await
+        .expect_err("no such partition");
+    assert!(
+        matches!(error, SendError::NoSuchPartition { partitions: 2, .. }),
+        "{error}"
+    );
+    let error = producer
+        .send(record(0).value(vec![0; 2 << 20]))
+        .await
+        .expect_err("too large");
     assert!(matches!(error, SendError::RecordTooLarge { .. }), "{error}");
 }
 
@@ -239,7 +325,12 @@ async fn missing_topic_is_created_if_configured() {
     let mock = Mock::start(1, 1).await;
     let config = small().missing_topic(MissingTopic::Create);
     let producer = mock.client().await.producer(config);
-    producer.send(Record::to("new").value("x")).await.expect("made").await.expect("stored");
+    producer
+        .send(Record::to("new").value("x"))
+        .await
+        .expect("made")
+        .await
+        .expect("stored");
 }
 
 #[tokio::test]
@@ -247,16 +338,29 @@ async fn keyless_records_rotate_and_keyed_records_share_a_partition() {
     let mock = Mock::start(1, 3).await;
     let producer = mock.client().await.producer(ProducerConfig::default());
     for _ in 0..12 {
-        drop(producer.send(Record::to("t").value(vec![b'x'; 16 << 10])).await.expect("taken"));
+        drop(
+            producer
+                .send(Record::to("t").value(vec![b'x'; 16 << 10]))
+                .await
+                .expect("taken"),
+        );
     }
     producer.flush().await.expect("stored");
-    let counts: Vec<usize> = (0..3).map(|partition| mock.values(partition).len()).collect();
+    let counts: Vec<usize> = (0..3)
+        .map(|partition| mock.values(partition).len())
+        .collect();
     assert_eq!(counts.iter().sum::<usize>(), 12);
     assert!(counts.iter().all(|count| *count >= 3), "{counts:?}");
     let mut partitions = std::collections::BTreeSet::new();
     for _ in 0..5 {
-        let ticket = producer.send(Record::to("t").key("abc").value("x")).await.expect("taken");
+        let ticket = producer
+            .send(Record::to("t").key("abc").value("x"))
+            .await
+            .expect("taken");
         partitions.insert(ticket.await.expect("stored").partition);
     }
-    assert_eq!(Vec::from_iter(partitions), [raftline_client::partition_of_key(b"abc", 3)]);
+    assert_eq!(
+        Vec::from_iter(partitions),
+        [raftline_client::partition_of_key(b"abc", 3)]
+    );
 }

@@ -1,7 +1,11 @@
 //! Programs written for earlier releases still compile.
 //!
 //! The files in `released/` are those releases' examples, byte for byte. Never edit them: if one stops compiling, fix the client.
-#![allow(dead_code, deprecated, reason = "the examples are only compiled, and may use deprecated paths")]
+#![allow(
+    dead_code,
+    deprecated,
+    reason = "the examples are only compiled, and may use deprecated paths"
+)]
 
 use raftline_client::{
     ClientConfig, ConsumerConfig, GroupConsumerConfig, MoveOptions, NewTopic, ProducerConfig,
@@ -35,13 +39,46 @@ mod release_0887b714 {
 #[test]
 fn configs_allow_struct_update_syntax() {
     let second = Duration::from_secs(1);
-    let client = ClientConfig { request_timeout: second, ..Default::default() };
-    let producer = ProducerConfig { linger: second, ..Default::default() };
-    let consumer = ConsumerConfig { unknown_timeout: second, ..Default::default() };
-    let group = GroupConsumerConfig { consumer, ..Default::default() };
-    assert_eq!([client.request_timeout, producer.linger, group.consumer.unknown_timeout], [second; 3]);
-    assert_eq!(NewTopic { partitions: 3, ..NewTopic::new("orders") }.name, "orders");
-    assert_eq!(MoveOptions { witness: None, ..Default::default() }.witness, None);
+    let client = ClientConfig {
+        request_timeout: second,
+        ..Default::default()
+    };
+    let producer = ProducerConfig {
+        linger: second,
+        ..Default::default()
+    };
+    let consumer = ConsumerConfig {
+        unknown_timeout: second,
+        ..Default::default()
+    };
+    let group = GroupConsumerConfig {
+        consumer,
+        ..Default::default()
+    };
+    assert_eq!(
+        [
+            client.request_timeout,
+            producer.linger,
+            group.consumer.unknown_timeout
+        ],
+        [second; 3]
+    );
+    assert_eq!(
+        NewTopic {
+            partitions: 3,
+            ..NewTopic::new("orders")
+        }
+        .name,
+        "orders"
+    );
+    assert_eq!(
+        MoveOptions {
+            witness: None,
+            ..Default::default()
+        }
+        .witness,
+        None
+    );
 }
 
 #[test]

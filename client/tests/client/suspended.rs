@@ -9,20 +9,32 @@ use std::time::Duration;
 /// Starts one call and stops polling it. Then runs a second call, and finally completes the first.
 async fn both_results<F: Future>(call: impl Fn() -> F) -> [F::Output; 2] {
     let mut suspended = Box::pin(call());
-    assert!((&mut suspended).now_or_never().is_none(), "the call needs a response");
+    assert!(
+        (&mut suspended).now_or_never().is_none(),
+        "the call needs a response"
+    );
     let second = tokio::time::timeout(Duration::from_secs(60), Box::pin(call())).await;
-    [second.expect("the suspended call does not block the second one"), suspended.await]
+    [
+        second.expect("the suspended call does not block the second one"),
+        suspended.await,
+    ]
 }
 
 #[tokio::test]
 async fn suspended_metadata_refresh_does_not_block_the_next() {
     let mock = Mock::start(1, 1).await;
-    let (client, known) = (mock.client().await, mock.shared.state.lock().brokers[&1].clone());
+    let (client, known) = (
+        mock.client().await,
+        mock.shared.state.lock().brokers[&1].clone(),
+    );
     let admin = client.admin();
     mock.shared.state.lock().brokers.insert(2, known);
     // Only a refresh finds the new broker.
     for result in both_results(|| admin.node_status(NodeId(2))).await {
-        assert!(!matches!(result, Err(AdminError::UnknownNode { .. })), "{result:?}");
+        assert!(
+            !matches!(result, Err(AdminError::UnknownNode { .. })),
+            "{result:?}"
+        );
     }
 }
 
@@ -32,6 +44,9 @@ async fn suspended_leader_lookup_does_not_block_a_table() {
     let table = mock.client().await.table("settings");
     // The mock has no tables, so a call that reaches it is refused.
     for result in both_results(|| table.get("key")).await {
-        assert!(matches!(result, Err(TableError::Refused { .. })), "{result:?}");
+        assert!(
+            matches!(result, Err(TableError::Refused { .. })),
+            "{result:?}"
+        );
     }
 }

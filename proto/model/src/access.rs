@@ -59,8 +59,8 @@ mod acl;
 mod hosts;
 
 pub use acl::{
-    Acl, AclFilter, CLUSTER_NAME, EVERYBODY, Operation, PatternFilter, PatternType, Permission, Resource,
-    ResourcePattern, ResourceType, WILDCARD,
+    Acl, AclFilter, CLUSTER_NAME, EVERYBODY, Operation, PatternFilter, PatternType, Permission,
+    Resource, ResourcePattern, ResourceType, WILDCARD,
 };
 pub use hosts::Hosts;
 
@@ -150,7 +150,9 @@ impl QuotaEntity {
 
     /// Returns the parts that are set, each with its entity type.
     pub fn parts(&self) -> impl Iterator<Item = (&'static str, &EntityName)> {
-        let parts = Self::TYPES.into_iter().zip([&self.user, &self.client_id, &self.ip]);
+        let parts = Self::TYPES
+            .into_iter()
+            .zip([&self.user, &self.client_id, &self.ip]);
         parts.filter_map(|(entity_type, name)| Some((entity_type, name.as_ref()?)))
     }
 
@@ -168,14 +170,20 @@ impl QuotaEntity {
                 ("client-id", _) => (&mut entity.client_id, name.map(Arc::from)),
                 ("ip", None) => (&mut entity.ip, None),
                 ("ip", Some(name)) => {
-                    let ip: core::net::IpAddr = name
-                        .parse()
-                        .or(Err("the name of an ip entity must be a single IP address, such as 10.0.0.7"))?;
-                    (&mut entity.ip, Some(alloc::format!("{}", ip.to_canonical()).into()))
+                    let ip: core::net::IpAddr = name.parse().or(Err(
+                        "the name of an ip entity must be a single IP address, such as 10.0.0.7",
+                    ))?;
+                    (
+                        &mut entity.ip,
+                        Some(alloc::format!("{}", ip.to_canonical()).into()),
+                    )
                 }
                 _ => return Err("a quota's entity type must be user, client-id or ip"),
             };
-            if part.replace(name.map_or(EntityName::Default, EntityName::Named)).is_some() {
+            if part
+                .replace(name.map_or(EntityName::Default, EntityName::Named))
+                .is_some()
+            {
                 return Err("a quota names the same entity type (user, client-id or ip) twice");
             }
         }
@@ -198,7 +206,11 @@ impl fmt::Display for QuotaEntity {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, (entity_type, name)) in self.parts().enumerate() {
             let comma = if at == 0 { "" } else { "," };
-            write!(formatter, "{comma}{entity_type}={}", name.name().unwrap_or("<default>"))?;
+            write!(
+                formatter,
+                "{comma}{entity_type}={}",
+                name.name().unwrap_or("<default>")
+            )?;
         }
         Ok(())
     }
@@ -230,7 +242,11 @@ impl QuotaRate {
     /// # Errors
     /// The number is zero, negative or not finite.
     pub fn new(rate: f64) -> Result<Self, &'static str> {
-        if rate.is_normal() && rate > 0.0 { Ok(Self(rate)) } else { Err("a quota must be a number above 0") }
+        if rate.is_normal() && rate > 0.0 {
+            Ok(Self(rate))
+        } else {
+            Err("a quota must be a number above 0")
+        }
     }
 
     #[must_use]

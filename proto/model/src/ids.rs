@@ -178,7 +178,10 @@ pub struct EntryId {
 
 impl EntryId {
     /// The id before the first entry of every log.
-    pub const ZERO: Self = Self { term: Term::ZERO, index: Index::ZERO };
+    pub const ZERO: Self = Self {
+        term: Term::ZERO,
+        index: Index::ZERO,
+    };
 
     /// Creates the id of the entry at `index` that was created in `term`.
     #[must_use]
@@ -251,7 +254,10 @@ impl Membership {
     pub fn of_voters(mut voters: alloc::vec::Vec<NodeId>) -> Self {
         voters.sort_unstable();
         voters.dedup();
-        Self { voters, ..Self::default() }
+        Self {
+            voters,
+            ..Self::default()
+        }
     }
 
     /// Returns whether `node` is a current or outgoing voter.
@@ -262,7 +268,10 @@ impl Membership {
 
     /// Returns the voters that store records, ignoring `outgoing`.
     pub fn data_voters(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.voters.iter().copied().filter(|node| !self.witnesses.contains(node))
+        self.voters
+            .iter()
+            .copied()
+            .filter(|node| !self.witnesses.contains(node))
     }
 
     /// Returns whether the group is in joint consensus, which means that its voters are changing.
@@ -279,20 +288,27 @@ impl Membership {
 
     /// Returns whether a majority of the voters satisfies `holds`. Joint consensus also requires a majority of `outgoing`.
     pub fn is_majority(&self, mut holds: impl FnMut(NodeId) -> bool) -> bool {
-        let mut of =
-            |voters: &[NodeId]| voters.iter().filter(|voter| holds(**voter)).count() > voters.len() / 2;
+        let mut of = |voters: &[NodeId]| {
+            voters.iter().filter(|voter| holds(**voter)).count() > voters.len() / 2
+        };
         of(&self.voters) && (self.outgoing.is_empty() || of(&self.outgoing))
     }
 
     /// Returns each current or outgoing voter once.
     pub fn electors(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let before = self.outgoing.iter().filter(|node| self.voters.binary_search(node).is_err());
+        let before = self
+            .outgoing
+            .iter()
+            .filter(|node| self.voters.binary_search(node).is_err());
         self.voters.iter().chain(before).copied()
     }
 
     /// Returns each replica once, voters first.
     pub fn all(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let learners = self.learners.iter().filter(|node| self.outgoing.binary_search(node).is_err());
+        let learners = self
+            .learners
+            .iter()
+            .filter(|node| self.outgoing.binary_search(node).is_err());
         self.electors().chain(learners.copied())
     }
 }

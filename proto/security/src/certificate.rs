@@ -26,8 +26,11 @@ impl Holder {
     pub fn of(der: &[u8]) -> Option<Self> {
         let certificate = Certificate::from_der(der).ok()?;
         let fields = certificate.tbs_certificate();
-        let alternatives =
-            fields.get_extension::<SubjectAltName>().ok()?.into_iter().flat_map(|(_, names)| names.0);
+        let alternatives = fields
+            .get_extension::<SubjectAltName>()
+            .ok()?
+            .into_iter()
+            .flat_map(|(_, names)| names.0);
         let (mut uris, mut dns_names) = (Vec::new(), Vec::new());
         for name in alternatives {
             match name {
@@ -36,9 +39,21 @@ impl Holder {
                 _ => {}
             }
         }
-        let not_after =
-            Timestamp(fields.validity().not_after.to_unix_duration().as_millis().try_into().ok()?);
-        Some(Self { subject: distinguished_name(fields.subject())?, not_after, uris, dns_names })
+        let not_after = Timestamp(
+            fields
+                .validity()
+                .not_after
+                .to_unix_duration()
+                .as_millis()
+                .try_into()
+                .ok()?,
+        );
+        Some(Self {
+            subject: distinguished_name(fields.subject())?,
+            not_after,
+            uris,
+            dns_names,
+        })
     }
 
     /// Returns the DNS names among the subject alternative names, as written.
@@ -67,7 +82,12 @@ pub fn node_uri(cluster: &str, node: NodeId) -> String {
 fn distinguished_name(name: &Name) -> Option<String> {
     let mut parts = Vec::new();
     for part in name.iter_rdn() {
-        parts.push(part.iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+"));
+        parts.push(
+            part.iter()
+                .map(attribute)
+                .collect::<Option<Vec<_>>>()?
+                .join("+"),
+        );
     }
     parts.reverse();
     Some(parts.join(","))
@@ -76,11 +96,20 @@ fn distinguished_name(name: &Name) -> Option<String> {
 /// Writes `KEYWORD=text`. Other attributes, including e-mail addresses, become `OID=#hex`, and other values `KEYWORD=#hex`.
 fn attribute(attribute: &AttributeTypeAndValue) -> Option<String> {
     let oid = attribute.oid.to_string();
-    let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| *keyword);
+    let keyword = KEYWORDS
+        .iter()
+        .find(|(known, _)| *known == oid)
+        .map(|(_, keyword)| *keyword);
     if let Some((keyword, text)) = keyword.zip(text(attribute)) {
         return Some(format!("{keyword}={}", escape(&text)));
     }
-    let digits: String = attribute.value.to_der().ok()?.iter().map(|byte| format!("{byte:02x}")).collect();
+    let digits: String = attribute
+        .value
+        .to_der()
+        .ok()?
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect();
     Some(format!("{}=#{digits}", keyword.unwrap_or(&oid)))
 }
 
@@ -91,10 +120,16 @@ fn text(attribute: &AttributeTypeAndValue) -> Option<String> {
     let utf8 = str::from_utf8(bytes).ok().map(str::to_owned);
     match attribute.value.tag() {
         Tag::Utf8String | Tag::PrintableString | Tag::Ia5String | Tag::GeneralString => utf8,
-        Tag::TeletexString => utf8.or_else(|| Some(bytes.iter().copied().map(char::from).collect())),
+        Tag::TeletexString => {
+            utf8.or_else(|| Some(bytes.iter().copied().map(char::from).collect()))
+        }
         Tag::BmpString => {
-            let (units, []) = bytes.as_chunks() else { return None };
-            char::decode_utf16(units.iter().copied().map(u16::from_be_bytes)).collect::<Result<_, _>>().ok()
+            let (units, []) = bytes.as_chunks() else {
+                return None;
+            };
+            char::decode_utf16(units.iter().copied().map(u16::from_be_bytes))
+                .collect::<Result<_, _>>()
+                .ok()
         }
         _ => None,
     }
@@ -104,12 +139,15 @@ fn text(attribute: &AttributeTypeAndValue) -> Option<String> {
 /// an unescaped `=`, the value in `OU=CN=admin` would look like a common name.
 fn escape(text: &str) -> String {
     const PADDING: [char; 2] = [' ', '\r'];
-    let inner = text.len() - text.trim_start_matches(PADDING).len()..text.trim_end_matches(PADDING).len();
+    let inner =
+        text.len() - text.trim_start_matches(PADDING).len()..text.trim_end_matches(PADDING).len();
     let mut escaped = String::new();
     for (position, character) in text.char_indices() {
         match character {
             '\0' => escaped.push_str(r"\00"),
-            ',' | '=' | '+' | '<' | '>' | '#' | ';' | '"' | '\\' => escaped.extend(['\\', character]),
+            ',' | '=' | '+' | '<' | '>' | '#' | ';' | '"' | '\\' => {
+                escaped.extend(['\\', character])
+            }
             _ if !inner.contains(&position) => escaped.extend(['\\', character]),
             _ => escaped.push(character),
         }
@@ -145,12 +183,24 @@ mod tests {
             (DnType::OrganizationName, "A, B"),
             (DnType::OrganizationalUnitName, "Ops"),
             (DnType::CommonName, "alice"),
-            (DnType::CustomDnType(vec![1, 2, 840, 113_549, 1, 9, 1]), "a@b"),
+            (
+                DnType::CustomDnType(vec![1, 2, 840, 113_549, 1, 9, 1]),
+                "a@b",
+            ),
         ] {
             params.distinguished_name.push(kind, value);
         }
-        params.subject_alt_names = uris.iter().map(|uri| SanType::URI((*uri).try_into().unwrap())).collect();
-        Holder::of(params.self_signed(&KeyPair::generate().unwrap()).unwrap().der()).unwrap()
+        params.subject_alt_names = uris
+            .iter()
+            .map(|uri| SanType::URI((*uri).try_into().unwrap()))
+            .collect();
+        Holder::of(
+            params
+                .self_signed(&KeyPair::generate().unwrap())
+                .unwrap()
+                .der(),
+        )
+        .unwrap()
     }
 
     #[test]
@@ -169,7 +219,11 @@ mod tests {
             let (hex, expected): (String, String) = serde_json::from_str(row).unwrap();
             let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
             let der: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
-            assert_eq!(distinguished_name(&Name::from_der(&der).unwrap()).unwrap(), expected, "{hex}");
+            assert_eq!(
+                distinguished_name(&Name::from_der(&der).unwrap()).unwrap(),
+                expected,
+                "{hex}"
+            );
         }
     }
 
@@ -179,13 +233,25 @@ mod tests {
             let der = [0x30, 12, 0x31, 10, 0x30, 8, 6, 3, 0x55, 4, 3, tag, 1, byte];
             distinguished_name(&Name::from_der(&der).unwrap()).unwrap()
         };
-        assert_eq!([name(0x14, 0xf6), name(0x14, 0xfc), name(0x0c, 0xfc)], ["CN=ö", "CN=ü", "CN=#0c01fc"]);
+        assert_eq!(
+            [name(0x14, 0xf6), name(0x14, 0xfc), name(0x0c, 0xfc)],
+            ["CN=ö", "CN=ü", "CN=#0c01fc"]
+        );
     }
 
     #[test]
     fn a_certificate_identifies_exactly_one_node_of_one_cluster() {
-        assert_eq!(holder(&["spiffe://x/2", "raftline://c/node/7"]).node("c"), Some(NodeId(7)));
-        assert_eq!(holder(&["raftline://cc/node/7", "raftline://c/node/07"]).node("c"), None);
-        assert_eq!(holder(&["raftline://c/node/1", "raftline://c/node/2"]).node("c"), None);
+        assert_eq!(
+            holder(&["spiffe://x/2", "raftline://c/node/7"]).node("c"),
+            Some(NodeId(7))
+        );
+        assert_eq!(
+            holder(&["raftline://cc/node/7", "raftline://c/node/07"]).node("c"),
+            None
+        );
+        assert_eq!(
+            holder(&["raftline://c/node/1", "raftline://c/node/2"]).node("c"),
+            None
+        );
     }
 }

@@ -22,7 +22,10 @@ pub struct FileError {
 
 impl FileError {
     pub fn new(path: &Path, reason: impl ToString) -> Self {
-        Self { path: path.to_owned(), reason: reason.to_string() }
+        Self {
+            path: path.to_owned(),
+            reason: reason.to_string(),
+        }
     }
 }
 
@@ -52,7 +55,10 @@ pub fn expand_home(path: &str, home: Option<&Path>) -> Result<PathBuf, &'static 
     if !path.starts_with(['~', '$']) || Path::new(path).exists() {
         return Ok(path.into());
     }
-    match (Path::new(path).strip_prefix("~"), home.filter(|home| home.is_absolute())) {
+    match (
+        Path::new(path).strip_prefix("~"),
+        home.filter(|home| home.is_absolute()),
+    ) {
         (Ok(rest), Some(home)) => Ok(home.join(rest)),
         (Ok(_), None) => Err("a full path: ~ cannot be expanded, because HOME is not set"),
         (Err(_), _) => Err("a full path: only a leading ~/ is expanded, not ~USER or $VARIABLE"),
@@ -78,7 +84,8 @@ pub fn read_secret(path: &Path) -> Result<Secret, FileError> {
 pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
     let found = pem_sections(path, &read(path)?)?;
     if found.is_empty() {
-        let reason = "expected certificates in PEM, each beginning with -----BEGIN CERTIFICATE-----";
+        let reason =
+            "expected certificates in PEM, each beginning with -----BEGIN CERTIFICATE-----";
         return Err(FileError::new(path, reason));
     }
     Ok(found)
@@ -93,7 +100,9 @@ pub fn read_key_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey, Fil
     let private: PrivateKeyDer<'_> = pem_sections(key, &read_private(key)?)?
         .into_iter()
         .next()
-        .ok_or_else(|| FileError::new(key, "expected a private key in PEM, without a passphrase"))?;
+        .ok_or_else(|| {
+            FileError::new(key, "expected a private key in PEM, without a passphrase")
+        })?;
     let unusable = |error| {
         let cause = match error {
             rustls::Error::InconsistentKeys(rustls::InconsistentKeys::KeyMismatch) => {
@@ -101,14 +110,23 @@ pub fn read_key_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey, Fil
             }
             other => other.to_string(),
         };
-        FileError::new(key, format!("the file is not a usable key for {}: {cause}", certificate.display()))
+        FileError::new(
+            key,
+            format!(
+                "the file is not a usable key for {}: {cause}",
+                certificate.display()
+            ),
+        )
     };
     let provider = crate::tls::provider();
     let Some(public) = version_1_public_key(&chain[0]) else {
         return CertifiedKey::from_der(chain, private, &provider).map_err(unusable);
     };
     // rustls cannot parse a version 1 certificate, but it can send one, and Kafka's clients accept it.
-    let private = provider.key_provider.load_private_key(private).map_err(unusable)?;
+    let private = provider
+        .key_provider
+        .load_private_key(private)
+        .map_err(unusable)?;
     if private.public_key().is_some_and(|own| *own != *public) {
         return Err(unusable(rustls::InconsistentKeys::KeyMismatch.into()));
     }
@@ -131,15 +149,20 @@ fn pem_sections<T: PemObject>(path: &Path, bytes: &[u8]) -> Result<Vec<T>, FileE
     }
     let starts: Vec<usize> = text.match_indices(BEGIN).map(|(start, _)| start).collect();
     let mut found = Vec::new();
-    for (&start, &end) in starts.iter().zip(starts.iter().skip(1).chain([&text.len()])) {
+    for (&start, &end) in starts
+        .iter()
+        .zip(starts.iter().skip(1).chain([&text.len()]))
+    {
         let line_start = text[..start].rfind('\n').map_or(0, |newline| newline + 1);
         let before = text[line_start..start].trim_matches([' ', '\t', '\u{feff}']);
         // A marker after other text, such as `#`, is commented out or quoted.
         if !before.is_empty() && !before.starts_with("-----END ") {
             continue;
         }
-        let lines: Vec<&str> =
-            text[start..end].lines().map(|line| line.trim_matches([' ', '\t', '\r', '\u{feff}'])).collect();
+        let lines: Vec<&str> = text[start..end]
+            .lines()
+            .map(|line| line.trim_matches([' ', '\t', '\r', '\u{feff}']))
+            .collect();
         match T::from_pem_slice(lines.join("\n").as_bytes()) {
             Ok(section) => found.push(section),
             Err(pem::Error::NoItemsFound) => {}
@@ -155,7 +178,10 @@ fn pem_sections<T: PemObject>(path: &Path, bytes: &[u8]) -> Result<Vec<T>, FileE
                     _ => "is not valid base64",
                 };
                 let line = text::line_at(text.as_bytes(), start);
-                return Err(FileError::new(path, format!("the PEM section at line {line} {cause}")));
+                return Err(FileError::new(
+                    path,
+                    format!("the PEM section at line {line} {cause}"),
+                ));
             }
         }
     }
@@ -164,7 +190,9 @@ fn pem_sections<T: PemObject>(path: &Path, bytes: &[u8]) -> Result<Vec<T>, FileE
 
 fn read_private(path: &Path) -> Result<Vec<u8>, FileError> {
     let file = open(path)?;
-    let found = file.metadata().map_err(|error| FileError::new(path, error))?;
+    let found = file
+        .metadata()
+        .map_err(|error| FileError::new(path, error))?;
     // Root may share a key with a service through a group, as Kubernetes and Debian's ssl-cert do.
     let is_lent = found.uid() == 0 && !rustix::process::geteuid().is_root();
     let forbidden = if is_lent { 0o026 } else { 0o066 };
@@ -188,10 +216,14 @@ fn read_private(path: &Path) -> Result<Vec<u8>, FileError> {
 /// Recognises the layout of a mounted Kubernetes Secret: every file is a link into the directory that `..data` points to.
 /// Such files have mode 644 by default, but only the pod's own containers can reach them.
 fn is_in_kubernetes_volume(path: &Path) -> bool {
-    let Ok(real) = path.canonicalize() else { return false };
+    let Ok(real) = path.canonicalize() else {
+        return false;
+    };
     // Any version counts, because the kubelet may point `..data` to a new one at this moment.
     real.ancestors().any(|version| {
-        version.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".."))
+        version
+            .file_name()
+            .is_some_and(|name| name.as_encoded_bytes().starts_with(b".."))
             && version.with_file_name("..data").is_symlink()
     })
 }
@@ -203,10 +235,15 @@ fn open(path: &Path) -> Result<File, FileError> {
 fn read_opened(path: &Path, file: &File) -> Result<Vec<u8>, FileError> {
     const BYTES_MAX: u64 = 4 << 20;
     let mut bytes = Vec::new();
-    let size =
-        file.take(BYTES_MAX + 1).read_to_end(&mut bytes).map_err(|error| FileError::new(path, error))?;
+    let size = file
+        .take(BYTES_MAX + 1)
+        .read_to_end(&mut bytes)
+        .map_err(|error| FileError::new(path, error))?;
     if size as u64 > BYTES_MAX {
-        return Err(FileError::new(path, "the file is larger than 4 MiB: is it the right file?"));
+        return Err(FileError::new(
+            path,
+            "the file is larger than 4 MiB: is it the right file?",
+        ));
     }
     Ok(bytes)
 }
@@ -223,7 +260,13 @@ mod tests {
         assert_eq!(read_secret(file.path()).unwrap().expose(), " pencil ");
         for mode in [0o604, 0o640, 0o620] {
             std::fs::set_permissions(&file, PermissionsExt::from_mode(mode)).unwrap();
-            assert!(read_secret(file.path()).unwrap_err().reason.contains("chmod 600"), "{mode:o}");
+            assert!(
+                read_secret(file.path())
+                    .unwrap_err()
+                    .reason
+                    .contains("chmod 600"),
+                "{mode:o}"
+            );
         }
     }
 
@@ -239,7 +282,12 @@ mod tests {
         std::os::unix::fs::symlink("..2026_01_01", path("..data")).unwrap();
         std::os::unix::fs::symlink("..data/key", path("key")).unwrap();
         assert!(is_in_kubernetes_volume(&path("key")) && !is_in_kubernetes_volume(&path("plain")));
-        assert!(read_secret(&path("key")).unwrap_err().reason.contains("chmod 600"));
+        assert!(
+            read_secret(&path("key"))
+                .unwrap_err()
+                .reason
+                .contains("chmod 600")
+        );
     }
 
     fn saved(bytes: impl AsRef<[u8]>) -> tempfile::NamedTempFile {
@@ -250,7 +298,10 @@ mod tests {
 
     #[test]
     fn a_byte_order_mark_is_not_part_of_a_secret() {
-        for bytes in [&b"\xef\xbb\xbfsecret\r\n"[..], b"\xff\xfes\0e\0c\0r\0e\0t\0\r\0\n\0"] {
+        for bytes in [
+            &b"\xef\xbb\xbfsecret\r\n"[..],
+            b"\xff\xfes\0e\0c\0r\0e\0t\0\r\0\n\0",
+        ] {
             assert_eq!(read_secret(saved(bytes).path()).unwrap().expose(), "secret");
         }
     }
@@ -270,18 +321,32 @@ mod tests {
             both.replace('\n', "\r\n").into_bytes(),
             both.replace('\n', " \n    ").into_bytes(),
             [b"friendlyName: K\xf6ln\n", both.as_bytes()].concat(),
-            format!("\u{feff}{both}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            format!("\u{feff}{both}")
+                .encode_utf16()
+                .flat_map(u16::to_le_bytes)
+                .collect(),
         ] {
             let found = read_certificates(saved(&bytes).path()).unwrap();
-            assert_eq!(found, [vec![1, 2, 3].into(), vec![4, 5, 6].into()], "{}", bytes.escape_ascii());
+            assert_eq!(
+                found,
+                [vec![1, 2, 3].into(), vec![4, 5, 6].into()],
+                "{}",
+                bytes.escape_ascii()
+            );
         }
     }
 
     #[test]
     fn a_damaged_certificate_is_reported_with_its_line() {
         for (bytes, expected) in [
-            (format!("{FIRST}\n{}", &SECOND[..33]).into_bytes(), "line 4 has no matching -----END"),
-            (format!("{}{SECOND}", &FIRST[..33]).into_bytes(), "line 1 has no matching -----END"),
+            (
+                format!("{FIRST}\n{}", &SECOND[..33]).into_bytes(),
+                "line 4 has no matching -----END",
+            ),
+            (
+                format!("{}{SECOND}", &FIRST[..33]).into_bytes(),
+                "line 1 has no matching -----END",
+            ),
             (
                 format!("{FIRST}\n{}", SECOND.replace("BAUG", "B?UG")).into_bytes(),
                 "line 4 is not valid base64",
@@ -296,7 +361,10 @@ mod tests {
     #[test]
     fn only_the_current_users_home_is_expanded() {
         let home = Some(Path::new("/home/ann"));
-        assert_eq!(expand_home("~/data", home).unwrap(), Path::new("/home/ann/data"));
+        assert_eq!(
+            expand_home("~/data", home).unwrap(),
+            Path::new("/home/ann/data")
+        );
         assert_eq!(expand_home("a/~/b", home).unwrap(), Path::new("a/~/b"));
         for (path, home) in [("~/data", None), ("~bob/data", home), ("$HOME/data", home)] {
             assert!(expand_home(path, home).is_err(), "{path}");

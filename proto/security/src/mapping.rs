@@ -47,8 +47,12 @@ impl PrincipalRules {
             if rule.whole.is_match(subject).ok()? {
                 let user = (rule.case)(&rule.replace_all(subject)?);
                 // An operator may map certificates to ANONYMOUS on purpose. A certificate must not choose that name itself.
-                let is_fixed = rule.template.iter().all(|part| matches!(part, TemplatePart::Literal(_)));
-                return Some(user).filter(|user| !user.is_empty() && (is_fixed || !crate::is_reserved(user)));
+                let is_fixed = rule
+                    .template
+                    .iter()
+                    .all(|part| matches!(part, TemplatePart::Literal(_)));
+                return Some(user)
+                    .filter(|user| !user.is_empty() && (is_fixed || !crate::is_reserved(user)));
             }
         }
         None
@@ -68,7 +72,9 @@ impl Replacement {
             for part in &self.template {
                 match *part {
                     TemplatePart::Literal(character) => user.push(character),
-                    TemplatePart::Group(group) => user.extend(groups.get(group).map(|text| text.as_str())),
+                    TemplatePart::Group(group) => {
+                        user.extend(groups.get(group).map(|text| text.as_str()))
+                    }
                 }
             }
             (copied, position) = (found.end, found.end);
@@ -90,7 +96,10 @@ impl FromStr for PrincipalRules {
             // Kafka ignores empty rules.
             rest = rest.trim_start_matches(|next: char| next == ',' || next.is_whitespace());
             if rest.is_empty() && !rules.is_empty() {
-                return Ok(Self { written: written.to_owned(), rules });
+                return Ok(Self {
+                    written: written.to_owned(),
+                    rules,
+                });
             }
             let (rule, after) = rule(rest)?;
             rules.push(rule);
@@ -115,22 +124,39 @@ fn rule(text: &str) -> Result<(Rule, &str), String> {
     if let Some(rest) = text.strip_prefix("DEFAULT") {
         return Ok((Rule::Default, rest));
     }
-    let (pattern, rest) = text.strip_prefix("RULE:").and_then(up_to_slash).ok_or(GRAMMAR)?;
+    let (pattern, rest) = text
+        .strip_prefix("RULE:")
+        .and_then(up_to_slash)
+        .ok_or(GRAMMAR)?;
     let (replacement, rest) = up_to_slash(rest).ok_or(GRAMMAR)?;
     let (case, rest): (fn(&str) -> String, _) = match rest.split_at_checked(1) {
         Some(("L", rest)) => (str::to_lowercase, rest),
         Some(("U", rest)) => (str::to_uppercase, rest),
         _ => (str::to_owned, rest),
     };
-    let invalid = |error: String| format!("a supported Java regular expression, not `{pattern}`: {error}");
+    let invalid =
+        |error: String| format!("a supported Java regular expression, not `{pattern}`: {error}");
     let compile = |translated: &str| {
-        let built = RegexBuilder::new(translated).backtrack_limit(BACKTRACKS_MAX).build();
+        let built = RegexBuilder::new(translated)
+            .backtrack_limit(BACKTRACKS_MAX)
+            .build();
         built.map_err(|error| invalid(error.to_string()))
     };
     let translated = java_regex::translate(pattern).map_err(invalid)?;
-    let (pattern, whole) = (compile(&translated)?, compile(&format!(r"\A(?:{translated})\z"))?);
+    let (pattern, whole) = (
+        compile(&translated)?,
+        compile(&format!(r"\A(?:{translated})\z"))?,
+    );
     let template = template(replacement, &pattern)?;
-    Ok((Rule::Replace(Box::new(Replacement { whole, pattern, template, case })), rest))
+    Ok((
+        Rule::Replace(Box::new(Replacement {
+            whole,
+            pattern,
+            template,
+            case,
+        })),
+        rest,
+    ))
 }
 
 /// Splits at the first slash that is not escaped.
@@ -159,8 +185,11 @@ fn template(replacement: &str, pattern: &Regex) -> Result<Vec<TemplatePart>, Str
         parts.push(match character {
             '\\' => TemplatePart::Literal(characters.next().ok_or_else(invalid)?),
             '$' if characters.next_if_eq(&'{').is_some() => {
-                let name: String = std::iter::from_fn(|| characters.next_if(|next| *next != '}')).collect();
-                let group = pattern.capture_names().position(|known| known == Some(name.as_str()));
+                let name: String =
+                    std::iter::from_fn(|| characters.next_if(|next| *next != '}')).collect();
+                let group = pattern
+                    .capture_names()
+                    .position(|known| known == Some(name.as_str()));
                 TemplatePart::Group(characters.next().and(group).ok_or_else(invalid)?)
             }
             '$' => {
@@ -173,8 +202,8 @@ fn template(replacement: &str, pattern: &Regex) -> Result<Vec<TemplatePart>, Str
                     characters.next();
                 }
                 // Kafka keeps a number that is too high as text, provided that the pattern has groups.
-                let is_text =
-                    pattern.captures_len() > 1 && characters.peek().is_some_and(char::is_ascii_digit);
+                let is_text = pattern.captures_len() > 1
+                    && characters.peek().is_some_and(char::is_ascii_digit);
                 group
                     .map(TemplatePart::Group)
                     .or(is_text.then_some(TemplatePart::Literal('$')))
@@ -205,10 +234,32 @@ mod tests {
             ("CN=Ann,OU=Ops,O=XY", None),
             ("CN=,OU=Services", None),
         ] {
-            assert_eq!(rules.parse::<PrincipalRules>().unwrap().user(subject).as_deref(), user, "{subject}");
+            assert_eq!(
+                rules
+                    .parse::<PrincipalRules>()
+                    .unwrap()
+                    .user(subject)
+                    .as_deref(),
+                user,
+                "{subject}"
+            );
         }
-        assert_eq!(format!("{rules},DEFAULT").parse::<PrincipalRules>().unwrap().user("O=Y").unwrap(), "O=Y");
-        for wrong in ["", "default", ",", "RULE:a/b", "RULE:a/b/X", "RULE:a)|(b/c/"] {
+        assert_eq!(
+            format!("{rules},DEFAULT")
+                .parse::<PrincipalRules>()
+                .unwrap()
+                .user("O=Y")
+                .unwrap(),
+            "O=Y"
+        );
+        for wrong in [
+            "",
+            "default",
+            ",",
+            "RULE:a/b",
+            "RULE:a/b/X",
+            "RULE:a)|(b/c/",
+        ] {
             assert!(wrong.parse::<PrincipalRules>().is_err(), "{wrong}");
         }
     }
@@ -220,20 +271,35 @@ mod tests {
         let mut rows = include_str!("../tests/jdk/rules.jsonl").lines();
         let subjects: Vec<String> = serde_json::from_str(rows.next().unwrap()).unwrap();
         for row in rows {
-            let (rules, expected): (String, Option<Vec<Option<String>>>) = serde_json::from_str(row).unwrap();
+            let (rules, expected): (String, Option<Vec<Option<String>>>) =
+                serde_json::from_str(row).unwrap();
             let parsed = rules.parse::<PrincipalRules>();
-            assert_eq!(parsed.is_ok(), expected.is_some(), "{rules}: {:?}", parsed.err());
+            assert_eq!(
+                parsed.is_ok(),
+                expected.is_some(),
+                "{rules}: {:?}",
+                parsed.err()
+            );
             for (subject, expected) in subjects.iter().zip(expected.unwrap_or_default()) {
                 let expected = expected.filter(|user| !user.is_empty());
-                assert_eq!(parsed.as_ref().unwrap().user(subject), expected, "{rules} on {subject}");
+                assert_eq!(
+                    parsed.as_ref().unwrap().user(subject),
+                    expected,
+                    "{rules} on {subject}"
+                );
             }
         }
     }
 
     #[test]
     fn a_certificate_cannot_choose_a_reserved_name() {
-        let rules: PrincipalRules = "RULE:^CN=(.*)$/$1/U,RULE:^O=guests$/ANONYMOUS/".parse().unwrap();
-        assert_eq!([rules.user("CN=anonymous"), rules.user("CN=*")], [None, None]);
+        let rules: PrincipalRules = "RULE:^CN=(.*)$/$1/U,RULE:^O=guests$/ANONYMOUS/"
+            .parse()
+            .unwrap();
+        assert_eq!(
+            [rules.user("CN=anonymous"), rules.user("CN=*")],
+            [None, None]
+        );
         assert_eq!(rules.user("O=guests").unwrap(), "ANONYMOUS");
     }
 }

@@ -42,8 +42,13 @@ impl Resolver {
     }
 
     /// Creates a resolver around a blocking look-up function. The ports that the function returns are ignored.
-    pub fn new(look_up: impl Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync + 'static) -> Self {
-        Self { look_up: Arc::new(look_up), hosts: Arc::default() }
+    pub fn new(
+        look_up: impl Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            look_up: Arc::new(look_up),
+            hosts: Arc::default(),
+        }
     }
 
     /// Resolves `HOST:PORT`. Falls back to the last known addresses if the look-up fails or is slow.
@@ -62,7 +67,8 @@ impl Resolver {
             .and_then(|(host, port)| Some((host.trim_matches(['[', ']']), port.parse().ok()?)))
             .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "expected HOST:PORT"))?;
         let found = self.resolve_host(&host.to_ascii_lowercase()).await;
-        let mut found = found.map_err(|why| io::Error::other(format!("cannot resolve {host}: {why}")))?;
+        let mut found =
+            found.map_err(|why| io::Error::other(format!("cannot resolve {host}: {why}")))?;
         found.iter_mut().for_each(|address| address.set_port(port));
         Ok(found)
     }
@@ -72,14 +78,24 @@ impl Resolver {
             let mut hosts = self.hosts();
             let pending = self.start(&mut hosts, name);
             let host = hosts.get(name);
-            (host.and_then(|host| host.last.clone()), host.is_some_and(|host| host.is_slow), pending)
+            (
+                host.and_then(|host| host.last.clone()),
+                host.is_some_and(|host| host.is_slow),
+                pending,
+            )
         };
         let outcome = async {
             let mut pending = pending?;
-            let outcome = pending.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
+            let outcome = pending
+                .wait_for(Option::is_some)
+                .await
+                .ok()
+                .and_then(|outcome| outcome.clone());
             outcome.unwrap_or_else(|| Err("Raftline's DNS look-up thread crashed".to_owned()))
         };
-        let Some(last) = last else { return outcome.await };
+        let Some(last) = last else {
+            return outcome.await;
+        };
         if is_slow {
             return Ok(last);
         }
@@ -122,14 +138,21 @@ impl Resolver {
     /// Performs the blocking look-up and records its result.
     fn run(&self, name: &str) -> Outcome {
         let outcome = match (self.look_up)(name) {
-            Ok(found) if found.is_empty() => Err("DNS returned no IP address for that name".to_owned()),
-            // The standard library's prefix would repeat "cannot resolve".
-            found => {
-                found.map_err(|error| error.to_string().replace("failed to lookup address information: ", ""))
+            Ok(found) if found.is_empty() => {
+                Err("DNS returned no IP address for that name".to_owned())
             }
+            // The standard library's prefix would repeat "cannot resolve".
+            found => found.map_err(|error| {
+                error
+                    .to_string()
+                    .replace("failed to lookup address information: ", "")
+            }),
         };
         if let Some(host) = self.hosts().get_mut(name) {
-            *host = Host { last: outcome.clone().ok().or(host.last.take()), ..Host::default() };
+            *host = Host {
+                last: outcome.clone().ok().or(host.last.take()),
+                ..Host::default()
+            };
         }
         outcome
     }
@@ -164,7 +187,11 @@ mod tests {
                 return Ok(at("127.0.0.9:0"));
             }
             drop(asked.send(name.to_owned()));
-            answered.lock().unwrap().recv().unwrap_or_else(|_| Err(io::Error::other("the test has ended")))
+            answered
+                .lock()
+                .unwrap()
+                .recv()
+                .unwrap_or_else(|_| Err(io::Error::other("the test has ended")))
         });
         (resolver, questions, answers)
     }
@@ -183,23 +210,35 @@ mod tests {
 
     #[test]
     fn a_hanging_name_takes_one_thread_and_blocks_nothing_else() {
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .max_blocking_threads(1)
+            .build();
         runtime.unwrap().block_on(async {
             let (resolver, questions, answers) = scripted();
             for port in 1..50 {
                 let address = format!("Broker-2:{port}");
-                assert!(timeout(Duration::ZERO, resolver.resolve(&address)).await.is_err());
+                assert!(
+                    timeout(Duration::ZERO, resolver.resolve(&address))
+                        .await
+                        .is_err()
+                );
             }
             assert_eq!(tokio::task::spawn_blocking(|| 7).await.unwrap(), 7);
-            assert_eq!(resolver.resolve("fast:80").await.unwrap(), at("127.0.0.9:80"));
+            assert_eq!(
+                resolver.resolve("fast:80").await.unwrap(),
+                at("127.0.0.9:80")
+            );
             assert_eq!(resolver.resolve("[::1]:80").await.unwrap(), at("[::1]:80"));
 
             answers.send(Ok(at("127.0.0.2:0"))).unwrap();
             settle(&resolver, "broker-2").await;
             assert_eq!(questions.try_iter().collect::<Vec<_>>(), ["broker-2"]);
             // Every caller had given up, but the late answer still counts.
-            assert_eq!(resolver.resolve("broker-2:9").await.unwrap(), at("127.0.0.2:9"));
+            assert_eq!(
+                resolver.resolve("broker-2:9").await.unwrap(),
+                at("127.0.0.2:9")
+            );
         });
     }
 
@@ -207,17 +246,32 @@ mod tests {
     async fn the_last_address_is_used_until_a_look_up_finds_a_new_one() {
         let (resolver, _questions, answers) = scripted();
         answers.send(Err(io::Error::other("no such name"))).unwrap();
-        assert_eq!(resolver.resolve("b:1").await.unwrap_err().to_string(), "cannot resolve b: no such name");
+        assert_eq!(
+            resolver.resolve("b:1").await.unwrap_err().to_string(),
+            "cannot resolve b: no such name"
+        );
 
-        for answer in [Ok(at("127.0.0.2:0")), Err(io::Error::other("server failure")), Ok(Vec::new())] {
+        for answer in [
+            Ok(at("127.0.0.2:0")),
+            Err(io::Error::other("server failure")),
+            Ok(Vec::new()),
+        ] {
             answers.send(answer).unwrap();
             assert_eq!(resolver.resolve("b:1").await.unwrap(), at("127.0.0.2:1"));
             settle(&resolver, "b").await;
         }
 
-        assert_eq!(resolver.resolve("b:1").await.unwrap(), at("127.0.0.2:1"), "the look-up hangs");
+        assert_eq!(
+            resolver.resolve("b:1").await.unwrap(),
+            at("127.0.0.2:1"),
+            "the look-up hangs"
+        );
         let immediate = timeout(Duration::ZERO, resolver.resolve("b:1")).await;
-        assert_eq!(immediate.unwrap().unwrap(), at("127.0.0.2:1"), "only the first caller waits");
+        assert_eq!(
+            immediate.unwrap().unwrap(),
+            at("127.0.0.2:1"),
+            "only the first caller waits"
+        );
 
         answers.send(Ok(at("127.0.0.3:0"))).unwrap();
         settle(&resolver, "b").await;
@@ -228,7 +282,14 @@ mod tests {
     async fn the_number_of_threads_is_bounded() {
         let (resolver, _questions, _answers) = scripted();
         for number in 0..LOOK_UPS_MAX {
-            assert!(timeout(Duration::ZERO, resolver.resolve(&format!("host-{number}:1"))).await.is_err());
+            assert!(
+                timeout(
+                    Duration::ZERO,
+                    resolver.resolve(&format!("host-{number}:1"))
+                )
+                .await
+                .is_err()
+            );
         }
         assert!(
             resolver

@@ -35,7 +35,9 @@ impl Mechanism {
     /// Looks up a mechanism by its name, ignoring case.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|mechanism| mechanism.name().eq_ignore_ascii_case(name))
+        Self::ALL
+            .into_iter()
+            .find(|mechanism| mechanism.name().eq_ignore_ascii_case(name))
     }
 }
 
@@ -59,7 +61,9 @@ pub enum SaslError {
          Raftline broker, and that no proxy alters the traffic"
     )]
     InvalidChallenge,
-    #[error("the SASL authorization id differs from the user name, which is not supported: leave it out")]
+    #[error(
+        "the SASL authorization id differs from the user name, which is not supported: leave it out"
+    )]
     OtherIdentity,
     #[error("wrong user name or password")]
     WrongPassword,
@@ -94,10 +98,13 @@ impl Evidence {
     pub fn of_plain(message: &[u8]) -> Result<Self, SaslError> {
         match text(message)?.splitn(4, '\0').collect::<Vec<_>>()[..] {
             [other, user, _] if !other.is_empty() && other != user => Err(SaslError::OtherIdentity),
-            [_, user, password] if !user.is_empty() && !password.is_empty() => {
-                Ok(Self::Password { user: user.to_owned(), password: Secret::new(password) })
-            }
-            _ => Err(SaslError::Malformed("a non-empty user name and password in the SASL PLAIN format")),
+            [_, user, password] if !user.is_empty() && !password.is_empty() => Ok(Self::Password {
+                user: user.to_owned(),
+                password: Secret::new(password),
+            }),
+            _ => Err(SaslError::Malformed(
+                "a non-empty user name and password in the SASL PLAIN format",
+            )),
         }
     }
 
@@ -107,8 +114,14 @@ impl Evidence {
     /// Fails if the message is malformed.
     pub fn of_oauth_bearer(message: &[u8]) -> Result<Self, SaslError> {
         let (user, rest) = gs2_header(text(message)?)?;
-        let pairs = rest.strip_prefix('\x01').and_then(|rest| rest.strip_suffix("\x01\x01"));
-        let auth = pairs.and_then(|pairs| pairs.split('\x01').find_map(|pair| pair.strip_prefix("auth=")));
+        let pairs = rest
+            .strip_prefix('\x01')
+            .and_then(|rest| rest.strip_suffix("\x01\x01"));
+        let auth = pairs.and_then(|pairs| {
+            pairs
+                .split('\x01')
+                .find_map(|pair| pair.strip_prefix("auth="))
+        });
         match auth.map(|auth| Self::of_header(auth.as_bytes())) {
             Some(Ok(Self::Token { token, .. })) => Ok(Self::Token { token, user }),
             _ => Err(SaslError::Malformed("auth=Bearer and a token")),
@@ -124,12 +137,18 @@ impl Evidence {
             SaslError::Malformed("Basic and USER:PASSWORD in base64, or Bearer and a token");
         let (scheme, rest) = text(value)?.split_once(' ').ok_or(MALFORMED)?;
         match scheme.to_ascii_lowercase().as_str() {
-            "bearer" => Ok(Self::Token { token: Secret::new(rest.trim()), user: None }),
+            "bearer" => Ok(Self::Token {
+                token: Secret::new(rest.trim()),
+                user: None,
+            }),
             "ticket" => Ok(Self::Ticket(Secret::new(rest.trim()))),
             "basic" => {
                 let pair = STANDARD.decode(rest.trim()).or(Err(MALFORMED))?;
                 let (user, password) = text(&pair)?.split_once(':').ok_or(MALFORMED)?;
-                Ok(Self::Password { user: user.to_owned(), password: Secret::new(password) })
+                Ok(Self::Password {
+                    user: user.to_owned(),
+                    password: Secret::new(password),
+                })
             }
             _ => Err(MALFORMED),
         }
@@ -147,10 +166,16 @@ pub(crate) fn gs2_header(message: &str) -> Result<(Option<String>, &str), SaslEr
     if message.starts_with("p=") {
         return Err(SaslError::ChannelBinding);
     }
-    let rest = message.strip_prefix("n,").or_else(|| message.strip_prefix("y,")).ok_or(MALFORMED)?;
+    let rest = message
+        .strip_prefix("n,")
+        .or_else(|| message.strip_prefix("y,"))
+        .ok_or(MALFORMED)?;
     match rest.split_once(',').ok_or(MALFORMED)? {
         ("", rest) => Ok((None, rest)),
-        (named, rest) => Ok((Some(unescape(named.strip_prefix("a=").ok_or(MALFORMED)?)?), rest)),
+        (named, rest) => Ok((
+            Some(unescape(named.strip_prefix("a=").ok_or(MALFORMED)?)?),
+            rest,
+        )),
     }
 }
 
@@ -174,13 +199,25 @@ mod tests {
 
     #[test]
     fn valid_credentials_are_parsed_and_malformed_ones_rejected() {
-        let password = Ok(Evidence::Password { user: "a".into(), password: Secret::new("b:c") });
+        let password = Ok(Evidence::Password {
+            user: "a".into(),
+            password: Secret::new("b:c"),
+        });
         assert_eq!(Evidence::of_plain(b"\0a\0b:c"), password);
         assert_eq!(Evidence::of_plain(b"a\0a\0b:c"), password);
         assert_eq!(Evidence::of_header(b"basic YTpiOmM="), password);
-        assert_eq!(Evidence::of_plain(b"root\0a\0b"), Err(SaslError::OtherIdentity));
+        assert_eq!(
+            Evidence::of_plain(b"root\0a\0b"),
+            Err(SaslError::OtherIdentity)
+        );
         let token = Evidence::of_oauth_bearer(b"n,a=x=2Cy,\x01k=v\x01auth=Bearer t\x01\x01");
-        assert_eq!(token, Ok(Evidence::Token { token: Secret::new("t"), user: Some("x,y".into()) }));
+        assert_eq!(
+            token,
+            Ok(Evidence::Token {
+                token: Secret::new("t"),
+                user: Some("x,y".into())
+            })
+        );
         for message in [
             &b""[..],
             b"\0a\0",
@@ -189,7 +226,11 @@ mod tests {
             b"p=x,,\x01auth=Bearer t\x01\x01",
             b"Basic YQ==",
         ] {
-            for parse in [Evidence::of_plain, Evidence::of_oauth_bearer, Evidence::of_header] {
+            for parse in [
+                Evidence::of_plain,
+                Evidence::of_oauth_bearer,
+                Evidence::of_header,
+            ] {
                 assert!(parse(message).is_err(), "{message:?}");
             }
         }

@@ -22,15 +22,28 @@ pub fn salted_password(
         ScramMechanism::Sha256 => pbkdf2::PBKDF2_HMAC_SHA256,
         ScramMechanism::Sha512 => pbkdf2::PBKDF2_HMAC_SHA512,
     };
-    let (mut salted, iterations) =
-        (vec![0; mechanism.key_bytes()], NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN));
-    pbkdf2::derive(algorithm, iterations, salt, password.expose().as_bytes(), &mut salted);
+    let (mut salted, iterations) = (
+        vec![0; mechanism.key_bytes()],
+        NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN),
+    );
+    pbkdf2::derive(
+        algorithm,
+        iterations,
+        salt,
+        password.expose().as_bytes(),
+        &mut salted,
+    );
     salted
 }
 
 /// Derives the credential that brokers store from a salted password.
 #[must_use]
-pub fn credential(mechanism: ScramMechanism, salted: &[u8], salt: &[u8], iterations: u32) -> ScramCredential {
+pub fn credential(
+    mechanism: ScramMechanism,
+    salted: &[u8],
+    salt: &[u8],
+    iterations: u32,
+) -> ScramCredential {
     let stored_key = hash(mechanism, &sign(mechanism, salted, CLIENT_KEY));
     ScramCredential {
         iterations,
@@ -44,7 +57,9 @@ pub fn credential(mechanism: ScramMechanism, salted: &[u8], salt: &[u8], iterati
 #[must_use]
 pub fn is_password(mechanism: ScramMechanism, known: &ScramCredential, password: &Secret) -> bool {
     let salted = salted_password(mechanism, password, &known.salt, known.iterations);
-    hash(mechanism, &sign(mechanism, &salted, CLIENT_KEY)).ct_eq(&known.stored_key).into()
+    hash(mechanism, &sign(mechanism, &salted, CLIENT_KEY))
+        .ct_eq(&known.stored_key)
+        .into()
 }
 
 /// Returns a random printable nonce without a comma.
@@ -83,7 +98,10 @@ impl ScramServer {
         let (other, bare) = gs2_header(message)?;
         let [user, client_nonce] =
             attributes(bare, ["n=", "r="]).ok_or(SaslError::Malformed("n=USER,r=NONCE"))?;
-        if bare.split(',').any(|extension| extension == "tokenauth=true") {
+        if bare
+            .split(',')
+            .any(|extension| extension == "tokenauth=true")
+        {
             return Err(SaslError::DelegationToken);
         }
         let user = unescape(user)?;
@@ -91,11 +109,25 @@ impl ScramServer {
             return Err(SaslError::OtherIdentity);
         }
         let (credential, nonce) = (find(&user), format!("{client_nonce}{own_nonce}"));
-        let challenge =
-            format!("r={nonce},s={},i={}", STANDARD.encode(&credential.salt), credential.iterations);
+        let challenge = format!(
+            "r={nonce},s={},i={}",
+            STANDARD.encode(&credential.salt),
+            credential.iterations
+        );
         let binding = STANDARD.encode(&message[..message.len() - bare.len()]);
         let (client_nonce, transcript) = (client_nonce.to_owned(), format!("{bare},{challenge}"));
-        Ok((Self { mechanism, user, credential, binding, client_nonce, nonce, transcript }, challenge))
+        Ok((
+            Self {
+                mechanism,
+                user,
+                credential,
+                binding,
+                client_nonce,
+                nonce,
+                transcript,
+            },
+            challenge,
+        ))
     }
 
     /// Returns the user that the client claims to be, and the credential that its proof is checked against.
@@ -111,18 +143,29 @@ impl ScramServer {
     pub fn finish(&self, message: &[u8]) -> Result<String, SaslError> {
         const MALFORMED: SaslError =
             SaslError::Malformed("the second step of the SCRAM login that the client began");
-        let Self { mechanism, credential, .. } = self;
+        let Self {
+            mechanism,
+            credential,
+            ..
+        } = self;
         let (signed, proof) = text(message)?.rsplit_once(",p=").ok_or(MALFORMED)?;
         let [binding, nonce] = attributes(signed, ["c=", "r="]).ok_or(MALFORMED)?;
         // librdkafka before 2.6.1 prepends its own nonce a second time.
-        let is_fresh = nonce == self.nonce || nonce.strip_prefix(&self.client_nonce) == Some(&self.nonce);
+        let is_fresh =
+            nonce == self.nonce || nonce.strip_prefix(&self.client_nonce) == Some(&self.nonce);
         let proof = STANDARD.decode(proof).or(Err(MALFORMED))?;
         if binding != self.binding || !is_fresh || proof.len() != mechanism.key_bytes() {
             return Err(MALFORMED);
         }
         let transcript = format!("{},{signed}", self.transcript);
-        let client_key = xor(&proof, &sign(*mechanism, &credential.stored_key, &transcript));
-        if hash(*mechanism, &client_key).ct_ne(&credential.stored_key).into() {
+        let client_key = xor(
+            &proof,
+            &sign(*mechanism, &credential.stored_key, &transcript),
+        );
+        if hash(*mechanism, &client_key)
+            .ct_ne(&credential.stored_key)
+            .into()
+        {
             return Err(SaslError::WrongPassword);
         }
         Ok(server_proof(*mechanism, credential, &transcript))
@@ -143,19 +186,33 @@ impl ScramClient {
     pub fn begin(mechanism: ScramMechanism, user: &str, nonce: String) -> (Self, String) {
         let bare = format!("n={},r={nonce}", escape(user));
         let first = format!("n,,{bare}");
-        (Self { mechanism, nonce, bare }, first)
+        (
+            Self {
+                mechanism,
+                nonce,
+                bare,
+            },
+            first,
+        )
     }
 
     /// Returns the client's second message, and the response expected from a broker that knows the user. Runs PBKDF2.
     ///
     /// # Errors
     /// Fails if the challenge is malformed, belongs to another exchange, or has an iteration count out of range.
-    pub fn prove(&self, challenge: &[u8], password: &Secret) -> Result<(String, Secret), SaslError> {
+    pub fn prove(
+        &self,
+        challenge: &[u8],
+        password: &Secret,
+    ) -> Result<(String, Secret), SaslError> {
         const MALFORMED: SaslError = SaslError::InvalidChallenge;
         let (mechanism, challenge) = (self.mechanism, text(challenge).or(Err(MALFORMED))?);
-        let [nonce, salt, iterations] = attributes(challenge, ["r=", "s=", "i="]).ok_or(MALFORMED)?;
-        let (salt, iterations) =
-            (STANDARD.decode(salt).or(Err(MALFORMED))?, iterations.parse().or(Err(MALFORMED))?);
+        let [nonce, salt, iterations] =
+            attributes(challenge, ["r=", "s=", "i="]).ok_or(MALFORMED)?;
+        let (salt, iterations) = (
+            STANDARD.decode(salt).or(Err(MALFORMED))?,
+            iterations.parse().or(Err(MALFORMED))?,
+        );
         if !nonce.starts_with(&self.nonce) || !SCRAM_ITERATIONS.contains(&iterations) {
             return Err(MALFORMED);
         }
@@ -163,8 +220,10 @@ impl ScramClient {
         let credential = credential(mechanism, &salted, &salt, iterations);
         let signed = format!("c=biws,r={nonce}");
         let transcript = format!("{},{challenge},{signed}", self.bare);
-        let proof =
-            xor(&sign(mechanism, &salted, CLIENT_KEY), &sign(mechanism, &credential.stored_key, &transcript));
+        let proof = xor(
+            &sign(mechanism, &salted, CLIENT_KEY),
+            &sign(mechanism, &credential.stored_key, &transcript),
+        );
         Ok((
             format!("{signed},p={}", STANDARD.encode(proof)),
             Secret::new(server_proof(mechanism, &credential, &transcript)),
@@ -182,8 +241,15 @@ fn attributes<'a, const N: usize>(message: &'a str, names: [&str; N]) -> Option<
     values.collect::<Option<Vec<_>>>()?.try_into().ok()
 }
 
-fn server_proof(mechanism: ScramMechanism, credential: &ScramCredential, transcript: &str) -> String {
-    format!("v={}", STANDARD.encode(sign(mechanism, &credential.server_key, transcript)))
+fn server_proof(
+    mechanism: ScramMechanism,
+    credential: &ScramCredential,
+    transcript: &str,
+) -> String {
+    format!(
+        "v={}",
+        STANDARD.encode(sign(mechanism, &credential.server_key, transcript))
+    )
 }
 
 fn algorithm(mechanism: ScramMechanism) -> hmac::Algorithm {
@@ -194,15 +260,25 @@ fn algorithm(mechanism: ScramMechanism) -> hmac::Algorithm {
 }
 
 fn sign(mechanism: ScramMechanism, key: &[u8], message: &str) -> Vec<u8> {
-    hmac::sign(&hmac::Key::new(algorithm(mechanism), key), message.as_bytes()).as_ref().to_vec()
+    hmac::sign(
+        &hmac::Key::new(algorithm(mechanism), key),
+        message.as_bytes(),
+    )
+    .as_ref()
+    .to_vec()
 }
 
 fn hash(mechanism: ScramMechanism, bytes: &[u8]) -> Vec<u8> {
-    digest::digest(algorithm(mechanism).digest_algorithm(), bytes).as_ref().to_vec()
+    digest::digest(algorithm(mechanism).digest_algorithm(), bytes)
+        .as_ref()
+        .to_vec()
 }
 
 fn xor(left: &[u8], right: &[u8]) -> Vec<u8> {
-    left.iter().zip(right).map(|(left, right)| left ^ right).collect()
+    left.iter()
+        .zip(right)
+        .map(|(left, right)| left ^ right)
+        .collect()
 }
 
 const CLIENT_KEY: &str = "Client Key";
@@ -214,17 +290,35 @@ mod tests {
 
     fn pencil(_: &str) -> ScramCredential {
         let salt = STANDARD.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap();
-        credential(Sha256, &salted_password(Sha256, &Secret::new("pencil"), &salt, 4096), &salt, 4096)
+        credential(
+            Sha256,
+            &salted_password(Sha256, &Secret::new("pencil"), &salt, 4096),
+            &salt,
+            4096,
+        )
     }
 
     #[test]
     fn both_sides_match_the_example_in_rfc_7677() {
         let (client, first) = ScramClient::begin(Sha256, "user", "rOprNGfwEbeRWgbNEkqO".into());
-        let (server, challenge) =
-            ScramServer::begin(Sha256, first.as_bytes(), "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0", pencil).unwrap();
-        let (proof, expected) = client.prove(challenge.as_bytes(), &Secret::new("pencil")).unwrap();
-        assert!(proof.ends_with(",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="), "{proof}");
-        assert_eq!(expected.expose(), "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=");
+        let (server, challenge) = ScramServer::begin(
+            Sha256,
+            first.as_bytes(),
+            "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0",
+            pencil,
+        )
+        .unwrap();
+        let (proof, expected) = client
+            .prove(challenge.as_bytes(), &Secret::new("pencil"))
+            .unwrap();
+        assert!(
+            proof.ends_with(",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="),
+            "{proof}"
+        );
+        assert_eq!(
+            expected.expose(),
+            "v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4="
+        );
         assert_eq!(server.finish(proof.as_bytes()).unwrap(), expected.expose());
     }
 
@@ -234,12 +328,19 @@ mod tests {
         let begin = || ScramServer::begin(Sha256, first.as_bytes(), &nonce(), pencil).unwrap();
         let (server, challenge) = begin();
         assert_eq!(server.claim().0, "a,=b");
-        let prove = |challenge: &str, password| client.prove(challenge.as_bytes(), &Secret::new(password));
+        let prove =
+            |challenge: &str, password| client.prove(challenge.as_bytes(), &Secret::new(password));
         assert_eq!(
             server.finish(prove(&challenge, "pen").unwrap().0.as_bytes()),
             Err(SaslError::WrongPassword)
         );
-        assert!(begin().0.finish(prove(&challenge, "pencil").unwrap().0.as_bytes()).is_err(), "replayed");
+        assert!(
+            begin()
+                .0
+                .finish(prove(&challenge, "pencil").unwrap().0.as_bytes())
+                .is_err(),
+            "replayed"
+        );
         assert!(
             prove(&challenge.replace("i=4096", "i=1"), "pencil").is_err(),
             "too few iterations would make the password cheap to guess"

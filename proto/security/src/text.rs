@@ -30,7 +30,9 @@ impl WideEncoding {
         let is_ascii_text = |byte: u8| byte.is_ascii_graphic() || byte.is_ascii_whitespace();
         let starts_with_ascii = |low: usize| {
             start.len() >= 6
-                && start[..6].chunks(2).all(|unit| is_ascii_text(unit[low]) && unit[1 - low] == 0)
+                && start[..6]
+                    .chunks(2)
+                    .all(|unit| is_ascii_text(unit[low]) && unit[1 - low] == 0)
         };
         match start {
             [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Some(Self::Utf32),
@@ -67,11 +69,17 @@ pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
         }
         (Some(encoding), _) => return Err(TextError::Encoding(encoding)),
         (None, _) => str::from_utf8(bytes)
-            .map_err(|error| TextError::NotUtf8 { line: line_at(bytes, error.valid_up_to()) })?
+            .map_err(|error| TextError::NotUtf8 {
+                line: line_at(bytes, error.valid_up_to()),
+            })?
             .to_owned(),
     };
     let text = text.trim_start_matches('\u{feff}');
-    Ok(if text.contains('\n') { text.to_owned() } else { text.replace('\r', "\n") })
+    Ok(if text.contains('\n') {
+        text.to_owned()
+    } else {
+        text.replace('\r', "\n")
+    })
 }
 
 /// Returns the line, counted from 1, that contains the byte at `position`.
@@ -88,11 +96,17 @@ pub fn describe_json_error(text: &str, error: &serde_json::Error) -> String {
     if !error.to_string().starts_with("trailing comma") {
         return format!("invalid JSON: {error}{}", pasted_character_hint(text));
     }
-    let line_start: usize =
-        text.split_inclusive('\n').take(error.line().saturating_sub(1)).map(str::len).sum();
+    let line_start: usize = text
+        .split_inclusive('\n')
+        .take(error.line().saturating_sub(1))
+        .map(str::len)
+        .sum();
     let before = &text.as_bytes()[..text.len().min(line_start + error.column())];
     let comma = before.iter().rposition(|byte| *byte == b',').unwrap_or(0);
-    format!("invalid JSON: trailing comma at line {}", line_at(before, comma))
+    format!(
+        "invalid JSON: trailing comma at line {}",
+        line_at(before, comma)
+    )
 }
 
 /// Returns a hint to append to a syntax error if the text has a typographic space or quote, as pasted from a web page
@@ -116,8 +130,12 @@ pub fn pasted_character_hint(text: &str) -> String {
 }
 
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
-    let (units, []) = bytes.as_chunks() else { return None };
-    char::decode_utf16(units.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
+    let (units, []) = bytes.as_chunks() else {
+        return None;
+    };
+    char::decode_utf16(units.iter().copied().map(unit))
+        .collect::<Result<_, _>>()
+        .ok()
 }
 
 #[cfg(test)]
@@ -152,7 +170,10 @@ mod tests {
             (b"\xff\xfe\0\0a\0\0\0".to_vec(), "UTF-32"),
         ] {
             let message = decode(&bytes).unwrap_err().to_string();
-            assert!(message.contains(expected) && message.ends_with("save it as UTF-8"), "{message}");
+            assert!(
+                message.contains(expected) && message.ends_with("save it as UTF-8"),
+                "{message}"
+            );
         }
     }
 }

@@ -25,7 +25,9 @@ impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Duplex for S {}
 pub fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::aws_lc_rs::default_provider();
     // Prefer AES-128, which is as strong as the key exchange and needs ten rounds instead of fourteen.
-    provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+    provider
+        .cipher_suites
+        .sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     Arc::new(provider)
 }
 
@@ -51,11 +53,22 @@ pub fn client_config(
     authorities: Option<&Path>,
     own: Option<(&Path, &Path)>,
 ) -> Result<ClientConfig, FileError> {
-    let trusted = authorities.map(TrustStore::read).transpose()?.unwrap_or_else(TrustStore::system);
-    let builder = client_builder().dangerous().with_custom_certificate_verifier(Arc::new(trusted));
-    let Some((certificate, key)) = own else { return Ok(builder.with_no_client_auth()) };
-    Ok(builder
-        .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(files::read_key_pair(certificate, key)?))))
+    let trusted = authorities
+        .map(TrustStore::read)
+        .transpose()?
+        .unwrap_or_else(TrustStore::system);
+    let builder = client_builder()
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(trusted));
+    let Some((certificate, key)) = own else {
+        return Ok(builder.with_no_client_auth());
+    };
+    Ok(
+        builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(files::read_key_pair(
+            certificate,
+            key,
+        )?))),
+    )
 }
 
 /// Connects to `HOST:PORT`, with TLS if `tls` is set. The caller must apply a timeout.
@@ -80,7 +93,10 @@ pub async fn handshake(
     address: &str,
     tls: Arc<ClientConfig>,
 ) -> io::Result<Box<dyn Duplex>> {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+    let host = address
+        .rsplit_once(':')
+        .map_or(address, |(host, _)| host)
+        .trim_matches(['[', ']']);
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
     let stream = Box::pin(TlsConnector::from(tls).connect(name, read_ahead(socket))).await;
     Ok(Box::new(stream.map_err(without_prefix)?))
@@ -90,7 +106,9 @@ pub async fn handshake(
 #[must_use]
 pub fn without_prefix(error: io::Error) -> io::Error {
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-        Some(rustls::Error::Other(explanation)) => io::Error::new(error.kind(), explanation.to_string()),
+        Some(rustls::Error::Other(explanation)) => {
+            io::Error::new(error.kind(), explanation.to_string())
+        }
         _ => error,
     }
 }
@@ -100,6 +118,13 @@ pub fn without_prefix(error: io::Error) -> io::Error {
 #[must_use]
 pub fn is_plaintext_listener(error: &io::Error) -> bool {
     let of_tls = error.get_ref().and_then(|cause| cause.downcast_ref());
-    matches!(of_tls, Some(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType)))
-        || matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset)
+    matches!(
+        of_tls,
+        Some(rustls::Error::InvalidMessage(
+            rustls::InvalidMessage::InvalidContentType
+        ))
+    ) || matches!(
+        error.kind(),
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset
+    )
 }

@@ -113,22 +113,34 @@ impl KeySet {
         if left <= 0.0 {
             return Err(TokenError::Expired);
         }
-        if claims.get("nbf").is_some_and(|claim| from_now(claim).is_none_or(|wait| wait > skew)) {
+        if claims
+            .get("nbf")
+            .is_some_and(|claim| from_now(claim).is_none_or(|wait| wait > skew))
+        {
             return Err(TokenError::NotYet);
         }
-        let is_name =
-            |user: &&str| (1..=TEXT_BYTES_MAX).contains(&user.len()) && !user.contains(char::is_control);
-        let user = claims[&rules.user_claim].as_str().filter(is_name).ok_or(TokenError::NoUser)?;
+        let is_name = |user: &&str| {
+            (1..=TEXT_BYTES_MAX).contains(&user.len()) && !user.contains(char::is_control)
+        };
+        let user = claims[&rules.user_claim]
+            .as_str()
+            .filter(is_name)
+            .ok_or(TokenError::NoUser)?;
         if crate::is_reserved(user) {
             return Err(TokenError::ReservedUser);
         }
-        Ok((user.to_owned(), Duration::from_secs_f64(left.min(LIFETIME_SECONDS_MAX))))
+        Ok((
+            user.to_owned(),
+            Duration::from_secs_f64(left.min(LIFETIME_SECONDS_MAX)),
+        ))
     }
 
     /// Returns whether the token names a key that is not in this set, which may be a newer key. Verifies no signature.
     #[must_use]
     pub fn lacks_key_of(&self, token: &Secret) -> bool {
-        let named = jsonwebtoken::decode_header(token.expose()).ok().and_then(|header| header.kid);
+        let named = jsonwebtoken::decode_header(token.expose())
+            .ok()
+            .and_then(|header| header.kid);
         named.is_some() && self.0.iter().all(|key| key.id != named)
     }
 
@@ -174,8 +186,17 @@ fn check_audience(claims: &Value, rules: &TokenRules) -> Result<(), TokenError> 
         Value::Array(several) => several.as_slice(),
         one => std::slice::from_ref(one),
     };
-    let is_expected = |named: &Value| rules.audiences.iter().any(|audience| named == audience.as_str());
-    named.iter().any(is_expected).then_some(()).ok_or(TokenError::Audience)
+    let is_expected = |named: &Value| {
+        rules
+            .audiences
+            .iter()
+            .any(|audience| named == audience.as_str())
+    };
+    named
+        .iter()
+        .any(is_expected)
+        .then_some(())
+        .ok_or(TokenError::Audience)
 }
 
 impl PublishedKey {
@@ -188,9 +209,13 @@ impl PublishedKey {
             key = DecodingKey::from_rsa_raw_components(n, e);
         }
         let algorithm = jwk["alg"].as_str().map(str::parse).transpose().ok()?;
-        let signs =
-            key.family() != AlgorithmFamily::Hmac && jwk.get("use").is_none_or(|purpose| purpose == "sig");
-        signs.then(|| Self { id: jwk["kid"].as_str().map(str::to_owned), algorithm, key })
+        let signs = key.family() != AlgorithmFamily::Hmac
+            && jwk.get("use").is_none_or(|purpose| purpose == "sig");
+        signs.then(|| Self {
+            id: jwk["kid"].as_str().map(str::to_owned),
+            algorithm,
+            key,
+        })
     }
 }
 
@@ -267,17 +292,30 @@ mod tests {
     #[test]
     fn only_the_issuers_signature_is_accepted() {
         let (issuer, claims) = (TokenIssuer::new("k"), claims().to_string());
-        assert_eq!(verify(&issuer, &TokenIssuer::new("k").sign(&claims)), Err(TokenError::Signature));
-        assert_eq!(verify(&issuer, &TokenIssuer::new("l").sign(&claims)), Err(TokenError::UnknownKey));
+        assert_eq!(
+            verify(&issuer, &TokenIssuer::new("k").sign(&claims)),
+            Err(TokenError::Signature)
+        );
+        assert_eq!(
+            verify(&issuer, &TokenIssuer::new("l").sign(&claims)),
+            Err(TokenError::UnknownKey)
+        );
         let token = issuer.sign(&claims);
         let body = token.split('.').nth(1).unwrap();
         // The headers are {"alg":"none"} and {"alg":"HS256"}.
-        assert_eq!(verify(&issuer, &format!("eyJhbGciOiJub25lIn0.{body}.")), Err(TokenError::Malformed));
+        assert_eq!(
+            verify(&issuer, &format!("eyJhbGciOiJub25lIn0.{body}.")),
+            Err(TokenError::Malformed)
+        );
         assert_eq!(
             verify(&issuer, &format!("eyJhbGciOiJIUzI1NiJ9.{body}.AAAA")),
             Err(TokenError::UnknownKey)
         );
-        assert!(KeySet::parse(br#"{"keys": [{"kty": "oct", "k": "AAAA"}]}"#).unwrap().is_empty());
+        assert!(
+            KeySet::parse(br#"{"keys": [{"kty": "oct", "k": "AAAA"}]}"#)
+                .unwrap()
+                .is_empty()
+        );
     }
 
     #[test]
@@ -285,7 +323,10 @@ mod tests {
         let issuer = TokenIssuer::new("k");
         let token = issuer.sign(r#"{"iss": "i", "client_id": "app", "sub": "ann", "exp": 1060}"#);
         let verify = |rule| verify_audience(&issuer, &token, rule).map(drop);
-        assert_eq!([verify(("client_id", "app")), verify(("aud", "*"))], [Ok(()), Ok(())]);
+        assert_eq!(
+            [verify(("client_id", "app")), verify(("aud", "*"))],
+            [Ok(()), Ok(())]
+        );
         assert_eq!(verify(("client_id", "other")), Err(TokenError::Audience));
         assert_eq!(verify(("aud", "app")), Err(TokenError::NoAudience));
     }

@@ -56,7 +56,11 @@ impl TrustStore {
                 roots.add(certificate.clone()).map_err(malformed)?;
             }
         }
-        Ok(Self { pinned, subjects: all.subjects(), ..Self::of_roots(roots) })
+        Ok(Self {
+            pinned,
+            subjects: all.subjects(),
+            ..Self::of_roots(roots)
+        })
     }
 
     /// Loads the CAs of the operating system.
@@ -69,7 +73,12 @@ impl TrustStore {
 
     fn of_roots(roots: RootCertStore) -> Self {
         let algorithms = provider().signature_verification_algorithms;
-        Self { pinned: Vec::new(), roots: Arc::new(roots), subjects: Vec::new(), algorithms }
+        Self {
+            pinned: Vec::new(),
+            roots: Arc::new(roots),
+            subjects: Vec::new(),
+            algorithms,
+        }
     }
 
     /// Verifies a server's certificate, but not the names in it.
@@ -105,8 +114,14 @@ impl TrustStore {
     #[must_use]
     pub fn into_client_verifier(self, auth: ClientAuth) -> Arc<dyn ClientCertVerifier> {
         // Building fails only if there are no roots.
-        let chains = WebPkiClientVerifier::builder_with_provider(Arc::clone(&self.roots), provider()).build();
-        Arc::new(ClientVerifier { store: self, chains: chains.ok(), auth })
+        let chains =
+            WebPkiClientVerifier::builder_with_provider(Arc::clone(&self.roots), provider())
+                .build();
+        Arc::new(ClientVerifier {
+            store: self,
+            chains: chains.ok(),
+            auth,
+        })
     }
 
     fn find_pinned(&self, certificate: &CertificateDer<'_>) -> Option<Certificate> {
@@ -124,13 +139,17 @@ impl ServerCertVerifier for TrustStore {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         self.verify_server_chain(certificate, chain, now)?;
-        let without_names = Certificate::from_der(certificate)
-            .ok()
-            .filter(|parsed| matches!(parsed.tbs_certificate().get_extension::<SubjectAltName>(), Ok(None)));
+        let without_names = Certificate::from_der(certificate).ok().filter(|parsed| {
+            matches!(
+                parsed.tbs_certificate().get_extension::<SubjectAltName>(),
+                Ok(None)
+            )
+        });
         match without_names {
             None => verify_server_name(&certificate.try_into()?, name)?,
             // Java and OpenSSL fall back to the common name. That is safe for a pinned certificate, which no name constraint binds.
-            Some(parsed) if self.find_pinned(certificate).is_some() && has_common_name(&parsed, name) => {}
+            Some(parsed)
+                if self.find_pinned(certificate).is_some() && has_common_name(&parsed, name) => {}
             Some(_) => {
                 return Err(explained(format!(
                     "the server's certificate is not valid for {}, because it has no subjectAltName. To fix \
@@ -148,21 +167,39 @@ impl ServerCertVerifier for TrustStore {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let Some(pinned) = self.find_pinned(certificate).filter(|_| is_version_1(certificate)) else {
+        let Some(pinned) = self
+            .find_pinned(certificate)
+            .filter(|_| is_version_1(certificate))
+        else {
             return crypto::verify_tls12_signature(message, certificate, signed, &self.algorithms);
         };
         // rustls has no function for a bare public key in TLS 1.2, where a scheme may stand for several key types.
         let key = pinned.tbs_certificate().subject_public_key_info();
-        let key_type = key.algorithm.to_der().map_err(|_| CertificateError::BadEncoding)?;
-        let of_scheme = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
-        let is_valid = of_scheme.flat_map(|(_, algorithms)| *algorithms).any(|algorithm| {
-            // webpki's identifiers lack the two bytes of the DER header.
-            key_type.get(2..) == Some(algorithm.public_key_alg_id().as_ref())
-                && algorithm
-                    .verify_signature(key.subject_public_key.raw_bytes(), message, signed.signature())
-                    .is_ok()
-        });
-        is_valid.then(HandshakeSignatureValid::assertion).ok_or(CertificateError::BadSignature.into())
+        let key_type = key
+            .algorithm
+            .to_der()
+            .map_err(|_| CertificateError::BadEncoding)?;
+        let of_scheme = self
+            .algorithms
+            .mapping
+            .iter()
+            .filter(|(scheme, _)| *scheme == signed.scheme);
+        let is_valid = of_scheme
+            .flat_map(|(_, algorithms)| *algorithms)
+            .any(|algorithm| {
+                // webpki's identifiers lack the two bytes of the DER header.
+                key_type.get(2..) == Some(algorithm.public_key_alg_id().as_ref())
+                    && algorithm
+                        .verify_signature(
+                            key.subject_public_key.raw_bytes(),
+                            message,
+                            signed.signature(),
+                        )
+                        .is_ok()
+            });
+        is_valid
+            .then(HandshakeSignatureValid::assertion)
+            .ok_or(CertificateError::BadSignature.into())
     }
 
     fn verify_tls13_signature(
@@ -171,10 +208,16 @@ impl ServerCertVerifier for TrustStore {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        match self.find_pinned(certificate).and_then(|_| version_1_public_key(certificate)) {
-            Some(key) => {
-                crypto::verify_tls13_signature_with_raw_key(message, &key.into(), signed, &self.algorithms)
-            }
+        match self
+            .find_pinned(certificate)
+            .and_then(|_| version_1_public_key(certificate))
+        {
+            Some(key) => crypto::verify_tls13_signature_with_raw_key(
+                message,
+                &key.into(),
+                signed,
+                &self.algorithms,
+            ),
             None => crypto::verify_tls13_signature(message, certificate, signed, &self.algorithms),
         }
     }
@@ -215,17 +258,17 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         if let Some(pinned) = self.store.find_pinned(certificate) {
-            return verify_pinned(&pinned, ID_KP_CLIENT_AUTH, now).map(|()| ClientCertVerified::assertion());
+            return verify_pinned(&pinned, ID_KP_CLIENT_AUTH, now)
+                .map(|()| ClientCertVerified::assertion());
         }
         if is_version_1(certificate) {
             return Err(explained(VERSION_1_CLIENT.to_owned()));
         }
         reject_ca(certificate, "client")?;
-        self.chains.as_ref().ok_or(CertificateError::UnknownIssuer)?.verify_client_cert(
-            certificate,
-            chain,
-            now,
-        )
+        self.chains
+            .as_ref()
+            .ok_or(CertificateError::UnknownIssuer)?
+            .verify_client_cert(certificate, chain, now)
     }
 
     fn verify_tls12_signature(
@@ -234,7 +277,8 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.store.verify_tls12_signature(message, certificate, signed)
+        self.store
+            .verify_tls12_signature(message, certificate, signed)
     }
 
     fn verify_tls13_signature(
@@ -243,7 +287,8 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.store.verify_tls13_signature(message, certificate, signed)
+        self.store
+            .verify_tls13_signature(message, certificate, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -264,9 +309,15 @@ pub(crate) fn version_1_public_key(certificate: &[u8]) -> Option<Vec<u8>> {
     (fields.version() == Version::V1).then(|| fields.subject_public_key_info().to_der().ok())?
 }
 
-fn verify_pinned(certificate: &Certificate, purpose: ObjectIdentifier, now: UnixTime) -> Result<(), Error> {
+fn verify_pinned(
+    certificate: &Certificate,
+    purpose: ObjectIdentifier,
+    now: UnixTime,
+) -> Result<(), Error> {
     let fields = certificate.tbs_certificate();
-    let usage = fields.get_extension::<ExtendedKeyUsage>().map_err(|_| CertificateError::BadEncoding)?;
+    let usage = fields
+        .get_extension::<ExtendedKeyUsage>()
+        .map_err(|_| CertificateError::BadEncoding)?;
     if now.as_secs() < fields.validity().not_before.to_unix_duration().as_secs() {
         Err(CertificateError::NotValidYet.into())
     } else if now.as_secs() > fields.validity().not_after.to_unix_duration().as_secs() {
@@ -293,13 +344,27 @@ fn reject_ca(certificate: &[u8], side: &str) -> Result<(), Error> {
 /// Returns whether the certificate is marked as a CA, or `None` if it has no basic constraints extension.
 fn ca_flag(certificate: &[u8]) -> Option<bool> {
     let parsed = Certificate::from_der(certificate).ok()?;
-    Some(parsed.tbs_certificate().get_extension::<BasicConstraints>().ok()??.1.ca)
+    Some(
+        parsed
+            .tbs_certificate()
+            .get_extension::<BasicConstraints>()
+            .ok()??
+            .1
+            .ca,
+    )
 }
 
 fn has_common_name(certificate: &Certificate, name: &ServerName<'_>) -> bool {
     let attributes = certificate.tbs_certificate().subject().iter();
-    let common = attributes.filter(|attribute| attribute.oid == x509_cert::der::oid::db::rfc4519::CN).last();
-    common.is_some_and(|common| common.value.value().eq_ignore_ascii_case(name.to_str().as_bytes()))
+    let common = attributes
+        .filter(|attribute| attribute.oid == x509_cert::der::oid::db::rfc4519::CN)
+        .last();
+    common.is_some_and(|common| {
+        common
+            .value
+            .value()
+            .eq_ignore_ascii_case(name.to_str().as_bytes())
+    })
 }
 
 fn explained(message: String) -> Error {

@@ -14,9 +14,17 @@ use bytes::{Bytes, BytesMut};
 /// Panics if `batch` is shorter than a header, which validation rules out.
 #[must_use]
 pub fn append_time_stamped(batch: Bytes, at: Timestamp) -> Bytes {
-    assert!(batch.len() >= HEADER_BYTES, "a validated batch has a header");
-    let mut batch = batch.try_into_mut().unwrap_or_else(|shared| BytesMut::from(&shared[..]));
-    let attributes = Attributes(u16::from_be_bytes([batch[ATTRIBUTES_AT], batch[ATTRIBUTES_AT + 1]]));
+    assert!(
+        batch.len() >= HEADER_BYTES,
+        "a validated batch has a header"
+    );
+    let mut batch = batch
+        .try_into_mut()
+        .unwrap_or_else(|shared| BytesMut::from(&shared[..]));
+    let attributes = Attributes(u16::from_be_bytes([
+        batch[ATTRIBUTES_AT],
+        batch[ATTRIBUTES_AT + 1],
+    ]));
     let attributes = attributes.with_log_append_time().get();
     batch[ATTRIBUTES_AT..ATTRIBUTES_AT + 2].copy_from_slice(&attributes.to_be_bytes());
     batch[MAX_TIMESTAMP_AT..MAX_TIMESTAMP_AT + 8].copy_from_slice(&at.0.to_be_bytes());

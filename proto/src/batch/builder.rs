@@ -73,25 +73,54 @@ impl Builder {
         let at = self.record_count;
         let offset_delta = i32::try_from(at).expect("the bound on record counts fits 31 bits");
         if at == BATCH_RECORDS_MAX {
-            return Err(BatchError::RecordCount { found: offset_delta + 1 });
+            return Err(BatchError::RecordCount {
+                found: offset_delta + 1,
+            });
         }
-        let base_timestamp = if at == 0 { timestamp } else { self.base_timestamp };
+        let base_timestamp = if at == 0 {
+            timestamp
+        } else {
+            self.base_timestamp
+        };
         let refuse = |reason| BatchError::Record { at, reason };
         let timestamp_delta = timestamp.0.checked_sub(base_timestamp.0);
-        let timestamp_delta = timestamp_delta.ok_or_else(|| refuse(super::RecordError::Timestamp))?;
+        let timestamp_delta =
+            timestamp_delta.ok_or_else(|| refuse(super::RecordError::Timestamp))?;
         if headers.len() > RECORD_HEADERS_MAX as usize {
             let found = i32::try_from(headers.len()).unwrap_or(i32::MAX);
             return Err(refuse(super::RecordError::HeaderCount { found }));
         }
         let body_bytes = body_bytes(timestamp_delta, offset_delta, key, value, headers);
-        let total = self.writer.len().saturating_add(varint_bytes(body_bytes)).saturating_add(body_bytes);
+        let total = self
+            .writer
+            .len()
+            .saturating_add(varint_bytes(body_bytes))
+            .saturating_add(body_bytes);
         if total > BATCH_BYTES_MAX as usize {
-            return Err(BatchError::TooLarge { found: total as u64, max: BATCH_BYTES_MAX });
+            return Err(BatchError::TooLarge {
+                found: total as u64,
+                max: BATCH_BYTES_MAX,
+            });
         }
-        self.write(body_bytes, timestamp_delta, offset_delta, key, value, headers);
-        debug_assert_eq!(self.writer.len(), total, "a record must have the size that was computed for it");
+        self.write(
+            body_bytes,
+            timestamp_delta,
+            offset_delta,
+            key,
+            value,
+            headers,
+        );
+        debug_assert_eq!(
+            self.writer.len(),
+            total,
+            "a record must have the size that was computed for it"
+        );
         self.record_count += 1;
-        self.max_timestamp = if at == 0 { timestamp } else { self.max_timestamp.max(timestamp) };
+        self.max_timestamp = if at == 0 {
+            timestamp
+        } else {
+            self.max_timestamp.max(timestamp)
+        };
         self.base_timestamp = base_timestamp;
         Ok(())
     }
@@ -116,7 +145,11 @@ impl Builder {
 
     /// Returns an upper bound on the bytes that a record adds to a batch, for checking in advance whether it fits.
     #[must_use]
-    pub fn record_bytes_max(key: Option<&[u8]>, value: Option<&[u8]>, headers: &[Header<'_>]) -> usize {
+    pub fn record_bytes_max(
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+        headers: &[Header<'_>],
+    ) -> usize {
         let body_bytes = body_bytes(i64::MIN, i32::MIN, key, value, headers);
         body_bytes.saturating_add(varint_bytes(body_bytes))
     }
@@ -191,9 +224,12 @@ fn body_bytes(
     headers: &[Header<'_>],
 ) -> usize {
     let fixed = 1 + zigzag_bytes(timestamp_delta) + zigzag_bytes(i64::from(offset_delta));
-    let headers_bytes = headers.iter().fold(varint_bytes(headers.len()), |sum, header| {
-        sum.saturating_add(optional_bytes(Some(header.name))).saturating_add(optional_bytes(header.value))
-    });
+    let headers_bytes = headers
+        .iter()
+        .fold(varint_bytes(headers.len()), |sum, header| {
+            sum.saturating_add(optional_bytes(Some(header.name)))
+                .saturating_add(optional_bytes(header.value))
+        });
     fixed
         .saturating_add(optional_bytes(key))
         .saturating_add(optional_bytes(value))
@@ -201,7 +237,9 @@ fn body_bytes(
 }
 
 fn optional_bytes(bytes: Option<&[u8]>) -> usize {
-    bytes.map_or(1, |bytes| bytes.len().saturating_add(varint_bytes(bytes.len())))
+    bytes.map_or(1, |bytes| {
+        bytes.len().saturating_add(varint_bytes(bytes.len()))
+    })
 }
 
 /// Returns the encoded length of a size.

@@ -8,7 +8,9 @@
 //! The result thus depends only on the batch and the records kept. Removing records in two steps gives the same bytes
 //! as removing them at once.
 
-use super::{BatchError, BatchHeader, BatchView, CRC_FROM, Codec, HEADER_BYTES, Record, compression};
+use super::{
+    BatchError, BatchHeader, BatchView, CRC_FROM, Codec, HEADER_BYTES, Record, compression,
+};
 use crate::limits::BATCH_BYTES_MAX;
 use crate::time::Timestamp;
 use bytes::Bytes;
@@ -31,7 +33,10 @@ pub enum Left {
 ///
 /// # Errors
 /// [`BatchError::Record`] if a record cannot be parsed. The caller should then keep the whole batch.
-pub fn rewritten(view: &BatchView, mut keep: impl FnMut(&Record<'_>) -> bool) -> Result<Left, BatchError> {
+pub fn rewritten(
+    view: &BatchView,
+    mut keep: impl FnMut(&Record<'_>) -> bool,
+) -> Result<Left, BatchError> {
     let header = *view.header();
     let unpacked = view.decompressed();
     let mut kept = vec![0; HEADER_BYTES];
@@ -49,7 +54,9 @@ pub fn rewritten(view: &BatchView, mut keep: impl FnMut(&Record<'_>) -> bool) ->
         }
         from = up_to;
     }
-    let Some(max_timestamp) = max_timestamp else { return Ok(Left::Nothing) };
+    let Some(max_timestamp) = max_timestamp else {
+        return Ok(Left::Nothing);
+    };
     if record_count == header.record_count {
         return Ok(Left::Everything);
     }
@@ -61,7 +68,12 @@ pub fn rewritten(view: &BatchView, mut keep: impl FnMut(&Record<'_>) -> bool) ->
     }
     match u32::try_from(kept.len()) {
         Ok(batch_bytes) if batch_bytes <= BATCH_BYTES_MAX => {
-            let header = BatchHeader { batch_bytes, record_count, max_timestamp, ..header };
+            let header = BatchHeader {
+                batch_bytes,
+                record_count,
+                max_timestamp,
+                ..header
+            };
             Ok(Left::Some(with_checksum(header, kept)))
         }
         Ok(_) | Err(_) => Ok(Left::Everything),
@@ -75,9 +87,19 @@ pub fn emptied(header: &BatchHeader) -> Bytes {
     let attributes = header.attributes.without_codec();
     // Do not use the max timestamp, because it depends on whether records were removed earlier.
     let is_log_append_time = attributes.is_log_append_time();
-    let max_timestamp = if is_log_append_time { header.max_timestamp } else { header.base_timestamp };
+    let max_timestamp = if is_log_append_time {
+        header.max_timestamp
+    } else {
+        header.base_timestamp
+    };
     let batch_bytes = u32::try_from(HEADER_BYTES).expect("a header is small");
-    let header = BatchHeader { batch_bytes, attributes, record_count: 0, max_timestamp, ..*header };
+    let header = BatchHeader {
+        batch_bytes,
+        attributes,
+        record_count: 0,
+        max_timestamp,
+        ..*header
+    };
     with_checksum(header, vec![0; HEADER_BYTES])
 }
 
@@ -85,7 +107,11 @@ pub fn emptied(header: &BatchHeader) -> Bytes {
 /// batch for a reader that knows nothing about transactions, so that the reader still advances.
 #[must_use]
 pub fn placeholder(header: &BatchHeader) -> Bytes {
-    emptied(&BatchHeader { attributes: super::Attributes::default(), producer: None, ..*header })
+    emptied(&BatchHeader {
+        attributes: super::Attributes::default(),
+        producer: None,
+        ..*header
+    })
 }
 
 /// Writes the header, with a new checksum, into the space before the records in `batch`.

@@ -22,7 +22,9 @@ pub(super) fn compress_at(codec: Codec, level: Option<i32>, records: &[u8]) -> V
         Codec::Gzip => compress_gzip(records, level),
         Codec::Snappy => compress_snappy(records),
         Codec::Lz4 => compress_lz4(records),
-        Codec::Zstd => zstd::bulk::compress(records, level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL)),
+        Codec::Zstd => {
+            zstd::bulk::compress(records, level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL))
+        }
     };
     packed.expect("packing into memory cannot fail")
 }
@@ -32,21 +34,39 @@ pub(super) fn compress_at(codec: Codec, level: Option<i32>, records: &[u8]) -> V
 /// # Errors
 /// [`BatchError::Unpack`] if the input is not in `codec`'s format, or [`BatchError::UnpackedTooLarge`] beyond the
 /// limit.
-pub(super) fn decompress(codec: Codec, packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError> {
+pub(super) fn decompress(
+    codec: Codec,
+    packed: &[u8],
+    bytes_max: usize,
+) -> Result<Vec<u8>, BatchError> {
     let unpacked = match codec {
         Codec::None => packed.to_vec(),
-        Codec::Gzip => read_capped(codec, flate2::read::MultiGzDecoder::new(packed), packed, bytes_max)?,
+        Codec::Gzip => read_capped(
+            codec,
+            flate2::read::MultiGzDecoder::new(packed),
+            packed,
+            bytes_max,
+        )?,
         Codec::Snappy => decompress_snappy(packed, bytes_max)?,
-        Codec::Lz4 => read_capped(codec, lz4_flex::frame::FrameDecoder::new(packed), packed, bytes_max)?,
+        Codec::Lz4 => read_capped(
+            codec,
+            lz4_flex::frame::FrameDecoder::new(packed),
+            packed,
+            bytes_max,
+        )?,
         Codec::Zstd => {
             // The decoder reserves address space for the frame's window (at most 128 MiB). Actual memory use grows with
             // the output.
-            let decoder =
-                zstd::stream::read::Decoder::with_buffer(packed).map_err(|_| BatchError::Unpack { codec })?;
+            let decoder = zstd::stream::read::Decoder::with_buffer(packed)
+                .map_err(|_| BatchError::Unpack { codec })?;
             read_capped(codec, decoder, packed, bytes_max)?
         }
     };
-    if unpacked.len() > bytes_max { Err(too_large(codec, bytes_max)) } else { Ok(unpacked) }
+    if unpacked.len() > bytes_max {
+        Err(too_large(codec, bytes_max))
+    } else {
+        Ok(unpacked)
+    }
 }
 
 fn read_capped(
@@ -59,12 +79,22 @@ fn read_capped(
     let mut unpacked = Vec::with_capacity(guess);
     // Read one byte beyond the limit, to distinguish output that is too large from output that just fits.
     let cap = (bytes_max as u64).saturating_add(1);
-    decoder.take(cap).read_to_end(&mut unpacked).map_err(|_| BatchError::Unpack { codec })?;
-    if unpacked.len() > bytes_max { Err(too_large(codec, bytes_max)) } else { Ok(unpacked) }
+    decoder
+        .take(cap)
+        .read_to_end(&mut unpacked)
+        .map_err(|_| BatchError::Unpack { codec })?;
+    if unpacked.len() > bytes_max {
+        Err(too_large(codec, bytes_max))
+    } else {
+        Ok(unpacked)
+    }
 }
 
 fn too_large(codec: Codec, bytes_max: usize) -> BatchError {
-    BatchError::UnpackedTooLarge { codec, max: bytes_max as u64 }
+    BatchError::UnpackedTooLarge {
+        codec,
+        max: bytes_max as u64,
+    }
 }
 
 fn compress_gzip(records: &[u8], level: Option<i32>) -> std::io::Result<Vec<u8>> {
@@ -106,7 +136,9 @@ fn decompress_snappy(packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchEr
         decompress_snappy_block(packed, bytes_max, &mut unpacked)?;
         return Ok(unpacked);
     };
-    let malformed = |_| BatchError::Unpack { codec: Codec::Snappy };
+    let malformed = |_| BatchError::Unpack {
+        codec: Codec::Snappy,
+    };
     let mut reader = Reader::new(framed);
     // Skip the version and the oldest compatible version. Only version 1 of the framing exists.
     reader.array::<8>().map_err(malformed)?;
@@ -119,8 +151,14 @@ fn decompress_snappy(packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchEr
 }
 
 /// Appends one raw block's content to `unpacked`.
-fn decompress_snappy_block(block: &[u8], bytes_max: usize, unpacked: &mut Vec<u8>) -> Result<(), BatchError> {
-    let malformed = BatchError::Unpack { codec: Codec::Snappy };
+fn decompress_snappy_block(
+    block: &[u8],
+    bytes_max: usize,
+    unpacked: &mut Vec<u8>,
+) -> Result<(), BatchError> {
+    let malformed = BatchError::Unpack {
+        codec: Codec::Snappy,
+    };
     let size = snap::raw::decompress_len(block).map_err(|_| malformed)?;
     // Trust the block's declared size only if its bytes could expand that far.
     if size > block.len().saturating_mul(SNAPPY_EXPANSION_MAX) {
@@ -130,9 +168,14 @@ fn decompress_snappy_block(block: &[u8], bytes_max: usize, unpacked: &mut Vec<u8
     let up_to = from.checked_add(size).filter(|up_to| *up_to <= bytes_max);
     let up_to = up_to.ok_or_else(|| too_large(Codec::Snappy, bytes_max))?;
     unpacked.resize(up_to, 0);
-    let written =
-        snap::raw::Decoder::new().decompress(block, &mut unpacked[from..]).map_err(|_| malformed)?;
-    if written == size { Ok(()) } else { Err(malformed) }
+    let written = snap::raw::Decoder::new()
+        .decompress(block, &mut unpacked[from..])
+        .map_err(|_| malformed)?;
+    if written == size {
+        Ok(())
+    } else {
+        Err(malformed)
+    }
 }
 
 /// The magic bytes of the framing of xerial's snappy-java.
@@ -150,10 +193,18 @@ const RATIO_GUESS: usize = 4;
 mod tests {
     use super::*;
 
-    const CODECS: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
+    const CODECS: [Codec; 5] = [
+        Codec::None,
+        Codec::Gzip,
+        Codec::Snappy,
+        Codec::Lz4,
+        Codec::Zstd,
+    ];
 
     fn text(lines: usize) -> Vec<u8> {
-        (0..lines).flat_map(|line| format!("GET /path/{} 200\n", line * 7919 % 1000).into_bytes()).collect()
+        (0..lines)
+            .flat_map(|line| format!("GET /path/{} 200\n", line * 7919 % 1000).into_bytes())
+            .collect()
     }
 
     #[test]
@@ -161,7 +212,11 @@ mod tests {
         for codec in CODECS {
             for records in [Vec::new(), b"a".to_vec(), text(10), text(20_000)] {
                 let packed = compress(codec, &records);
-                assert_eq!(decompress(codec, &packed, records.len()), Ok(records), "{codec}");
+                assert_eq!(
+                    decompress(codec, &packed, records.len()),
+                    Ok(records),
+                    "{codec}"
+                );
             }
         }
     }
@@ -203,13 +258,24 @@ mod tests {
     fn an_endless_stream_stops_at_the_limit() {
         // Only the limit can end this stream.
         let error = read_capped(Codec::Gzip, std::io::repeat(0), b"", 1000);
-        assert_eq!(error, Err(BatchError::UnpackedTooLarge { codec: Codec::Gzip, max: 1000 }));
+        assert_eq!(
+            error,
+            Err(BatchError::UnpackedTooLarge {
+                codec: Codec::Gzip,
+                max: 1000
+            })
+        );
     }
 
     #[test]
     fn a_snappy_block_without_framing_is_read() {
-        let packed = snap::raw::Encoder::new().compress_vec(b"hello hello hello").unwrap();
-        assert_eq!(decompress(Codec::Snappy, &packed, 100), Ok(b"hello hello hello".to_vec()));
+        let packed = snap::raw::Encoder::new()
+            .compress_vec(b"hello hello hello")
+            .unwrap();
+        assert_eq!(
+            decompress(Codec::Snappy, &packed, 100),
+            Ok(b"hello hello hello".to_vec())
+        );
     }
 
     #[test]
@@ -218,7 +284,9 @@ mod tests {
         let claim = [0xff, 0xff, 0xff, 0xff, 0x0f];
         assert_eq!(
             decompress(Codec::Snappy, &claim, 64 << 20),
-            Err(BatchError::Unpack { codec: Codec::Snappy })
+            Err(BatchError::Unpack {
+                codec: Codec::Snappy
+            })
         );
     }
 
@@ -228,7 +296,11 @@ mod tests {
         for codec in [Codec::Gzip, Codec::Snappy, Codec::Zstd] {
             let packed = compress(codec, &records);
             let cut = &packed[..packed.len() - 1];
-            assert_eq!(decompress(codec, cut, 1 << 20), Err(BatchError::Unpack { codec }), "{codec}");
+            assert_eq!(
+                decompress(codec, cut, 1 << 20),
+                Err(BatchError::Unpack { codec }),
+                "{codec}"
+            );
         }
     }
 }

@@ -45,7 +45,10 @@ pub enum BatchError {
     RecordCount { found: i32 },
     /// The last offset delta is below the record count minus one, or above the limit. From a client, it must equal the
     /// record count minus one.
-    LastOffsetDelta { record_count: i32, last_offset_delta: i32 },
+    LastOffsetDelta {
+        record_count: i32,
+        last_offset_delta: i32,
+    },
     /// The producer id, epoch and sequence are inconsistent.
     Producer {
         /// The producer id, which is not -1.
@@ -153,7 +156,10 @@ impl From<CursorError> for BatchError {
             CursorError::Count { .. }
             | CursorError::Varint
             | CursorError::Text
-            | CursorError::Trailing { .. } => Self::Record { at: 0, reason: RecordError::Malformed(error) },
+            | CursorError::Trailing { .. } => Self::Record {
+                at: 0,
+                reason: RecordError::Malformed(error),
+            },
         }
     }
 }
@@ -170,7 +176,11 @@ const ENCODER_ADVICE: &str = ". This is probably a bug in the producer's client 
 /// The alternate form (`{:#}`) omits the advice for producers, which does not apply to a stored batch.
 impl fmt::Display for BatchError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let advice = if formatter.alternate() { "" } else { ENCODER_ADVICE };
+        let advice = if formatter.alternate() {
+            ""
+        } else {
+            ENCODER_ADVICE
+        };
         match self {
             Self::Truncated { needed, available } => {
                 write!(
@@ -179,7 +189,10 @@ impl fmt::Display for BatchError {
                     bytes{advice}"
                 )
             }
-            Self::Trailing { batch_bytes, available } => {
+            Self::Trailing {
+                batch_bytes,
+                available,
+            } => {
                 write!(
                     formatter,
                     "expected exactly one record batch, but found {available} bytes where the batch has only \
@@ -194,7 +207,10 @@ impl fmt::Display for BatchError {
                 )
             }
             Self::TooLarge { found, max } => {
-                write!(formatter, "record batch of {found} bytes exceeds the limit of {max} bytes")
+                write!(
+                    formatter,
+                    "record batch of {found} bytes exceeds the limit of {max} bytes"
+                )
             }
             Self::Magic { found } => {
                 write!(
@@ -221,20 +237,33 @@ impl fmt::Display for BatchError {
                 )
             }
             Self::RecordCount { found } => {
-                write!(formatter, "a batch must have 1 to {BATCH_RECORDS_MAX} records, not {found}{advice}")
+                write!(
+                    formatter,
+                    "a batch must have 1 to {BATCH_RECORDS_MAX} records, not {found}{advice}"
+                )
             }
-            Self::LastOffsetDelta { record_count, last_offset_delta } => write!(
+            Self::LastOffsetDelta {
+                record_count,
+                last_offset_delta,
+            } => write!(
                 formatter,
                 "the batch header is inconsistent: {record_count} records cannot have a last offset delta of \
                  {last_offset_delta}{advice}"
             ),
-            Self::Producer { id, epoch, base_sequence } => write!(
+            Self::Producer {
+                id,
+                epoch,
+                base_sequence,
+            } => write!(
                 formatter,
                 "an idempotent producer's id, epoch and base sequence must not be negative, but the batch has \
                  id {id}, epoch {epoch} and base sequence {base_sequence}{advice}"
             ),
             Self::Control => {
-                write!(formatter, "a client may not write transaction markers (control batches){advice}")
+                write!(
+                    formatter,
+                    "a client may not write transaction markers (control batches){advice}"
+                )
             }
             Self::Transactional => write!(
                 formatter,
@@ -248,10 +277,19 @@ impl fmt::Display for BatchError {
                     _ if found & 0x40 != 0 => "the delete horizon flag",
                     _ => "an unknown flag",
                 };
-                write!(formatter, "the batch header has {flag}, which clients may not set{advice}")
+                write!(
+                    formatter,
+                    "the batch header has {flag}, which clients may not set{advice}"
+                )
             }
-            Self::Record { reason: reason @ RecordError::AfterLast { .. }, .. } => {
-                write!(formatter, "the batch is malformed, because {reason}{advice}")
+            Self::Record {
+                reason: reason @ RecordError::AfterLast { .. },
+                ..
+            } => {
+                write!(
+                    formatter,
+                    "the batch is malformed, because {reason}{advice}"
+                )
             }
             Self::Record {
                 at,
@@ -261,12 +299,18 @@ impl fmt::Display for BatchError {
                     | RecordError::Trailing { .. }
                     | RecordError::OffsetDelta { .. }
                     | RecordError::HeaderCount { .. }),
-            } => write!(formatter, "record {at} of the batch is malformed, because {reason}{advice}"),
+            } => write!(
+                formatter,
+                "record {at} of the batch is malformed, because {reason}{advice}"
+            ),
             Self::Record { at, reason } => {
                 write!(formatter, "record {at} of the batch is invalid: {reason}")
             }
             Self::Unpack { codec } => {
-                write!(formatter, "the records are not valid {codec} data: check the producer's compression")
+                write!(
+                    formatter,
+                    "the records are not valid {codec} data: check the producer's compression"
+                )
             }
             Self::UnpackedTooLarge { codec, max } => {
                 write!(
@@ -282,12 +326,20 @@ impl fmt::Display for RecordError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Malformed(error) => write!(formatter, "{error}"),
-            Self::Length { found } => write!(formatter, "a length field has the invalid value {found}"),
+            Self::Length { found } => {
+                write!(formatter, "a length field has the invalid value {found}")
+            }
             Self::Trailing { bytes } => {
-                write!(formatter, "the record has {bytes} unexpected bytes after its last field")
+                write!(
+                    formatter,
+                    "the record has {bytes} unexpected bytes after its last field"
+                )
             }
             Self::OffsetDelta { found } => {
-                write!(formatter, "offset delta {found} does not match the record's position in the batch")
+                write!(
+                    formatter,
+                    "offset delta {found} does not match the record's position in the batch"
+                )
             }
             Self::Timestamp => write!(
                 formatter,
@@ -323,7 +375,9 @@ impl fmt::Display for RecordError {
                  confluent.{0}.subject.name.strategy is set",
                 part.name()
             ),
-            Self::HeaderCount { found } => write!(formatter, "its header count of {found} is not valid"),
+            Self::HeaderCount { found } => {
+                write!(formatter, "its header count of {found} is not valid")
+            }
             Self::AfterLast { bytes } => write!(formatter, "{bytes} bytes follow the last record"),
         }
     }

@@ -19,7 +19,25 @@ const RECORD_BYTES: usize = 17;
 /// Encodes a marker's record: its size, attributes, two deltas, key, value and header count. Sizes are zigzag varints.
 const fn record(outcome: Outcome, coordinator_epoch: u32) -> [u8; RECORD_BYTES] {
     let [a, b, c, d] = coordinator_epoch.to_be_bytes();
-    [32, 0, 0, 0, 8, 0, 0, 0, outcome as u8, 12, 0, 0, a, b, c, d, 0]
+    [
+        32,
+        0,
+        0,
+        0,
+        8,
+        0,
+        0,
+        0,
+        outcome as u8,
+        12,
+        0,
+        0,
+        a,
+        b,
+        c,
+        d,
+        0,
+    ]
 }
 
 /// Decodes the marker in `batch`, a control batch with this `header`.
@@ -27,12 +45,24 @@ const fn record(outcome: Outcome, coordinator_epoch: u32) -> [u8; RECORD_BYTES] 
 /// # Errors
 /// [`BatchError::Marker`] if the batch is not a marker that a broker wrote.
 pub fn decode(header: &BatchHeader, batch: &[u8]) -> Result<Marker, BatchError> {
-    let bytes = batch.get(HEADER_BYTES..MARKER_BYTES).ok_or(BatchError::Marker)?;
-    let outcome = if bytes[8] == Outcome::Commit as u8 { Outcome::Commit } else { Outcome::Abort };
+    let bytes = batch
+        .get(HEADER_BYTES..MARKER_BYTES)
+        .ok_or(BatchError::Marker)?;
+    let outcome = if bytes[8] == Outcome::Commit as u8 {
+        Outcome::Commit
+    } else {
+        Outcome::Abort
+    };
     let coordinator_epoch = u32::from_be_bytes([bytes[12], bytes[13], bytes[14], bytes[15]]);
-    let producer = header.producer.filter(|_| bytes == record(outcome, coordinator_epoch));
+    let producer = header
+        .producer
+        .filter(|_| bytes == record(outcome, coordinator_epoch));
     let serial = Serial(producer.ok_or(BatchError::Marker)?.base_sequence);
-    Ok(Marker { outcome, serial, coordinator_epoch })
+    Ok(Marker {
+        outcome,
+        serial,
+        coordinator_epoch,
+    })
 }
 
 /// Builds a marker with base offset 0, and returns it with its summary.
@@ -60,7 +90,17 @@ pub fn build(
             base_sequence: marker.serial.0,
         }),
     };
-    let batch = [&[0; HEADER_BYTES][..], &record(marker.outcome, marker.coordinator_epoch)].concat();
+    let batch = [
+        &[0; HEADER_BYTES][..],
+        &record(marker.outcome, marker.coordinator_epoch),
+    ]
+    .concat();
     let role = crate::transactions::BatchRole::Marker(marker);
-    (super::compact::with_checksum(header, batch), BatchInfo { role, ..header.info() })
+    (
+        super::compact::with_checksum(header, batch),
+        BatchInfo {
+            role,
+            ..header.info()
+        },
+    )
 }

@@ -80,7 +80,12 @@ impl<'a> Records<'a> {
     /// Iterates over `unpacked`: the bytes after the batch's header, decompressed if the header names a codec.
     #[must_use]
     pub const fn new(header: &BatchHeader, unpacked: &'a [u8]) -> Self {
-        Self { header: *header, at: 0, next_delta: 0, reader: Reader::new(unpacked) }
+        Self {
+            header: *header,
+            at: 0,
+            next_delta: 0,
+            reader: Reader::new(unpacked),
+        }
     }
 
     /// Returns the number of bytes that have not been read yet.
@@ -100,13 +105,19 @@ impl<'a> Records<'a> {
         let after = self.header.record_count - self.at;
         let delta = u32::try_from(offset_delta)
             .ok()
-            .filter(|delta| *delta >= self.next_delta && u64::from(*delta) + u64::from(after) <= offsets)
-            .ok_or(RecordError::OffsetDelta { found: offset_delta })?;
+            .filter(|delta| {
+                *delta >= self.next_delta && u64::from(*delta) + u64::from(after) <= offsets
+            })
+            .ok_or(RecordError::OffsetDelta {
+                found: offset_delta,
+            })?;
         let key = read_optional(&mut reader)?;
         let value = read_optional(&mut reader)?;
         let headers = read_headers(&mut reader)?;
         if !reader.is_empty() {
-            return Err(RecordError::Trailing { bytes: reader.remaining() as u64 });
+            return Err(RecordError::Trailing {
+                bytes: reader.remaining() as u64,
+            });
         }
         let timestamp = if self.header.attributes.is_log_append_time() {
             self.header.max_timestamp
@@ -115,7 +126,13 @@ impl<'a> Records<'a> {
             Timestamp(timestamp.ok_or(RecordError::Timestamp)?)
         };
         self.next_delta = delta + 1;
-        Ok(Record { offset: self.header.base_offset + u64::from(delta), timestamp, key, value, headers })
+        Ok(Record {
+            offset: self.header.base_offset + u64::from(delta),
+            timestamp,
+            key,
+            value,
+            headers,
+        })
     }
 
     /// Ends the iteration with an error.
@@ -140,11 +157,19 @@ pub(super) struct Position {
 impl<'a> Records<'a> {
     /// Continues at `position`, whose record starts at the beginning of `bytes`.
     pub(super) const fn resume(header: &BatchHeader, position: Position, bytes: &'a [u8]) -> Self {
-        Self { header: *header, at: position.at, next_delta: position.next_delta, reader: Reader::new(bytes) }
+        Self {
+            header: *header,
+            at: position.at,
+            next_delta: position.next_delta,
+            reader: Reader::new(bytes),
+        }
     }
 
     pub(super) const fn checkpoint(&self) -> Position {
-        Position { at: self.at, next_delta: self.next_delta }
+        Position {
+            at: self.at,
+            next_delta: self.next_delta,
+        }
     }
 
     /// Returns whether more bytes could change the result of the next call to `next`.
@@ -182,7 +207,9 @@ impl<'a> Iterator for Records<'a> {
 fn read_size(reader: &mut Reader<'_>) -> Result<Option<usize>, RecordError> {
     match reader.varint()? {
         -1 => Ok(None),
-        found => usize::try_from(found).map(Some).map_err(|_| RecordError::Length { found }),
+        found => usize::try_from(found)
+            .map(Some)
+            .map_err(|_| RecordError::Length { found }),
     }
 }
 
@@ -210,5 +237,8 @@ fn read_headers<'a>(reader: &mut Reader<'a>) -> Result<Headers<'a>, RecordError>
         read_header(reader)?;
     }
     let read = bytes.len() - reader.remaining();
-    Ok(Headers { left, bytes: &bytes[..read] })
+    Ok(Headers {
+        left,
+        bytes: &bytes[..read],
+    })
 }

@@ -24,9 +24,16 @@ pub fn scan(
     bytes_max: usize,
     visit: &mut dyn FnMut(u32, &Record<'_>) -> Result<(), RecordError>,
 ) -> Scanned {
-    let mut scanner = Scanner { bytes_max, decompressed_bytes: 0, visit };
+    let mut scanner = Scanner {
+        bytes_max,
+        decompressed_bytes: 0,
+        visit,
+    };
     let result = scanner.run(batch);
-    Scanned { decompressed_bytes: scanner.decompressed_bytes, result }
+    Scanned {
+        decompressed_bytes: scanner.decompressed_bytes,
+        result,
+    }
 }
 
 struct Scanner<'a> {
@@ -64,7 +71,10 @@ impl Scanner<'_> {
         codec: Codec,
         window: &mut Vec<u8>,
     ) -> Result<bool, BatchError> {
-        let too_large = BatchError::UnpackedTooLarge { codec, max: self.bytes_max as u64 };
+        let too_large = BatchError::UnpackedTooLarge {
+            codec,
+            max: self.bytes_max as u64,
+        };
         let before = window.len();
         let appended = decoder.append(window, self.bytes_max - self.decompressed_bytes);
         self.decompressed_bytes += window.len() - before;
@@ -83,7 +93,9 @@ impl Scanner<'_> {
     /// Parses the next record and passes it to the visitor. Returns false after the last record.
     fn visit_next(&mut self, records: &mut Records<'_>) -> Result<bool, BatchError> {
         let at = records.checkpoint().at;
-        let Some(record) = records.next() else { return Ok(false) };
+        let Some(record) = records.next() else {
+            return Ok(false);
+        };
         (self.visit)(at, &record?).map_err(|reason| BatchError::Record { at, reason })?;
         Ok(true)
     }

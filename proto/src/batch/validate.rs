@@ -17,7 +17,9 @@ const CLIENT_ATTRIBUTES: u16 = 0x7 | super::TRANSACTIONAL;
 pub fn validate(bytes: &[u8]) -> Result<BatchInfo, BatchError> {
     let header = check_crc(bytes)?;
     if header.base_offset.0 != 0 {
-        return Err(BatchError::BaseOffset { found: header.base_offset.0.cast_signed() });
+        return Err(BatchError::BaseOffset {
+            found: header.base_offset.0.cast_signed(),
+        });
     }
     let signed = |count| i32::try_from(count).expect("counts are bounded");
     if header.record_count == 0 {
@@ -28,7 +30,10 @@ pub fn validate(bytes: &[u8]) -> Result<BatchInfo, BatchError> {
     if header.record_count != header.offset_count {
         let (record_count, last_offset_delta) =
             (signed(header.record_count), signed(header.offset_count - 1));
-        return Err(BatchError::LastOffsetDelta { record_count, last_offset_delta });
+        return Err(BatchError::LastOffsetDelta {
+            record_count,
+            last_offset_delta,
+        });
     }
     let attributes = header.attributes;
     if attributes.is_control() {
@@ -38,7 +43,9 @@ pub fn validate(bytes: &[u8]) -> Result<BatchInfo, BatchError> {
         return Err(BatchError::Transactional);
     }
     if attributes.get() & !CLIENT_ATTRIBUTES != 0 {
-        return Err(BatchError::Attributes { found: attributes.get() });
+        return Err(BatchError::Attributes {
+            found: attributes.get(),
+        });
     }
     if attributes.codec()? == Codec::None {
         for record in Records::new(&header, &bytes[HEADER_BYTES..]) {
@@ -54,7 +61,10 @@ pub fn validate(bytes: &[u8]) -> Result<BatchInfo, BatchError> {
 /// [`BatchError::Crc`], a size mismatch, or an error of [`BatchHeader::decode`].
 pub fn check_crc(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
     if bytes.len() > BATCH_BYTES_MAX as usize {
-        return Err(BatchError::TooLarge { found: bytes.len() as u64, max: BATCH_BYTES_MAX });
+        return Err(BatchError::TooLarge {
+            found: bytes.len() as u64,
+            max: BATCH_BYTES_MAX,
+        });
     }
     let header = BatchHeader::decode(bytes)?;
     let available = bytes.len() as u64;
@@ -63,11 +73,17 @@ pub fn check_crc(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
         return Err(BatchError::Truncated { needed, available });
     }
     if needed < available {
-        return Err(BatchError::Trailing { batch_bytes: header.batch_bytes, available });
+        return Err(BatchError::Trailing {
+            batch_bytes: header.batch_bytes,
+            available,
+        });
     }
     let computed = crc32c::crc32c(&bytes[CRC_FROM..]);
     if header.crc != computed {
-        return Err(BatchError::Crc { stored: header.crc, computed });
+        return Err(BatchError::Crc {
+            stored: header.crc,
+            computed,
+        });
     }
     Ok(header)
 }

@@ -29,7 +29,10 @@ impl BatchView {
             _ if header.record_count == 0 && packed.is_empty() => packed,
             codec => compression::decompress(codec, &packed, BATCH_DECOMPRESSED_BYTES_MAX)?.into(),
         };
-        Ok(Self { header, decompressed: unpacked })
+        Ok(Self {
+            header,
+            decompressed: unpacked,
+        })
     }
 
     /// Returns the decoded header.

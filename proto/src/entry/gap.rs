@@ -52,7 +52,10 @@ impl Gap {
             first: entry.id,
             base_offset: entry.base_offset,
             offsets: entry.record_count,
-            runs: Vec::from([Run { entries: 1, offsets: entry.record_count }]),
+            runs: Vec::from([Run {
+                entries: 1,
+                offsets: entry.record_count,
+            }]),
         }
     }
 
@@ -61,9 +64,19 @@ impl Gap {
     /// # Panics
     /// Panics if `entry` does not directly follow the gap.
     pub fn try_extend(&mut self, entry: &EntryHeader) -> bool {
-        assert_eq!(entry.id.index, self.up_to(), "the entry's index must follow the gap");
-        assert_eq!(entry.base_offset, self.next_offset(), "the entry's offset must follow the gap");
-        let Some(offsets) = self.offsets.checked_add(entry.record_count) else { return false };
+        assert_eq!(
+            entry.id.index,
+            self.up_to(),
+            "the entry's index must follow the gap"
+        );
+        assert_eq!(
+            entry.base_offset,
+            self.next_offset(),
+            "the entry's offset must follow the gap"
+        );
+        let Some(offsets) = self.offsets.checked_add(entry.record_count) else {
+            return false;
+        };
         if entry.id.term != self.first.term {
             return false;
         }
@@ -73,7 +86,10 @@ impl Gap {
                 last.entries += 1
             }
             Some(_) | None if full => return false,
-            Some(_) | None => self.runs.push(Run { entries: 1, offsets: entry.record_count }),
+            Some(_) | None => self.runs.push(Run {
+                entries: 1,
+                offsets: entry.record_count,
+            }),
         }
         self.offsets = offsets;
         true
@@ -115,7 +131,8 @@ impl Gap {
         }
         let payload = writer.into_bytes();
         let header = EntryHeader {
-            payload_bytes: u32::try_from(payload.len()).expect("the bound on runs bounds the payload"),
+            payload_bytes: u32::try_from(payload.len())
+                .expect("the bound on runs bounds the payload"),
             ..self.header(self.first.index, self.base_offset, self.offsets)
         };
         let mut bytes = header.encode(&[&payload]).to_vec();
@@ -135,8 +152,10 @@ impl Gap {
         if payload.is_empty() {
             return Ok(Self::of(header));
         }
-        let runs = decode_runs(header, payload)
-            .map_err(|reason| EntryError::Payload { kind: EntryKind::Gap, reason })?;
+        let runs = decode_runs(header, payload).map_err(|reason| EntryError::Payload {
+            kind: EntryKind::Gap,
+            reason,
+        })?;
         Ok(Self {
             group: header.group,
             first: header.id,
@@ -194,12 +213,26 @@ fn decode_runs(header: &EntryHeader, payload: &[u8]) -> Result<Vec<Run>, Payload
     }
     let fits = entries > 0 && header.id.index.checked_add(entries).is_some();
     let expected = u64::from(header.record_count);
-    if fits && offsets == expected { Ok(runs) } else { Err(PayloadError::Gap { expected, found: offsets }) }
+    if fits && offsets == expected {
+        Ok(runs)
+    } else {
+        Err(PayloadError::Gap {
+            expected,
+            found: offsets,
+        })
+    }
 }
 
 fn bound(what: &'static str, found: i32, max: u32) -> Result<u32, PayloadError> {
-    let over = || PayloadError::Limit { what, found: u64::from(found.unsigned_abs()), max: u64::from(max) };
-    u32::try_from(found).ok().filter(|found| *found <= max).ok_or_else(over)
+    let over = || PayloadError::Limit {
+        what,
+        found: u64::from(found.unsigned_abs()),
+        max: u64::from(max),
+    };
+    u32::try_from(found)
+        .ok()
+        .filter(|found| *found <= max)
+        .ok_or_else(over)
 }
 
 fn bounded(count: u32) -> i32 {
@@ -226,7 +259,11 @@ mod tests {
 
     /// Returns the removed entries as readers see them in a gap.
     fn seen(entries: &[EntryHeader]) -> Vec<EntryHeader> {
-        let gap = |entry: &EntryHeader| EntryHeader { kind: EntryKind::Gap, payload_bytes: 0, ..*entry };
+        let gap = |entry: &EntryHeader| EntryHeader {
+            kind: EntryKind::Gap,
+            payload_bytes: 0,
+            ..*entry
+        };
         entries.iter().map(gap).collect()
     }
 
@@ -234,7 +271,10 @@ mod tests {
     fn a_gap_round_trips_with_each_entrys_offsets() {
         let mut entries = Vec::new();
         let mut offset = 70;
-        for (nth, count) in [0, 3, 3, 3, 1, BATCH_RECORDS_MAX, 0, 0].into_iter().enumerate() {
+        for (nth, count) in [0, 3, 3, 3, 1, BATCH_RECORDS_MAX, 0, 0]
+            .into_iter()
+            .enumerate()
+        {
             entries.push(dropped(5 + nth as u64, offset, count));
             offset += u64::from(count);
         }
@@ -243,13 +283,20 @@ mod tests {
             assert!(entries[1..some].iter().all(|entry| gap.try_extend(entry)));
             let (header, bytes) = gap.frame();
             assert_eq!(EntryHeader::verify(&bytes), Ok(header));
-            assert_eq!((header.id, header.next_offset()), (entries[0].id, gap.next_offset()));
+            assert_eq!(
+                (header.id, header.next_offset()),
+                (entries[0].id, gap.next_offset())
+            );
             assert_eq!(header.payload_bytes == 0, some == 1);
             let back = Gap::decode(&header, &bytes[super::super::HEADER_BYTES..]).unwrap();
             assert_eq!(back, gap);
             for from in 0..=some {
                 let read: Vec<_> = back.entries(Index(5 + from as u64)).collect();
-                assert_eq!(read, seen(&entries[from..some]), "{some} entries from {from}");
+                assert_eq!(
+                    read,
+                    seen(&entries[from..some]),
+                    "{some} entries from {from}"
+                );
             }
         }
     }
@@ -257,7 +304,10 @@ mod tests {
     #[test]
     fn a_gap_is_limited_to_one_term_and_a_maximum_of_runs() {
         let mut gap = Gap::of(&dropped(1, 0, 1));
-        let other = EntryHeader { id: EntryId::new(Term(3), Index(2)), ..dropped(2, 1, 1) };
+        let other = EntryHeader {
+            id: EntryId::new(Term(3), Index(2)),
+            ..dropped(2, 1, 1)
+        };
         assert!(!gap.try_extend(&other));
         let (mut index, mut offset) = (2, 1);
         let mut push = |gap: &mut Gap, count| {
@@ -274,7 +324,10 @@ mod tests {
         assert!(!push(&mut gap, 1));
         assert!(push(&mut gap, 2), "the last run can still be extended");
         let (header, bytes) = gap.frame();
-        assert_eq!(Gap::decode(&header, &bytes[super::super::HEADER_BYTES..]), Ok(gap));
+        assert_eq!(
+            Gap::decode(&header, &bytes[super::super::HEADER_BYTES..]),
+            Ok(gap)
+        );
         let mut wide = Gap::of(&dropped(1, 0, BATCH_RECORDS_MAX));
         let took = (1..5000).take_while(|nth| {
             let base = nth * u64::from(BATCH_RECORDS_MAX);
@@ -285,7 +338,10 @@ mod tests {
 
     #[test]
     fn payloads_that_do_not_match_the_header_are_rejected() {
-        let header = |record_count| EntryHeader { kind: EntryKind::Gap, ..dropped(1, 0, record_count) };
+        let header = |record_count| EntryHeader {
+            kind: EntryKind::Gap,
+            ..dropped(1, 0, record_count)
+        };
         let runs = |pairs: &[(i32, i32)]| {
             let mut writer = Writer::new();
             for (entries, offsets) in pairs {
@@ -294,17 +350,48 @@ mod tests {
             }
             writer.into_bytes()
         };
-        let refused = |record_count, payload: &[u8]| match Gap::decode(&header(record_count), payload) {
-            Err(EntryError::Payload { kind: EntryKind::Gap, reason }) => reason,
-            other => panic!("{other:?}"),
+        let refused =
+            |record_count, payload: &[u8]| match Gap::decode(&header(record_count), payload) {
+                Err(EntryError::Payload {
+                    kind: EntryKind::Gap,
+                    reason,
+                }) => reason,
+                other => panic!("{other:?}"),
+            };
+        assert_eq!(
+            refused(7, &runs(&[(2, 3)])),
+            PayloadError::Gap {
+                expected: 7,
+                found: 6
+            }
+        );
+        assert_eq!(
+            refused(0, &runs(&[(0, 3)])),
+            PayloadError::Gap {
+                expected: 0,
+                found: 0
+            }
+        );
+        assert!(matches!(
+            refused(7, &runs(&[(-1, 3)])),
+            PayloadError::Limit { .. }
+        ));
+        assert!(matches!(
+            refused(7, &runs(&[(1, i32::MAX)])),
+            PayloadError::Limit { .. }
+        ));
+        assert!(matches!(
+            refused(7, &runs(&[(7, 1)])[..1]),
+            PayloadError::Malformed(_)
+        ));
+        assert!(matches!(
+            refused(2000, &runs(&[(1, 1); RUNS_MAX + 1])),
+            PayloadError::Limit { .. }
+        ));
+        let far = EntryHeader {
+            id: EntryId::new(Term(1), Index(u64::MAX)),
+            ..header(1)
         };
-        assert_eq!(refused(7, &runs(&[(2, 3)])), PayloadError::Gap { expected: 7, found: 6 });
-        assert_eq!(refused(0, &runs(&[(0, 3)])), PayloadError::Gap { expected: 0, found: 0 });
-        assert!(matches!(refused(7, &runs(&[(-1, 3)])), PayloadError::Limit { .. }));
-        assert!(matches!(refused(7, &runs(&[(1, i32::MAX)])), PayloadError::Limit { .. }));
-        assert!(matches!(refused(7, &runs(&[(7, 1)])[..1]), PayloadError::Malformed(_)));
-        assert!(matches!(refused(2000, &runs(&[(1, 1); RUNS_MAX + 1])), PayloadError::Limit { .. }));
-        let far = EntryHeader { id: EntryId::new(Term(1), Index(u64::MAX)), ..header(1) };
         assert!(Gap::decode(&far, &runs(&[(1, 1)])).is_err());
     }
 }

@@ -35,23 +35,36 @@ impl EntryInfo {
     /// # Errors
     /// Fails if the payload does not match the entry's kind or header.
     pub fn decode(header: EntryHeader, payload: &[u8]) -> Result<Self, EntryError> {
-        let malformed = |reason| EntryError::Payload { kind: header.kind, reason };
+        let malformed = |reason| EntryError::Payload {
+            kind: header.kind,
+            reason,
+        };
         let body = match header.kind {
             EntryKind::NoOp => {
-                Reader::new(payload).finish().map_err(|error| malformed(error.into()))?;
+                Reader::new(payload)
+                    .finish()
+                    .map_err(|error| malformed(error.into()))?;
                 EntryBody::NoOp
             }
             EntryKind::Data => EntryBody::Data(decode_batch(&header, payload)?),
             EntryKind::Membership => {
                 EntryBody::Membership(payload::decode_membership(payload).map_err(malformed)?)
             }
-            EntryKind::Metadata => EntryBody::Metadata(payload::decode_metadata(payload).map_err(malformed)?),
+            EntryKind::Metadata => {
+                EntryBody::Metadata(payload::decode_metadata(payload).map_err(malformed)?)
+            }
             EntryKind::Command => EntryBody::Command(Command::decode(payload).map_err(malformed)?),
             EntryKind::Gap => {
-                Reader::new(payload).finish().map_err(|error| malformed(error.into()))?;
-                EntryBody::Gap { offsets: header.record_count }
+                Reader::new(payload)
+                    .finish()
+                    .map_err(|error| malformed(error.into()))?;
+                EntryBody::Gap {
+                    offsets: header.record_count,
+                }
             }
-            EntryKind::Snapshot => EntryBody::Snapshot(SnapshotPart::decode(payload).map_err(malformed)?),
+            EntryKind::Snapshot => {
+                EntryBody::Snapshot(SnapshotPart::decode(payload).map_err(malformed)?)
+            }
         };
         Ok(Self { header, body })
     }
@@ -62,14 +75,27 @@ fn decode_batch(header: &EntryHeader, payload: &[u8]) -> Result<BatchInfo, Entry
     let batch = BatchHeader::decode(payload).map_err(EntryError::Batch)?;
     let term = u64::try_from(batch.leader_epoch).unwrap_or(u64::MAX);
     let pairs = [
-        ("payload size", u64::from(header.payload_bytes), u64::from(batch.batch_bytes)),
-        ("record count", u64::from(header.record_count), u64::from(batch.offset_count)),
+        (
+            "payload size",
+            u64::from(header.payload_bytes),
+            u64::from(batch.batch_bytes),
+        ),
+        (
+            "record count",
+            u64::from(header.record_count),
+            u64::from(batch.offset_count),
+        ),
         ("base offset", header.base_offset.0, batch.base_offset.0),
         ("term", header.id.term.0, term),
     ];
     for (what, header_value, batch_value) in pairs {
         if header_value != batch_value {
-            return Err(EntryError::Stamp { id: header.id, what, header: header_value, batch: batch_value });
+            return Err(EntryError::Stamp {
+                id: header.id,
+                what,
+                header: header_value,
+                batch: batch_value,
+            });
         }
     }
     let mut info = batch.info();
@@ -100,7 +126,11 @@ impl EntryBody {
         match self {
             Self::Data(batch) => batch.record_count,
             Self::Gap { offsets } => *offsets,
-            Self::NoOp | Self::Membership(_) | Self::Metadata(_) | Self::Command(_) | Self::Snapshot(_) => 0,
+            Self::NoOp
+            | Self::Membership(_)
+            | Self::Metadata(_)
+            | Self::Command(_)
+            | Self::Snapshot(_) => 0,
         }
     }
 
@@ -131,12 +161,12 @@ impl EntryBody {
         match self {
             Self::NoOp | Self::Gap { .. } => Some(Vec::new()),
             Self::Data(_) => None,
-            Self::Membership(membership) => {
-                Some(payload::encode_membership(membership).expect("a membership within its bounds"))
-            }
-            Self::Metadata(records) => {
-                Some(payload::encode_metadata(records).expect("metadata records within their bounds"))
-            }
+            Self::Membership(membership) => Some(
+                payload::encode_membership(membership).expect("a membership within its bounds"),
+            ),
+            Self::Metadata(records) => Some(
+                payload::encode_metadata(records).expect("metadata records within their bounds"),
+            ),
             Self::Command(command) => Some(command.encode()),
             Self::Snapshot(part) => Some(part.encode().expect("a part within its bounds")),
         }
@@ -154,7 +184,10 @@ pub fn decode_run(bytes: &Bytes) -> Result<Vec<EntryInfo>, EntryError> {
         let header = EntryHeader::decode(rest)?;
         let entry_bytes = usize::try_from(header.entry_bytes()).unwrap_or(usize::MAX);
         let Some((entry, after)) = rest.split_at_checked(entry_bytes) else {
-            return Err(EntryError::Truncated { needed: header.entry_bytes(), available: rest.len() as u64 });
+            return Err(EntryError::Truncated {
+                needed: header.entry_bytes(),
+                available: rest.len() as u64,
+            });
         };
         EntryHeader::verify(entry)?;
         entries.push(EntryInfo::decode(header, &entry[HEADER_BYTES..])?);
@@ -167,12 +200,15 @@ pub fn decode_run(bytes: &Bytes) -> Result<Vec<EntryInfo>, EntryError> {
 /// error from [`decode_run`] for that entry means that its format is unknown, not that it is corrupt.
 #[must_use]
 pub fn starts_with_intact_entry(bytes: &[u8]) -> bool {
-    let u32_at = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
+    let u32_at =
+        |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
     if bytes.len() < HEADER_BYTES {
         return false;
     }
     // The checksum and the size keep their positions in all future versions (storage/FORMAT.md).
     let entry_bytes = HEADER_BYTES as u64 + u64::from(u32_at(36));
-    let entry = usize::try_from(entry_bytes).ok().and_then(|entry_bytes| bytes.get(..entry_bytes));
+    let entry = usize::try_from(entry_bytes)
+        .ok()
+        .and_then(|entry_bytes| bytes.get(..entry_bytes));
     entry.is_some_and(|entry| u32_at(0) == crc32fast::hash(&entry[4..]))
 }

@@ -9,7 +9,8 @@
 
 use super::{PayloadError, put_text};
 use crate::access::{
-    AccessRecord, Acl, EntityName, QuotaEntity, QuotaKind, QuotaRate, ScramCredential, ScramMechanism,
+    AccessRecord, Acl, EntityName, QuotaEntity, QuotaKind, QuotaRate, ScramCredential,
+    ScramMechanism,
 };
 use crate::cursor::{Reader, Writer};
 use crate::limits::TEXT_BYTES_MAX;
@@ -18,7 +19,11 @@ pub(super) fn put_access(writer: &mut Writer, record: &AccessRecord) -> Result<(
     match record {
         AccessRecord::AclCreated(acl) => put_acl(writer, ACL_CREATED, acl)?,
         AccessRecord::AclDeleted(acl) => put_acl(writer, ACL_DELETED, acl)?,
-        AccessRecord::Credential { user, mechanism, credential } => {
+        AccessRecord::Credential {
+            user,
+            mechanism,
+            credential,
+        } => {
             writer.u8(CREDENTIAL);
             put_text(writer, "user name", user, TEXT_BYTES_MAX)?;
             writer.u8(mechanism.code().cast_unsigned());
@@ -29,9 +34,11 @@ pub(super) fn put_access(writer: &mut Writer, record: &AccessRecord) -> Result<(
         }
         AccessRecord::Quota { entity, kind, rate } => {
             writer.u8(QUOTA);
-            for (what, part) in
-                [("user name", &entity.user), ("client id", &entity.client_id), ("IP address", &entity.ip)]
-            {
+            for (what, part) in [
+                ("user name", &entity.user),
+                ("client id", &entity.client_id),
+                ("IP address", &entity.ip),
+            ] {
                 match part {
                     None => writer.u8(0),
                     Some(EntityName::Default) => writer.u8(1),
@@ -55,7 +62,11 @@ pub(super) fn get_access(reader: &mut Reader<'_>) -> Result<AccessRecord, Payloa
         CREDENTIAL => {
             let user = reader.text(TEXT_BYTES_MAX)?.into();
             let mechanism = ScramMechanism::from_code(reader.u8()?).ok_or(NO_CREDENTIAL)?;
-            AccessRecord::Credential { user, mechanism, credential: get_credential(reader, mechanism)? }
+            AccessRecord::Credential {
+                user,
+                mechanism,
+                credential: get_credential(reader, mechanism)?,
+            }
         }
         QUOTA => AccessRecord::Quota {
             entity: QuotaEntity {
@@ -78,7 +89,9 @@ fn put_acl(writer: &mut Writer, tag: u8, acl: &Acl) -> Result<(), PayloadError> 
     Acl::from_parts(acl.codes().map(i32::from), texts).or(Err(NO_ACL))?;
     writer.u8(tag);
     writer.bytes(&acl.codes().map(i8::cast_unsigned));
-    texts.iter().try_for_each(|text| put_text(writer, "name in the ACL", text, TEXT_BYTES_MAX))
+    texts
+        .iter()
+        .try_for_each(|text| put_text(writer, "name in the ACL", text, TEXT_BYTES_MAX))
 }
 
 fn get_acl(reader: &mut Reader<'_>) -> Result<Acl, PayloadError> {
@@ -92,13 +105,20 @@ fn put_credential(
     mechanism: ScramMechanism,
     credential: &ScramCredential,
 ) -> Result<(), PayloadError> {
-    let ScramCredential { iterations, salt, stored_key, server_key } = credential;
+    let ScramCredential {
+        iterations,
+        salt,
+        stored_key,
+        server_key,
+    } = credential;
     if *iterations == 0 || [stored_key.len(), server_key.len()] != [mechanism.key_bytes(); 2] {
         return Err(NO_CREDENTIAL);
     }
     writer.u32(*iterations);
     writer.u8(u8::try_from(salt.len()).or(Err(NO_CREDENTIAL))?);
-    [salt, stored_key, server_key].into_iter().for_each(|bytes| writer.bytes(bytes));
+    [salt, stored_key, server_key]
+        .into_iter()
+        .for_each(|bytes| writer.bytes(bytes));
     Ok(())
 }
 

@@ -28,11 +28,23 @@ pub enum PayloadError {
     /// The payload is truncated, too long, or has an invalid value.
     Malformed(CursorError),
     /// A count exceeds one of [`crate::limits`]. `what` is a plural noun.
-    Limit { what: &'static str, found: u64, max: u64 },
+    Limit {
+        what: &'static str,
+        found: u64,
+        max: u64,
+    },
     /// A length in bytes exceeds one of [`crate::limits`].
-    TooLong { what: &'static str, found: u64, max: u64 },
+    TooLong {
+        what: &'static str,
+        found: u64,
+        max: u64,
+    },
     /// A number is above its maximum.
-    TooHigh { what: &'static str, found: u64, max: u64 },
+    TooHigh {
+        what: &'static str,
+        found: u64,
+        max: u64,
+    },
     /// A list is not in ascending order, or has duplicates.
     Order { what: &'static str },
     /// A field has a value that is impossible for its type.
@@ -55,13 +67,20 @@ impl PayloadError {
     /// Returns the operator's next step if a payload with a correct checksum cannot be decoded.
     #[must_use]
     pub const fn advice(&self) -> &'static str {
-        if self.is_newer_format() { UPGRADE_ADVICE } else { BUG_ADVICE }
+        if self.is_newer_format() {
+            UPGRADE_ADVICE
+        } else {
+            BUG_ADVICE
+        }
     }
 
     pub(crate) const fn is_newer_format(&self) -> bool {
         matches!(
             self,
-            Self::Version { .. } | Self::Tag { .. } | Self::Command { .. } | Self::TrimReason { .. }
+            Self::Version { .. }
+                | Self::Tag { .. }
+                | Self::Command { .. }
+                | Self::TrimReason { .. }
         )
     }
 }
@@ -76,30 +95,51 @@ impl From<CursorError> for PayloadError {
 impl fmt::Display for PayloadError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Version { found } => write!(formatter, "the data has the unknown format version {found}"),
-            Self::Tag { found } => write!(formatter, "a metadata record has the unknown type {found}"),
+            Self::Version { found } => {
+                write!(formatter, "the data has the unknown format version {found}")
+            }
+            Self::Tag { found } => {
+                write!(formatter, "a metadata record has the unknown type {found}")
+            }
             Self::Command { found } => write!(formatter, "a command has the unknown type {found}"),
             Self::TrimReason { found } => {
-                write!(formatter, "a command to delete records has the unknown reason code {found}")
+                write!(
+                    formatter,
+                    "a command to delete records has the unknown reason code {found}"
+                )
             }
             Self::Gap { expected, found } => {
-                write!(formatter, "the offsets add up to {found}, but the header says {expected}")
+                write!(
+                    formatter,
+                    "the offsets add up to {found}, but the header says {expected}"
+                )
             }
             Self::Invalid { what } => write!(formatter, "invalid {what}"),
             Self::Malformed(error) => write!(formatter, "{error}"),
             Self::Limit { what, found, max } => {
-                write!(formatter, "there are {found} {what}, but the limit is {max}")
+                write!(
+                    formatter,
+                    "there are {found} {what}, but the limit is {max}"
+                )
             }
             Self::TooLong { what, found, max } => {
-                write!(formatter, "the {what} is too long: it has {found} bytes, but the limit is {max}")
+                write!(
+                    formatter,
+                    "the {what} is too long: it has {found} bytes, but the limit is {max}"
+                )
             }
             Self::TooHigh { what, found, max } => {
                 write!(formatter, "the {what} is {found}, but the limit is {max}")
             }
-            Self::Order { what } => write!(formatter, "{what} are out of order or contain duplicates"),
+            Self::Order { what } => {
+                write!(formatter, "{what} are out of order or contain duplicates")
+            }
             Self::NoVoters => write!(formatter, "there must be at least one voter"),
             Self::NoBatches { producer } => {
-                write!(formatter, "idempotent producer {producer} has no recorded batch")
+                write!(
+                    formatter,
+                    "idempotent producer {producer} has no recorded batch"
+                )
             }
         }
     }

@@ -11,12 +11,18 @@ pub(super) fn put_partitions(
     writer: &mut Writer,
     partitions: &[PartitionRecord],
 ) -> Result<(), PayloadError> {
-    at_most("partitions", partitions.len(), limits::PARTITIONS_MAX as usize)?;
+    at_most(
+        "partitions",
+        partitions.len(),
+        limits::PARTITIONS_MAX as usize,
+    )?;
     put_count(writer, partitions.len());
     for partition in partitions {
         at_most("replicas", partition.replicas.len(), limits::REPLICAS_MAX)?;
         if partition.changes.is_some() {
-            return Err(PayloadError::Order { what: "new partitions" });
+            return Err(PayloadError::Order {
+                what: "new partitions",
+            });
         }
         writer.u64(partition.group.0);
         put_nodes(writer, &partition.replicas);
@@ -24,7 +30,9 @@ pub(super) fn put_partitions(
     Ok(())
 }
 
-pub(super) fn get_partitions(reader: &mut Reader<'_>) -> Result<Vec<PartitionRecord>, PayloadError> {
+pub(super) fn get_partitions(
+    reader: &mut Reader<'_>,
+) -> Result<Vec<PartitionRecord>, PayloadError> {
     let count = reader.count(limits::PARTITIONS_MAX as usize, PARTITION_BYTES_MIN)?;
     let mut partitions = Vec::with_capacity(count);
     for _ in 0..count {
@@ -38,7 +46,10 @@ pub(super) fn get_partitions(reader: &mut Reader<'_>) -> Result<Vec<PartitionRec
 }
 
 /// Writes partition indexes, which must be in ascending order.
-pub(super) fn put_indexes(writer: &mut Writer, indexes: &[PartitionIndex]) -> Result<(), PayloadError> {
+pub(super) fn put_indexes(
+    writer: &mut Writer,
+    indexes: &[PartitionIndex],
+) -> Result<(), PayloadError> {
     check_indexes(indexes)?;
     put_count(writer, indexes.len());
     indexes.iter().for_each(|index| writer.u32(index.0));
@@ -47,7 +58,9 @@ pub(super) fn put_indexes(writer: &mut Writer, indexes: &[PartitionIndex]) -> Re
 
 pub(super) fn get_indexes(reader: &mut Reader<'_>) -> Result<Vec<PartitionIndex>, PayloadError> {
     let count = reader.count(limits::PARTITIONS_MAX as usize, size_of::<u32>())?;
-    let indexes = (0..count).map(|_| reader.u32().map(PartitionIndex)).collect::<Result<Vec<_>, _>>()?;
+    let indexes = (0..count)
+        .map(|_| reader.u32().map(PartitionIndex))
+        .collect::<Result<Vec<_>, _>>()?;
     check_indexes(&indexes)?;
     Ok(indexes)
 }
@@ -55,17 +68,43 @@ pub(super) fn get_indexes(reader: &mut Reader<'_>) -> Result<Vec<PartitionIndex>
 fn check_indexes(indexes: &[PartitionIndex]) -> Result<(), PayloadError> {
     at_most("partitions", indexes.len(), limits::PARTITIONS_MAX as usize)?;
     let is_sorted = indexes.is_sorted_by(|left, right| left < right);
-    if is_sorted { Ok(()) } else { Err(PayloadError::Order { what: "partitions" }) }
+    if is_sorted {
+        Ok(())
+    } else {
+        Err(PayloadError::Order { what: "partitions" })
+    }
 }
 
 /// Encodes a partition together with the state of its reassignments.
-pub(super) fn put_placed(writer: &mut Writer, partition: &PartitionRecord) -> Result<(), PayloadError> {
-    let changes = partition.changes.as_deref().ok_or(PayloadError::Order { what: "changes of replicas" })?;
+pub(super) fn put_placed(
+    writer: &mut Writer,
+    partition: &PartitionRecord,
+) -> Result<(), PayloadError> {
+    let changes = partition.changes.as_deref().ok_or(PayloadError::Order {
+        what: "changes of replicas",
+    })?;
     writer.u64(partition.group.0);
     writer.u64(changes.settled.0);
     writer.u64(changes.wish);
-    let ReplicaChanges { first, before, leaving, lost, returning, former, recovery, .. } = changes;
-    for nodes in [&partition.replicas, first, before, leaving, lost, returning, former] {
+    let ReplicaChanges {
+        first,
+        before,
+        leaving,
+        lost,
+        returning,
+        former,
+        recovery,
+        ..
+    } = changes;
+    for nodes in [
+        &partition.replicas,
+        first,
+        before,
+        leaving,
+        lost,
+        returning,
+        former,
+    ] {
         at_most("brokers of a partition", nodes.len(), limits::BROKERS_MAX)?;
         put_count(writer, nodes.len());
         nodes.iter().for_each(|node| writer.u32(node.0));
@@ -104,7 +143,11 @@ pub(super) fn get_placed(reader: &mut Reader<'_>) -> Result<PartitionRecord, Pay
         witnesses: Vec::new(),
     };
     let changes = Some(changes.into());
-    Ok(PartitionRecord { group, replicas, changes })
+    Ok(PartitionRecord {
+        group,
+        replicas,
+        changes,
+    })
 }
 
 /// Returns whether the partition has witnesses or a recovery, which need the layout of feature level 7.
@@ -121,7 +164,11 @@ pub(super) fn get_extended(reader: &mut Reader<'_>) -> Result<PartitionRecord, P
     if let epoch @ 1.. = reader.u32()? {
         let (term, survivor) = (Term(reader.u64()?), get_nodes(reader)?);
         at_most("survivors", survivor.len(), 1)?;
-        changes.recovery = Some(UnsafeRecovery { epoch, term, survivor: survivor.first().copied() });
+        changes.recovery = Some(UnsafeRecovery {
+            epoch,
+            term,
+            survivor: survivor.first().copied(),
+        });
     }
     if is_sorted && is_extended(&partition) {
         Ok(partition)

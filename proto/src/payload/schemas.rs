@@ -2,13 +2,20 @@
 
 use super::{PayloadError, at_most, put_count, put_text};
 use crate::cursor::{CursorError, Reader, Writer};
-use crate::limits::{SCHEMA_BYTES_MAX, SCHEMA_DETAILS_BYTES_MAX, SCHEMA_REFERENCES_MAX, TEXT_BYTES_MAX};
+use crate::limits::{
+    SCHEMA_BYTES_MAX, SCHEMA_DETAILS_BYTES_MAX, SCHEMA_REFERENCES_MAX, TEXT_BYTES_MAX,
+};
 use crate::metadata::{Schema, SchemaReference};
 use alloc::string::String;
 use alloc::vec::Vec;
 
 pub(super) fn put_schema(writer: &mut Writer, schema: &Schema) -> Result<(), PayloadError> {
-    put_text(writer, "language of a schema", &schema.language, TEXT_BYTES_MAX)?;
+    put_text(
+        writer,
+        "language of a schema",
+        &schema.language,
+        TEXT_BYTES_MAX,
+    )?;
     writer.bytes(&schema.digest);
     put_long_text(writer, "schema", &schema.text, SCHEMA_BYTES_MAX)?;
     put_long_text(
@@ -17,7 +24,11 @@ pub(super) fn put_schema(writer: &mut Writer, schema: &Schema) -> Result<(), Pay
         &schema.details,
         SCHEMA_DETAILS_BYTES_MAX,
     )?;
-    at_most("references of a schema", schema.references.len(), SCHEMA_REFERENCES_MAX)?;
+    at_most(
+        "references of a schema",
+        schema.references.len(),
+        SCHEMA_REFERENCES_MAX,
+    )?;
     put_count(writer, schema.references.len());
     for reference in &schema.references {
         put_text(writer, "name of a schema", &reference.name, TEXT_BYTES_MAX)?;
@@ -31,7 +42,11 @@ pub(super) fn get_schema(reader: &mut Reader<'_>) -> Result<Schema, PayloadError
     let language = reader.text(TEXT_BYTES_MAX)?;
     let digest = reader.array()?;
     let text = get_long_text(reader, "schema", SCHEMA_BYTES_MAX)?;
-    let details = get_long_text(reader, "text of the schema's metadata and rules", SCHEMA_DETAILS_BYTES_MAX)?;
+    let details = get_long_text(
+        reader,
+        "text of the schema's metadata and rules",
+        SCHEMA_DETAILS_BYTES_MAX,
+    )?;
     let count = reader.count(SCHEMA_REFERENCES_MAX, REFERENCE_BYTES_MIN)?;
     let mut references = Vec::with_capacity(count);
     for _ in 0..count {
@@ -41,7 +56,13 @@ pub(super) fn get_schema(reader: &mut Reader<'_>) -> Result<Schema, PayloadError
             version: reader.u32()?,
         });
     }
-    Ok(Schema { language, text, references, details, digest })
+    Ok(Schema {
+        language,
+        text,
+        references,
+        details,
+        digest,
+    })
 }
 
 fn put_long_text(

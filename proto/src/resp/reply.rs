@@ -34,7 +34,11 @@ impl ReplyWriter {
     /// Creates a buffer that stops growing at about `bytes_max`; see [`ReplyWriter::has_overflowed`].
     #[must_use]
     pub const fn bounded(protocol: Protocol, bytes_max: usize) -> Self {
-        Self { bytes: Vec::new(), protocol, bytes_max }
+        Self {
+            bytes: Vec::new(),
+            protocol,
+            bytes_max,
+        }
     }
 
     pub fn is_resp3(&self) -> bool {
@@ -107,7 +111,11 @@ impl ReplyWriter {
 
     /// Appends a formatted floating-point number.
     pub fn double(&mut self, text: &[u8]) {
-        if self.is_resp3() { self.line(b',', text) } else { self.bulk(text) }
+        if self.is_resp3() {
+            self.line(b',', text)
+        } else {
+            self.bulk(text)
+        }
     }
 
     /// Appends lines of text that `redis-cli` prints without quoting.
@@ -116,15 +124,25 @@ impl ReplyWriter {
             return self.bulk(text);
         }
         put_header(&mut self.bytes, b'=', signed(text.len() + 4));
-        [b"txt:", text.as_bytes(), b"\r\n"].iter().for_each(|part| self.raw(part));
+        [b"txt:", text.as_bytes(), b"\r\n"]
+            .iter()
+            .for_each(|part| self.raw(part));
     }
 
     pub fn null(&mut self) {
-        self.raw(if self.is_resp3() { b"_\r\n" } else { b"$-1\r\n" });
+        self.raw(if self.is_resp3() {
+            b"_\r\n"
+        } else {
+            b"$-1\r\n"
+        });
     }
 
     pub fn null_array(&mut self) {
-        self.raw(if self.is_resp3() { b"_\r\n" } else { b"*-1\r\n" });
+        self.raw(if self.is_resp3() {
+            b"_\r\n"
+        } else {
+            b"*-1\r\n"
+        });
     }
 
     pub fn array(&mut self, items: usize) {
@@ -133,11 +151,19 @@ impl ReplyWriter {
 
     /// Starts a map. In RESP2, it is an array of alternating keys and values.
     pub fn map(&mut self, pairs: usize) {
-        if self.is_resp3() { put_header(&mut self.bytes, b'%', signed(pairs)) } else { self.array(pairs * 2) }
+        if self.is_resp3() {
+            put_header(&mut self.bytes, b'%', signed(pairs))
+        } else {
+            self.array(pairs * 2)
+        }
     }
 
     pub fn set(&mut self, items: usize) {
-        if self.is_resp3() { put_header(&mut self.bytes, b'~', signed(items)) } else { self.array(items) }
+        if self.is_resp3() {
+            put_header(&mut self.bytes, b'~', signed(items))
+        } else {
+            self.array(items)
+        }
     }
 
     /// Appends an array of strings.
@@ -149,7 +175,10 @@ impl ReplyWriter {
     /// Appends one line. Control characters become spaces, so that quoted input cannot pose as another reply.
     fn line(&mut self, marker: u8, text: &[u8]) {
         self.bytes.push(marker);
-        self.bytes.extend(text.iter().map(|byte| if byte.is_ascii_control() { b' ' } else { *byte }));
+        self.bytes.extend(
+            text.iter()
+                .map(|byte| if byte.is_ascii_control() { b' ' } else { *byte }),
+        );
         self.raw(b"\r\n");
     }
 }
@@ -168,7 +197,10 @@ fn decode(input: &mut &[u8], depth_left: u8) -> Option<RedisReply> {
     let all = *input;
     let line = &all[..all.iter().position(|byte| *byte == b'\n')? + 1];
     let text = || Some(String::from_utf8_lossy(line[1..].strip_suffix(b"\r\n")?).into_owned());
-    let number = header(line, ProtocolError::ArrayLength).ok().flatten().map(|(number, _)| number);
+    let number = header(line, ProtocolError::ArrayLength)
+        .ok()
+        .flatten()
+        .map(|(number, _)| number);
     *input = &all[line.len()..];
     Some(match (line[0], number) {
         (b'+', _) => RedisReply::Status(text()?),
@@ -182,7 +214,11 @@ fn decode(input: &mut &[u8], depth_left: u8) -> Option<RedisReply> {
         }
         (b'*', Some(count @ 0..)) => {
             let depth_left = depth_left.checked_sub(1)?;
-            RedisReply::Array((0..count).map(|_| decode(input, depth_left)).collect::<Option<_>>()?)
+            RedisReply::Array(
+                (0..count)
+                    .map(|_| decode(input, depth_left))
+                    .collect::<Option<_>>()?,
+            )
         }
         _ => return None,
     })

@@ -54,9 +54,14 @@ impl CommandScanner {
             Some(_) => return self.scan_inline(input),
         }
         if self.position == 0 {
-            let Some((count, bytes)) = header(input, ProtocolError::ArrayLength)? else { return Ok(None) };
+            let Some((count, bytes)) = header(input, ProtocolError::ArrayLength)? else {
+                return Ok(None);
+            };
             let Ok(count @ 1..) = usize::try_from(count) else {
-                return Ok(Some(CommandFrame { bytes, converted: Some(encode_command::<&[u8]>(&[])) }));
+                return Ok(Some(CommandFrame {
+                    bytes,
+                    converted: Some(encode_command::<&[u8]>(&[])),
+                }));
             };
             if count > COMMAND_BYTES_MAX / b"$0\r\n\r\n".len() {
                 return Err(ProtocolError::ArrayLength);
@@ -64,13 +69,18 @@ impl CommandScanner {
             (self.position, self.arguments_left) = (bytes, count);
         }
         while self.arguments_left > 0 {
-            let Some((_, bytes)) = string(&input[self.position..], COMMAND_BYTES_MAX - self.position)? else {
+            let Some((_, bytes)) =
+                string(&input[self.position..], COMMAND_BYTES_MAX - self.position)?
+            else {
                 return Ok(None);
             };
             self.position += bytes;
             self.arguments_left -= 1;
         }
-        Ok(Some(CommandFrame { bytes: core::mem::take(&mut self.position), converted: None }))
+        Ok(Some(CommandFrame {
+            bytes: core::mem::take(&mut self.position),
+            converted: None,
+        }))
     }
 
     fn scan_inline(&mut self, input: &[u8]) -> Result<Option<CommandFrame>, ProtocolError> {
@@ -85,7 +95,10 @@ impl CommandScanner {
         };
         let end = core::mem::take(&mut self.position) + end;
         let words = words(&input[..end]).ok_or(ProtocolError::UnbalancedQuotes)?;
-        Ok(Some(CommandFrame { bytes: end + 1, converted: Some(encode_command(&words)) }))
+        Ok(Some(CommandFrame {
+            bytes: end + 1,
+            converted: Some(encode_command(&words)),
+        }))
     }
 }
 
@@ -93,7 +106,9 @@ impl CommandScanner {
 /// `None` if there is no complete array.
 pub fn split_command<'a>(input: &'a [u8], arguments: &mut Vec<&'a [u8]>) -> Option<&'a [u8]> {
     arguments.clear();
-    let (count, bytes) = header(input, ProtocolError::ArrayLength).ok()?.filter(|_| input[0] == b'*')?;
+    let (count, bytes) = header(input, ProtocolError::ArrayLength)
+        .ok()?
+        .filter(|_| input[0] == b'*')?;
     let mut rest = &input[bytes..];
     for _ in 0..count {
         let (argument, bytes) = string(rest, usize::MAX).ok()??;
@@ -105,33 +120,68 @@ pub fn split_command<'a>(input: &'a [u8], arguments: &mut Vec<&'a [u8]>) -> Opti
 
 /// Encodes a command as an array of strings.
 pub fn encode_command<A: AsRef<[u8]>>(arguments: &[A]) -> Vec<u8> {
-    let mut encoded =
-        Vec::with_capacity(arguments.iter().map(|it| it.as_ref().len() + 12).sum::<usize>() + 8);
+    let mut encoded = Vec::with_capacity(
+        arguments
+            .iter()
+            .map(|it| it.as_ref().len() + 12)
+            .sum::<usize>()
+            + 8,
+    );
     put_header(&mut encoded, b'*', signed(arguments.len()));
-    arguments.iter().for_each(|argument| put_bulk(&mut encoded, argument.as_ref()));
+    arguments
+        .iter()
+        .for_each(|argument| put_bulk(&mut encoded, argument.as_ref()));
     encoded
 }
 
 /// Parses a line with a type marker and a number. Returns the number and the length of the line.
-pub(super) fn header(input: &[u8], invalid: ProtocolError) -> Result<Option<(i64, usize)>, ProtocolError> {
+pub(super) fn header(
+    input: &[u8],
+    invalid: ProtocolError,
+) -> Result<Option<(i64, usize)>, ProtocolError> {
     const LINE_BYTES_MAX: usize = "*-9223372036854775808\r\n".len();
-    let Some(end) = input.iter().take(LINE_BYTES_MAX).position(|byte| *byte == b'\n') else {
-        return if input.len() < LINE_BYTES_MAX { Ok(None) } else { Err(invalid) };
+    let Some(end) = input
+        .iter()
+        .take(LINE_BYTES_MAX)
+        .position(|byte| *byte == b'\n')
+    else {
+        return if input.len() < LINE_BYTES_MAX {
+            Ok(None)
+        } else {
+            Err(invalid)
+        };
     };
-    let number = input.get(1..end).and_then(|line| parse_integer(line.strip_suffix(b"\r")?));
+    let number = input
+        .get(1..end)
+        .and_then(|line| parse_integer(line.strip_suffix(b"\r")?));
     Ok(Some((number.ok_or(invalid)?, end + 1)))
 }
 
 /// Parses a string whose encoding has at most `bytes_max`. Returns its content and its encoded length.
-pub(super) fn string(input: &[u8], bytes_max: usize) -> Result<Option<(&[u8], usize)>, ProtocolError> {
+pub(super) fn string(
+    input: &[u8],
+    bytes_max: usize,
+) -> Result<Option<(&[u8], usize)>, ProtocolError> {
     if let Some(first) = input.first().filter(|first| **first != b'$') {
         return Err(ProtocolError::NotAString(*first));
     }
-    let Some((length, start)) = header(input, ProtocolError::StringLength)? else { return Ok(None) };
-    let end = usize::try_from(length).ok().and_then(|length| length.checked_add(start + 2));
-    let end = end.filter(|end| *end <= bytes_max).ok_or(ProtocolError::StringLength)?;
-    let Some(line) = input.get(start..end) else { return Ok(None) };
-    Ok(Some((line.strip_suffix(b"\r\n").ok_or(ProtocolError::MissingLineEnd)?, end)))
+    let Some((length, start)) = header(input, ProtocolError::StringLength)? else {
+        return Ok(None);
+    };
+    let end = usize::try_from(length)
+        .ok()
+        .and_then(|length| length.checked_add(start + 2));
+    let end = end
+        .filter(|end| *end <= bytes_max)
+        .ok_or(ProtocolError::StringLength)?;
+    let Some(line) = input.get(start..end) else {
+        return Ok(None);
+    };
+    Ok(Some((
+        line.strip_suffix(b"\r\n")
+            .ok_or(ProtocolError::MissingLineEnd)?,
+        end,
+    )))
 }
 
 /// Splits an inline command into words. Returns `None` if a quote is not closed at the end of a word.
@@ -142,7 +192,9 @@ fn words(mut line: &[u8]) -> Option<Vec<Vec<u8>>> {
         if line.is_empty() {
             return Some(words);
         }
-        let end = line.iter().position(|byte| byte.is_ascii_whitespace() || b"\"'".contains(byte));
+        let end = line
+            .iter()
+            .position(|byte| byte.is_ascii_whitespace() || b"\"'".contains(byte));
         let (plain, rest) = line.split_at(end.unwrap_or(line.len()));
         let mut word = plain.to_vec();
         line = match rest {
@@ -162,12 +214,18 @@ fn quoted<'a>(mut text: &'a [u8], quote: u8, word: &mut Vec<u8>) -> Option<&'a [
                 (hex(high)? << 4 | hex(low)?, rest)
             }
             (b'"', [b'\\', escaped, rest @ ..]) => (
-                b"nrtba".iter().position(|it| it == escaped).map_or(*escaped, |at| b"\n\r\t\x08\x07"[at]),
+                b"nrtba"
+                    .iter()
+                    .position(|it| it == escaped)
+                    .map_or(*escaped, |at| b"\n\r\t\x08\x07"[at]),
                 rest,
             ),
             (_, [b'\\', b'\'', rest @ ..]) => (b'\'', rest),
             (_, [first, rest @ ..]) if *first == quote => {
-                return rest.first().is_none_or(u8::is_ascii_whitespace).then_some(rest);
+                return rest
+                    .first()
+                    .is_none_or(u8::is_ascii_whitespace)
+                    .then_some(rest);
             }
             (_, [first, rest @ ..]) => (*first, rest),
             (_, []) => return None,
@@ -189,8 +247,12 @@ impl fmt::Display for ProtocolError {
                     COMMAND_BYTES_MAX >> 20
                 )
             }
-            Self::NotAString(byte) => write!(formatter, "expected '$', got '{}'", byte.escape_ascii()),
-            Self::MissingLineEnd => formatter.write_str("a bulk string is longer than its announced length"),
+            Self::NotAString(byte) => {
+                write!(formatter, "expected '$', got '{}'", byte.escape_ascii())
+            }
+            Self::MissingLineEnd => {
+                formatter.write_str("a bulk string is longer than its announced length")
+            }
             Self::InlineTooLong => formatter.write_str("too big inline request"),
             Self::UnbalancedQuotes => formatter.write_str("unbalanced quotes in request"),
         }

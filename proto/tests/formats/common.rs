@@ -11,11 +11,12 @@ use raftline_proto::batch::{Builder, Codec, Header};
 use raftline_proto::command::{Command, TrimReason};
 use raftline_proto::entry::ProducerBatch;
 use raftline_proto::ids::{
-    ClusterId, EntryId, GroupId, Incarnation, Index, Membership, NodeId, Offset, PartitionIndex, ProducerId,
-    SchemaId, Term, TopicId,
+    ClusterId, EntryId, GroupId, Incarnation, Index, Membership, NodeId, Offset, PartitionIndex,
+    ProducerId, SchemaId, Term, TopicId,
 };
 use raftline_proto::metadata::{
-    BrokerRecord, MetadataRecord, PLAINTEXT, PartitionRecord, ReplicaChanges, Schema, SchemaReference,
+    BrokerRecord, MetadataRecord, PLAINTEXT, PartitionRecord, ReplicaChanges, Schema,
+    SchemaReference,
 };
 use raftline_proto::producers::{ProducerState, RememberedBatch, SEQUENCE_MAX};
 use raftline_proto::snapshot::SnapshotPart;
@@ -23,18 +24,30 @@ use raftline_proto::time::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub const CODECS: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
+pub const CODECS: [Codec; 5] = [
+    Codec::None,
+    Codec::Gzip,
+    Codec::Snappy,
+    Codec::Lz4,
+    Codec::Zstd,
+];
 
 /// Returns a configuration with `cases` cases. A failure prints the minimal failing input instead of a seed, and writes
 /// no file.
 pub fn config(cases: u32) -> Config {
-    Config { cases, failure_persistence: None, ..Config::default() }
+    Config {
+        cases,
+        failure_persistence: None,
+        ..Config::default()
+    }
 }
 
 /// Computes CRC-32C bit by bit from its polynomial.
 pub fn crc32c_naive(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(u32::MAX, |crc, byte| {
-        (0..8).fold(crc ^ u32::from(*byte), |crc, _| crc >> 1 ^ if crc & 1 == 1 { 0x82f6_3b78 } else { 0 })
+        (0..8).fold(crc ^ u32::from(*byte), |crc, _| {
+            crc >> 1 ^ if crc & 1 == 1 { 0x82f6_3b78 } else { 0 }
+        })
     })
 }
 
@@ -66,29 +79,58 @@ pub struct OwnedRecord {
 pub fn record() -> impl Strategy<Value = OwnedRecord> {
     let part = || option::of(vec(any::<u8>(), 0..40));
     let name = prop_oneof![Just(b"trace".to_vec()), vec(any::<u8>(), 0..5)];
-    (-1_i64..1 << 45, part(), part(), vec((name, part()), 0..4))
-        .prop_map(|(timestamp, key, value, headers)| OwnedRecord { timestamp, key, value, headers })
+    (-1_i64..1 << 45, part(), part(), vec((name, part()), 0..4)).prop_map(
+        |(timestamp, key, value, headers)| OwnedRecord {
+            timestamp,
+            key,
+            value,
+            headers,
+        },
+    )
 }
 
 pub fn producer() -> impl Strategy<Value = ProducerBatch> {
-    (0..i64::MAX as u64, 0..=i16::MAX.unsigned_abs(), 0..=i32::MAX.unsigned_abs())
-        .prop_map(|(id, epoch, base_sequence)| ProducerBatch { id: ProducerId(id), epoch, base_sequence })
+    (
+        0..i64::MAX as u64,
+        0..=i16::MAX.unsigned_abs(),
+        0..=i32::MAX.unsigned_abs(),
+    )
+        .prop_map(|(id, epoch, base_sequence)| ProducerBatch {
+            id: ProducerId(id),
+            epoch,
+            base_sequence,
+        })
 }
 
 pub fn codec() -> impl Strategy<Value = Codec> {
     proptest::sample::select(CODECS.to_vec())
 }
 
-pub fn build(codec: Codec, producer: Option<ProducerBatch>, records: &[OwnedRecord]) -> bytes::Bytes {
+pub fn build(
+    codec: Codec,
+    producer: Option<ProducerBatch>,
+    records: &[OwnedRecord],
+) -> bytes::Bytes {
     let mut builder = Builder::new(codec);
     if let Some(producer) = producer {
         builder.set_producer(producer);
     }
     for record in records {
-        let headers: Vec<Header<'_>> =
-            record.headers.iter().map(|(name, value)| Header { name, value: value.as_deref() }).collect();
+        let headers: Vec<Header<'_>> = record
+            .headers
+            .iter()
+            .map(|(name, value)| Header {
+                name,
+                value: value.as_deref(),
+            })
+            .collect();
         builder
-            .push(Timestamp(record.timestamp), record.key.as_deref(), record.value.as_deref(), &headers)
+            .push(
+                Timestamp(record.timestamp),
+                record.key.as_deref(),
+                record.value.as_deref(),
+                &headers,
+            )
             .unwrap();
     }
     builder.build()
@@ -102,10 +144,18 @@ pub fn batch() -> impl Strategy<Value = bytes::Bytes> {
 
 pub fn membership() -> impl Strategy<Value = Membership> {
     let outgoing = prop_oneof![Just(BTreeSet::new()), btree_set(any::<u32>(), 1..10)];
-    let parts = (btree_set(any::<u32>(), 1..10), btree_set(any::<u32>(), 0..7), outgoing, 0..3_u64);
+    let parts = (
+        btree_set(any::<u32>(), 1..10),
+        btree_set(any::<u32>(), 0..7),
+        outgoing,
+        0..3_u64,
+    );
     parts.prop_map(|(voters, learners, outgoing, wish)| Membership {
         wish,
-        learners: learners.difference(&voters).map(|node| NodeId(*node)).collect(),
+        learners: learners
+            .difference(&voters)
+            .map(|node| NodeId(*node))
+            .collect(),
         voters: voters.into_iter().map(NodeId).collect(),
         outgoing: outgoing.into_iter().map(NodeId).collect(),
         witnesses: Vec::new(),
@@ -114,59 +164,93 @@ pub fn membership() -> impl Strategy<Value = Membership> {
 
 pub fn command() -> impl Strategy<Value = Command> {
     prop_oneof![
-        (any::<u64>(), any::<u64>(), any::<u64>(), any::<u64>()).prop_map(|(through, end, before, start)| {
-            Command::Compact {
-                through: Index(through),
-                end_offset: Offset(end),
-                tombstones_before: Offset(before),
-                start_offset: Offset(start),
+        (any::<u64>(), any::<u64>(), any::<u64>(), any::<u64>()).prop_map(
+            |(through, end, before, start)| {
+                Command::Compact {
+                    through: Index(through),
+                    end_offset: Offset(end),
+                    tombstones_before: Offset(before),
+                    start_offset: Offset(start),
+                }
             }
-        }),
+        ),
         (any::<u64>(), 0..3_usize).prop_map(|(offset, nth)| {
             let reason = [TrimReason::Asked, TrimReason::Age, TrimReason::Size][nth];
-            Command::TrimTo { offset: Offset(offset), reason }
+            Command::TrimTo {
+                offset: Offset(offset),
+                reason,
+            }
         }),
         btree_map(any::<u64>(), producer_state(), 0..6).prop_map(|producers| Command::Producers {
             producers: producers
                 .into_iter()
-                .map(|(id, state)| ProducerState { id: ProducerId(id), ..state })
+                .map(|(id, state)| ProducerState {
+                    id: ProducerId(id),
+                    ..state
+                })
                 .collect()
         }),
-        (any::<u32>(), any::<bool>(), vec(any::<u8>(), 0..40)).prop_map(|(part, is_last, state)| {
-            Command::MachineSnapshot { part, is_last, state: state.into() }
-        }),
+        (any::<u32>(), any::<bool>(), vec(any::<u8>(), 0..40)).prop_map(
+            |(part, is_last, state)| {
+                Command::MachineSnapshot {
+                    part,
+                    is_last,
+                    state: state.into(),
+                }
+            }
+        ),
     ]
 }
 
 fn producer_state() -> impl Strategy<Value = ProducerState> {
     let batch = (any::<(u64, u64, i64)>(), 0..=SEQUENCE_MAX, 0..=SEQUENCE_MAX);
-    (any::<u16>(), btree_map(any::<u64>(), batch, 1..=5)).prop_map(|(epoch, batches)| ProducerState {
-        id: ProducerId(0),
-        epoch,
-        batches: batches
-            .into_iter()
-            .map(|(index, ((term, offset, time), base_sequence, last_sequence))| RememberedBatch {
-                entry: EntryId::new(Term(term), Index(index)),
-                base_offset: Offset(offset),
-                max_timestamp: Timestamp(time),
-                base_sequence,
-                last_sequence,
-            })
-            .collect(),
-        transaction: None,
+    (any::<u16>(), btree_map(any::<u64>(), batch, 1..=5)).prop_map(|(epoch, batches)| {
+        ProducerState {
+            id: ProducerId(0),
+            epoch,
+            batches: batches
+                .into_iter()
+                .map(
+                    |(index, ((term, offset, time), base_sequence, last_sequence))| {
+                        RememberedBatch {
+                            entry: EntryId::new(Term(term), Index(index)),
+                            base_offset: Offset(offset),
+                            max_timestamp: Timestamp(time),
+                            base_sequence,
+                            last_sequence,
+                        }
+                    },
+                )
+                .collect(),
+            transaction: None,
+        }
     })
 }
 
 fn partitions() -> impl Strategy<Value = Vec<PartitionRecord>> {
-    let partition = (any::<u64>(), vec(any::<u32>().prop_map(NodeId), 0..16))
-        .prop_map(|(group, replicas)| PartitionRecord { group: GroupId(group), replicas, changes: None });
+    let partition =
+        (any::<u64>(), vec(any::<u32>().prop_map(NodeId), 0..16)).prop_map(|(group, replicas)| {
+            PartitionRecord {
+                group: GroupId(group),
+                replicas,
+                changes: None,
+            }
+        });
     vec(partition, 0..6)
 }
 
 /// Generates partitions whose replicas have changed.
 fn placed() -> impl Strategy<Value = PartitionRecord> {
     let nodes = || vec(any::<u32>().prop_map(NodeId), 0..16);
-    let lists = (nodes(), nodes(), nodes(), nodes(), nodes(), nodes(), nodes());
+    let lists = (
+        nodes(),
+        nodes(),
+        nodes(),
+        nodes(),
+        nodes(),
+        nodes(),
+        nodes(),
+    );
     (any::<(u64, u64)>(), lists).prop_map(|((group, settled), lists)| {
         let (replicas, first, before, leaving, lost, returning, former) = lists;
         let settled = Term(settled);
@@ -182,14 +266,22 @@ fn placed() -> impl Strategy<Value = PartitionRecord> {
             recovery: None,
             witnesses: Vec::new(),
         };
-        PartitionRecord { group: GroupId(group), replicas, changes: Some(changes.into()) }
+        PartitionRecord {
+            group: GroupId(group),
+            replicas,
+            changes: Some(changes.into()),
+        }
     })
 }
 
 /// Generates no listener, one with the default name, or several named ones.
 fn listeners() -> impl Strategy<Value = BTreeMap<String, String>> {
-    let plain = vec("[a-z]{0,9}:[0-9]{1,5}", 0..2)
-        .prop_map(|address| address.into_iter().map(|address| (PLAINTEXT.to_owned(), address)).collect());
+    let plain = vec("[a-z]{0,9}:[0-9]{1,5}", 0..2).prop_map(|address| {
+        address
+            .into_iter()
+            .map(|address| (PLAINTEXT.to_owned(), address))
+            .collect()
+    });
     let address = "[a-z]{0,9}:[0-9]{1,5}";
     prop_oneof![plain, btree_map("PLAINTEXT|[A-Z]{1,9}", address, 0..4)]
 }
@@ -199,7 +291,11 @@ pub fn metadata() -> impl Strategy<Value = Vec<MetadataRecord>> {
     let id = || any::<u128>().prop_map(TopicId);
     let record = prop_oneof![
         (any::<u128>(), "\\PC{0,20}", any::<u32>()).prop_map(|(id, name, feature_level)| {
-            MetadataRecord::Cluster { id: ClusterId(id), name, feature_level }
+            MetadataRecord::Cluster {
+                id: ClusterId(id),
+                name,
+                feature_level,
+            }
         }),
         (
             any::<u32>(),
@@ -210,21 +306,39 @@ pub fn metadata() -> impl Strategy<Value = Vec<MetadataRecord>> {
         )
             .prop_map(|(node, incarnation, grpc_address, kafka, rack)| {
                 let (node, incarnation) = (NodeId(node), Incarnation(incarnation));
-                MetadataRecord::Broker(BrokerRecord { node, incarnation, grpc_address, kafka, rack })
+                MetadataRecord::Broker(BrokerRecord {
+                    node,
+                    incarnation,
+                    grpc_address,
+                    kafka,
+                    rack,
+                })
             }),
         (id(), "[a-zA-Z0-9._-]{1,249}", partitions(), configs()).prop_map(
             |(id, name, partitions, configs)| {
-                MetadataRecord::TopicCreated { id, name, partitions, configs }
+                MetadataRecord::TopicCreated {
+                    id,
+                    name,
+                    partitions,
+                    configs,
+                }
             }
         ),
         id().prop_map(|id| MetadataRecord::TopicDeleted { id }),
         (id(), configs()).prop_map(|(id, configs)| MetadataRecord::TopicConfigured { id, configs }),
-        (id(), partitions()).prop_map(|(id, partitions)| MetadataRecord::PartitionsAdded { id, partitions }),
+        (id(), partitions())
+            .prop_map(|(id, partitions)| MetadataRecord::PartitionsAdded { id, partitions }),
         (id(), any::<u32>(), placed()).prop_map(|(id, index, partition)| {
-            MetadataRecord::PartitionPlaced { id, index: PartitionIndex(index), partition }
+            MetadataRecord::PartitionPlaced {
+                id,
+                index: PartitionIndex(index),
+                partition,
+            }
         }),
-        (any::<u32>(), configs())
-            .prop_map(|(node, configs)| MetadataRecord::BrokerConfigured { node: NodeId(node), configs }),
+        (any::<u32>(), configs()).prop_map(|(node, configs)| MetadataRecord::BrokerConfigured {
+            node: NodeId(node),
+            configs
+        }),
         ("[a-z]{1,20}", configs())
             .prop_map(|(group, configs)| MetadataRecord::GroupConfigured { group, configs }),
         access_record().prop_map(MetadataRecord::Access),
@@ -232,22 +346,40 @@ pub fn metadata() -> impl Strategy<Value = Vec<MetadataRecord>> {
             node: NodeId(node),
             incarnation: Incarnation(incarnation),
         }),
-        (btree_set(any::<u32>().prop_map(NodeId), 1..9), any::<u32>()).prop_map(|(voters, wanted)| {
-            MetadataRecord::CoordinatorVoters { voters: voters.into_iter().collect(), wanted }
-        }),
-        (any::<u128>(), btree_set(any::<u32>().prop_map(PartitionIndex), 0..9), any::<bool>()).prop_map(
-            |(id, partitions, is_pinned)| MetadataRecord::LeadersPinned {
-                id: TopicId(id),
-                partitions: partitions.into_iter().collect(),
-                is_pinned,
+        (btree_set(any::<u32>().prop_map(NodeId), 1..9), any::<u32>()).prop_map(
+            |(voters, wanted)| {
+                MetadataRecord::CoordinatorVoters {
+                    voters: voters.into_iter().collect(),
+                    wanted,
+                }
             }
         ),
-        any::<u64>().prop_map(|next| MetadataRecord::ProducerIds { next: ProducerId(next) }),
+        (
+            any::<u128>(),
+            btree_set(any::<u32>().prop_map(PartitionIndex), 0..9),
+            any::<bool>()
+        )
+            .prop_map(
+                |(id, partitions, is_pinned)| MetadataRecord::LeadersPinned {
+                    id: TopicId(id),
+                    partitions: partitions.into_iter().collect(),
+                    is_pinned,
+                }
+            ),
+        any::<u64>().prop_map(|next| MetadataRecord::ProducerIds {
+            next: ProducerId(next)
+        }),
         any::<u32>().prop_map(|level| MetadataRecord::FeatureLevel { level }),
         (any::<u64>(), btree_set(1..99_u64, 0..4)).prop_map(|(next, ends)| {
             let ends: Vec<GroupId> = ends.into_iter().map(GroupId).collect();
-            let deleted = ends.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect();
-            MetadataRecord::Groups { next: GroupId(next), deleted }
+            let deleted = ends
+                .chunks_exact(2)
+                .map(|pair| (pair[0], pair[1]))
+                .collect();
+            MetadataRecord::Groups {
+                next: GroupId(next),
+                deleted,
+            }
         }),
         schema_record(),
     ];
@@ -255,9 +387,21 @@ pub fn metadata() -> impl Strategy<Value = Vec<MetadataRecord>> {
 }
 
 fn schema_record() -> impl Strategy<Value = MetadataRecord> {
-    let reference = ("\\PC{0,9}", "\\PC{0,9}", any::<u32>())
-        .prop_map(|(name, subject, version)| SchemaReference { name, subject, version });
-    let schema = ("[A-Z]{0,8}", "\\PC{0,300}", vec(reference, 0..4), "\\PC{0,30}", any::<[u8; 32]>())
+    let reference =
+        ("\\PC{0,9}", "\\PC{0,9}", any::<u32>()).prop_map(|(name, subject, version)| {
+            SchemaReference {
+                name,
+                subject,
+                version,
+            }
+        });
+    let schema = (
+        "[A-Z]{0,8}",
+        "\\PC{0,300}",
+        vec(reference, 0..4),
+        "\\PC{0,30}",
+        any::<[u8; 32]>(),
+    )
         .prop_map(|(language, text, references, details, digest)| Schema {
             language,
             text,
@@ -267,51 +411,90 @@ fn schema_record() -> impl Strategy<Value = MetadataRecord> {
         });
     let subject = || "[a-z:.]{0,12}";
     prop_oneof![
-        (subject(), any::<u32>(), schema).prop_map(|(context, id, schema)| MetadataRecord::Schema {
-            context,
-            id: SchemaId(id),
-            schema: Arc::new(schema),
+        (subject(), any::<u32>(), schema).prop_map(|(context, id, schema)| {
+            MetadataRecord::Schema {
+                context,
+                id: SchemaId(id),
+                schema: Arc::new(schema),
+            }
         }),
         (subject(), any::<(u32, u32, bool)>()).prop_map(|(subject, (version, id, is_deleted))| {
-            MetadataRecord::SubjectVersion { subject, version, id: SchemaId(id), is_deleted }
+            MetadataRecord::SubjectVersion {
+                subject,
+                version,
+                id: SchemaId(id),
+                is_deleted,
+            }
         }),
-        (subject(), any::<u32>())
-            .prop_map(|(subject, version)| MetadataRecord::SubjectVersionRemoved { subject, version }),
+        (subject(), any::<u32>()).prop_map(|(subject, version)| {
+            MetadataRecord::SubjectVersionRemoved { subject, version }
+        }),
         (subject(), btree_map("[a-z.]{1,8}", "\\PC{0,12}", 0..4))
             .prop_map(|(subject, configs)| MetadataRecord::SubjectConfigured { subject, configs }),
-        (subject(), any::<u32>())
-            .prop_map(|(context, next)| MetadataRecord::SchemaIds { context, next: SchemaId(next) }),
+        (subject(), any::<u32>()).prop_map(|(context, next)| MetadataRecord::SchemaIds {
+            context,
+            next: SchemaId(next)
+        }),
     ]
 }
 
 pub fn snapshot_part() -> impl Strategy<Value = SnapshotPart> {
     (any::<u32>(), any::<bool>(), metadata()).prop_map(|(part, is_last, records)| {
         let records = records.into();
-        SnapshotPart { part, is_last, records }
+        SnapshotPart {
+            part,
+            is_last,
+            records,
+        }
     })
 }
 
 fn access_record() -> impl Strategy<Value = AccessRecord> {
     use proptest::{option, sample::select};
     let acl = || {
-        ([2..4, 3..5, 2..13, 2..4], ".{1,9}", "User:.{1,9}", select(&["*", "::1", "10.0.0.0/8"][..]))
+        (
+            [2..4, 3..5, 2..13, 2..4],
+            ".{1,9}",
+            "User:.{1,9}",
+            select(&["*", "::1", "10.0.0.0/8"][..]),
+        )
             .prop_map(|(codes, name, principal, host)| {
                 Acl::from_parts(codes, [&name, &principal, host]).expect("valid")
             })
     };
-    let credential = (".{0,9}", select(ScramMechanism::ALL), option::of((1_u32.., any::<Vec<u8>>())))
+    let credential = (
+        ".{0,9}",
+        select(ScramMechanism::ALL),
+        option::of((1_u32.., any::<Vec<u8>>())),
+    )
         .prop_map(|(user, mechanism, made)| {
             let [stored_key, server_key] = [1, 2].map(|byte| vec![byte; mechanism.key_bytes()]);
-            let credential =
-                made.map(|(iterations, salt)| ScramCredential { iterations, salt, stored_key, server_key });
-            AccessRecord::Credential { user: user.into(), mechanism, credential }
-        });
-    let quota =
-        (select(&QuotaEntity::TYPES[..2]), option::of(".{0,9}"), select(QuotaKind::ALL), any::<f64>())
-            .prop_map(|(of, name, kind, rate)| {
-                let entity = QuotaEntity::from_parts([(of, name.as_deref())]).expect("valid");
-                AccessRecord::Quota { entity, kind, rate: QuotaRate::new(rate).ok() }
+            let credential = made.map(|(iterations, salt)| ScramCredential {
+                iterations,
+                salt,
+                stored_key,
+                server_key,
             });
+            AccessRecord::Credential {
+                user: user.into(),
+                mechanism,
+                credential,
+            }
+        });
+    let quota = (
+        select(&QuotaEntity::TYPES[..2]),
+        option::of(".{0,9}"),
+        select(QuotaKind::ALL),
+        any::<f64>(),
+    )
+        .prop_map(|(of, name, kind, rate)| {
+            let entity = QuotaEntity::from_parts([(of, name.as_deref())]).expect("valid");
+            AccessRecord::Quota {
+                entity,
+                kind,
+                rate: QuotaRate::new(rate).ok(),
+            }
+        });
     prop_oneof![
         acl().prop_map(AccessRecord::AclCreated),
         acl().prop_map(AccessRecord::AclDeleted),

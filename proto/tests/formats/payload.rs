@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use raftline_proto::command::{self, Command, TrimReason};
 use raftline_proto::cursor::{CursorError, Reader};
-use raftline_proto::entry::{self, EntryBody, EntryError, EntryHeader, EntryInfo, EntryKind, HEADER_BYTES};
+use raftline_proto::entry::{
+    self, EntryBody, EntryError, EntryHeader, EntryInfo, EntryKind, HEADER_BYTES,
+};
 use raftline_proto::ids::{
     EntryId, GroupId, Index, Membership, NodeId, Offset, PartitionIndex, ProducerId, Term, TopicId,
 };
@@ -15,12 +17,19 @@ use raftline_proto::time::Timestamp;
 
 fn membership(voters: &[u32], learners: &[u32]) -> Membership {
     let nodes = |nodes: &[u32]| nodes.iter().copied().map(NodeId).collect();
-    Membership { voters: nodes(voters), learners: nodes(learners), ..Membership::default() }
+    Membership {
+        voters: nodes(voters),
+        learners: nodes(learners),
+        ..Membership::default()
+    }
 }
 
 fn noop(term: u64, index: u64) -> Vec<u8> {
     let id = EntryId::new(Term(term), Index(index));
-    EntryInfo::new(GroupId(5), id, Offset(7), EntryBody::NoOp).header.encode(&[]).to_vec()
+    EntryInfo::new(GroupId(5), id, Offset(7), EntryBody::NoOp)
+        .header
+        .encode(&[])
+        .to_vec()
 }
 
 /// Corrects the checksum of altered bytes, so that only the alteration can cause an error.
@@ -35,8 +44,17 @@ fn overflowing_varints_are_rejected() {
     let varint = |bytes: &[u8]| Reader::new(bytes).varint();
     assert_eq!(varint(&[0xff, 0xff, 0xff, 0xff, 0x0f]), Ok(i32::MIN));
     assert_eq!(varint(&[0xfe, 0xff, 0xff, 0xff, 0x0f]), Ok(i32::MAX));
-    assert_eq!(varint(&[0xff, 0xff, 0xff, 0xff, 0x1f]), Err(CursorError::Varint));
-    assert_eq!(varint(&[0x80, 0x80]), Err(CursorError::Truncated { needed: 3, available: 2 }));
+    assert_eq!(
+        varint(&[0xff, 0xff, 0xff, 0xff, 0x1f]),
+        Err(CursorError::Varint)
+    );
+    assert_eq!(
+        varint(&[0x80, 0x80]),
+        Err(CursorError::Truncated {
+            needed: 3,
+            available: 2
+        })
+    );
     // Redundant digits are accepted, as in Kafka.
     assert_eq!(varint(&[0x82, 0x00]), Ok(1));
     let varlong = |last: &[u8]| Reader::new(&[&[0xff; 9], last].concat()).varlong();
@@ -48,7 +66,10 @@ fn overflowing_varints_are_rejected() {
 #[test]
 fn payloads_match_the_layout() {
     let bytes = payload::encode_membership(&membership(&[1, 2, 0x0102_0304], &[9])).unwrap();
-    assert_eq!(bytes, [1, 0, 3, 1, 0, 0, 0, 2, 0, 0, 0, 4, 3, 2, 1, 1, 9, 0, 0, 0]);
+    assert_eq!(
+        bytes,
+        [1, 0, 3, 1, 0, 0, 0, 2, 0, 0, 0, 4, 3, 2, 1, 1, 9, 0, 0, 0]
+    );
     let records = [
         MetadataRecord::TopicCreated {
             id: TopicId(3),
@@ -60,7 +81,9 @@ fn payloads_match_the_layout() {
             }],
             configs: [("a".into(), "bc".into())].into(),
         },
-        MetadataRecord::ProducerIds { next: ProducerId(8) },
+        MetadataRecord::ProducerIds {
+            next: ProducerId(8),
+        },
     ];
     let by_hand: [&[u8]; 13] = [
         &[1, 0],       // version
@@ -77,8 +100,14 @@ fn payloads_match_the_layout() {
         &[7], // producer ids
         &[8, 0, 0, 0, 0, 0, 0, 0],
     ];
-    assert_eq!(payload::encode_metadata(&records).unwrap(), by_hand.concat());
-    assert_eq!(payload::decode_metadata(&by_hand.concat()).unwrap(), records);
+    assert_eq!(
+        payload::encode_metadata(&records).unwrap(),
+        by_hand.concat()
+    );
+    assert_eq!(
+        payload::decode_metadata(&by_hand.concat()).unwrap(),
+        records
+    );
 }
 
 #[test]
@@ -121,10 +150,22 @@ fn a_reassigned_partition_matches_the_layout() {
         &[2, 0, 0, 0, 7, 0, 0, 0, 2, 0, 0, 0],
         &[0, 0, 0, 0],
     ];
-    assert_eq!(payload::encode_metadata(std::slice::from_ref(&placed)).unwrap(), by_hand.concat());
-    assert_eq!(payload::decode_metadata(&by_hand.concat()).unwrap(), [placed]);
-    let as_new = MetadataRecord::PartitionsAdded { id: TopicId(3), partitions: vec![partition] };
-    assert!(payload::encode_metadata(&[as_new]).is_err(), "that record cannot hold replica changes");
+    assert_eq!(
+        payload::encode_metadata(std::slice::from_ref(&placed)).unwrap(),
+        by_hand.concat()
+    );
+    assert_eq!(
+        payload::decode_metadata(&by_hand.concat()).unwrap(),
+        [placed]
+    );
+    let as_new = MetadataRecord::PartitionsAdded {
+        id: TopicId(3),
+        partitions: vec![partition],
+    };
+    assert!(
+        payload::encode_metadata(&[as_new]).is_err(),
+        "that record cannot hold replica changes"
+    );
 }
 
 #[test]
@@ -133,19 +174,50 @@ fn an_unordered_or_oversized_membership_cannot_be_encoded() {
         payload::encode_membership(&membership(voters, learners)).unwrap_err()
     };
     assert_eq!(refused(&[], &[1]), PayloadError::NoVoters);
-    assert_eq!(refused(&[2, 1], &[]), PayloadError::Order { what: "replicas" });
-    assert_eq!(refused(&[1, 1], &[]), PayloadError::Order { what: "replicas" });
-    assert_eq!(refused(&[1], &[3, 2]), PayloadError::Order { what: "replicas" });
-    assert_eq!(refused(&[1, 2], &[2]), PayloadError::Order { what: "the broker ids" });
+    assert_eq!(
+        refused(&[2, 1], &[]),
+        PayloadError::Order { what: "replicas" }
+    );
+    assert_eq!(
+        refused(&[1, 1], &[]),
+        PayloadError::Order { what: "replicas" }
+    );
+    assert_eq!(
+        refused(&[1], &[3, 2]),
+        PayloadError::Order { what: "replicas" }
+    );
+    assert_eq!(
+        refused(&[1, 2], &[2]),
+        PayloadError::Order {
+            what: "the broker ids"
+        }
+    );
     let ten: Vec<u32> = (1..=10).collect();
-    assert_eq!(refused(&ten, &[]), PayloadError::Limit { what: "voters", found: 10, max: 9 });
+    assert_eq!(
+        refused(&ten, &[]),
+        PayloadError::Limit {
+            what: "voters",
+            found: 10,
+            max: 9
+        }
+    );
     let learners: Vec<u32> = (20..270).collect();
-    assert_eq!(refused(&[1], &learners), PayloadError::Limit { what: "replicas", found: 251, max: 250 });
+    assert_eq!(
+        refused(&[1], &learners),
+        PayloadError::Limit {
+            what: "replicas",
+            found: 251,
+            max: 250
+        }
+    );
 }
 
 #[test]
 fn a_joint_membership_encodes_both_voter_sets() {
-    let joint = Membership { outgoing: vec![NodeId(1), NodeId(3)], ..membership(&[1, 2], &[3]) };
+    let joint = Membership {
+        outgoing: vec![NodeId(1), NodeId(3)],
+        ..membership(&[1, 2], &[3])
+    };
     let bytes = payload::encode_membership(&joint).unwrap();
     let by_hand: [&[u8]; 5] = [
         &[2, 0],
@@ -167,19 +239,32 @@ fn a_joint_membership_encodes_both_voter_sets() {
 #[test]
 fn a_malformed_membership_is_rejected() {
     let refused = |bytes: &[u8]| payload::decode_membership(bytes).unwrap_err();
-    assert_eq!(refused(&[4, 0, 1, 1, 0, 0, 0, 0]), PayloadError::Version { found: 4 });
+    assert_eq!(
+        refused(&[4, 0, 1, 1, 0, 0, 0, 0]),
+        PayloadError::Version { found: 4 }
+    );
     assert_eq!(
         refused(&[2, 0, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]),
         PayloadError::NoVoters,
         "there is a shorter form"
     );
     assert_eq!(refused(&[1, 0, 0, 0]), PayloadError::NoVoters);
-    assert_eq!(refused(&[1, 0, 251]), PayloadError::Limit { what: "replicas", found: 251, max: 250 });
+    assert_eq!(
+        refused(&[1, 0, 251]),
+        PayloadError::Limit {
+            what: "replicas",
+            found: 251,
+            max: 250
+        }
+    );
     assert_eq!(
         refused(&[1, 0, 1, 1, 0, 0, 0, 0, 77]),
         PayloadError::Malformed(CursorError::Trailing { bytes: 1 })
     );
-    assert_eq!(refused(&[1, 0, 2, 2, 0, 0, 0, 1, 0, 0, 0, 0]), PayloadError::Order { what: "replicas" });
+    assert_eq!(
+        refused(&[1, 0, 2, 2, 0, 0, 0, 1, 0, 0, 0, 0]),
+        PayloadError::Order { what: "replicas" }
+    );
 }
 
 #[test]
@@ -199,10 +284,22 @@ fn commands_match_the_layout() {
         &[4, 0, 0, 0, 0, 0, 0, 0],
     ];
     assert_eq!(compact.encode(), by_hand.concat());
-    let trim = |reason| Command::TrimTo { offset: Offset(5), reason };
-    assert_eq!(trim(TrimReason::Asked).encode(), [1, 0, 2, 5, 0, 0, 0, 0, 0, 0, 0]);
-    assert_eq!(trim(TrimReason::Age).encode(), [1, 0, 4, 5, 0, 0, 0, 0, 0, 0, 0, 1]);
-    assert_eq!(trim(TrimReason::Size).encode(), [1, 0, 4, 5, 0, 0, 0, 0, 0, 0, 0, 2]);
+    let trim = |reason| Command::TrimTo {
+        offset: Offset(5),
+        reason,
+    };
+    assert_eq!(
+        trim(TrimReason::Asked).encode(),
+        [1, 0, 2, 5, 0, 0, 0, 0, 0, 0, 0]
+    );
+    assert_eq!(
+        trim(TrimReason::Age).encode(),
+        [1, 0, 4, 5, 0, 0, 0, 0, 0, 0, 0, 1]
+    );
+    assert_eq!(
+        trim(TrimReason::Size).encode(),
+        [1, 0, 4, 5, 0, 0, 0, 0, 0, 0, 0, 2]
+    );
     let unknown = Command::decode(&[1, 0, 4, 5, 0, 0, 0, 0, 0, 0, 0, 3]);
     assert_eq!(unknown, Err(PayloadError::TrimReason { found: 3 }));
     let batch = RememberedBatch {
@@ -212,8 +309,15 @@ fn commands_match_the_layout() {
         base_sequence: 5,
         last_sequence: 6,
     };
-    let known = ProducerState { id: ProducerId(7), epoch: 8, batches: vec![batch], transaction: None };
-    let producers = Command::Producers { producers: [known.clone()].into() };
+    let known = ProducerState {
+        id: ProducerId(7),
+        epoch: 8,
+        batches: vec![batch],
+        transaction: None,
+    };
+    let producers = Command::Producers {
+        producers: [known.clone()].into(),
+    };
     let by_hand: [&[u8]; 9] = [
         &[1, 0, 3],
         &[1, 0, 0, 0],
@@ -227,7 +331,10 @@ fn commands_match_the_layout() {
     ];
     assert_eq!(producers.encode(), by_hand.concat());
     let stands_before = |command: &Command, next_offset| {
-        Command::stands_before_records(&command.encode()[..command::PREFIX_BYTES], Offset(next_offset))
+        Command::stands_before_records(
+            &command.encode()[..command::PREFIX_BYTES],
+            Offset(next_offset),
+        )
     };
     assert!(stands_before(&producers, 0) && stands_before(&producers, 5));
     assert!(!stands_before(&compact, 9) && !Command::stands_before_records(&[], Offset(0)));
@@ -242,13 +349,19 @@ fn commands_match_the_layout() {
         assert_eq!(Command::decode(&command.encode()), Ok(command.clone()));
         let encoded = command.encode();
         for cut in 0..encoded.len() {
-            assert!(matches!(Command::decode(&encoded[..cut]), Err(PayloadError::Malformed(_))));
+            assert!(matches!(
+                Command::decode(&encoded[..cut]),
+                Err(PayloadError::Malformed(_))
+            ));
         }
         let longer = [&encoded[..], &[0]].concat();
         let trailing = PayloadError::Malformed(CursorError::Trailing { bytes: 1 });
         assert_eq!(Command::decode(&longer), Err(trailing));
     }
-    assert_eq!(Command::decode(&[2, 0, 2, 5, 0, 0, 0, 0, 0, 0, 0]), Err(PayloadError::Version { found: 2 }));
+    assert_eq!(
+        Command::decode(&[2, 0, 2, 5, 0, 0, 0, 0, 0, 0, 0]),
+        Err(PayloadError::Version { found: 2 })
+    );
     let unknown = Command::decode(&[1, 0, 7]).unwrap_err();
     assert_eq!(unknown.to_string(), "a command has the unknown type 7");
 }
@@ -269,11 +382,19 @@ fn producer_state_must_be_ordered_and_within_limits() {
         transaction: None,
     };
     let decoded = |producers: Vec<ProducerState>| {
-        Command::decode(&Command::Producers { producers: producers.into() }.encode())
+        Command::decode(
+            &Command::Producers {
+                producers: producers.into(),
+            }
+            .encode(),
+        )
     };
-    let full: Vec<ProducerState> =
-        (0..limits::PRODUCERS_MAX as u64).map(|id| producer(id, (1..=5).map(batch).collect())).collect();
-    let command = Command::Producers { producers: full.clone().into() };
+    let full: Vec<ProducerState> = (0..limits::PRODUCERS_MAX as u64)
+        .map(|id| producer(id, (1..=5).map(batch).collect()))
+        .collect();
+    let command = Command::Producers {
+        producers: full.clone().into(),
+    };
     assert_eq!(decoded(full), Ok(command.clone()));
     assert!(command.encode().len() < limits::ENTRY_PAYLOAD_BYTES_MAX as usize);
     let order = |what| Err(PayloadError::Order { what });
@@ -283,21 +404,55 @@ fn producer_state_must_be_ordered_and_within_limits() {
     }
     for indexes in [[2, 1], [1, 1]] {
         let twisted = indexes.map(batch).to_vec();
-        assert_eq!(decoded(vec![producer(1, twisted)]), order("batches of a producer"));
+        assert_eq!(
+            decoded(vec![producer(1, twisted)]),
+            order("batches of a producer")
+        );
     }
-    assert!(matches!(decoded(vec![producer(1, vec![])]), Err(PayloadError::Malformed(_))), "too short");
-    let two = vec![producer(1, vec![]), producer(2, (1..=5).map(batch).collect())];
-    assert_eq!(decoded(two), Err(PayloadError::NoBatches { producer: ProducerId(1) }));
-    let absurd = RememberedBatch { last_sequence: 1 << 31, ..batch(1) };
-    let limit = PayloadError::TooHigh { what: "sequence number", found: 1 << 31, max: (1 << 31) - 1 };
+    assert!(
+        matches!(
+            decoded(vec![producer(1, vec![])]),
+            Err(PayloadError::Malformed(_))
+        ),
+        "too short"
+    );
+    let two = vec![
+        producer(1, vec![]),
+        producer(2, (1..=5).map(batch).collect()),
+    ];
+    assert_eq!(
+        decoded(two),
+        Err(PayloadError::NoBatches {
+            producer: ProducerId(1)
+        })
+    );
+    let absurd = RememberedBatch {
+        last_sequence: 1 << 31,
+        ..batch(1)
+    };
+    let limit = PayloadError::TooHigh {
+        what: "sequence number",
+        found: 1 << 31,
+        max: (1 << 31) - 1,
+    };
     assert_eq!(decoded(vec![producer(1, vec![absurd])]), Err(limit));
     // Four billion producers; the maximum count with no bytes behind it; six batches.
     for absurd in [&[1, 0, 3, 255, 255, 255, 255][..], &[1, 0, 3, 0, 8, 0, 0]] {
-        assert!(matches!(Command::decode(absurd), Err(PayloadError::Malformed(_))));
+        assert!(matches!(
+            Command::decode(absurd),
+            Err(PayloadError::Malformed(_))
+        ));
     }
-    let mut six = Command::Producers { producers: [producer(1, vec![batch(1)])].into() }.encode();
+    let mut six = Command::Producers {
+        producers: [producer(1, vec![batch(1)])].into(),
+    }
+    .encode();
     six[17] = 6;
-    let limit = PayloadError::Limit { what: "batches of a producer", found: 6, max: 5 };
+    let limit = PayloadError::Limit {
+        what: "batches of a producer",
+        found: 6,
+        max: 5,
+    };
     assert_eq!(Command::decode(&six), Err(limit));
 }
 
@@ -308,70 +463,156 @@ fn huge_counts_are_rejected_before_allocating() {
     // Four billion records; the maximum count with no bytes behind it.
     assert_eq!(
         refused(&[1, 0, 0xff, 0xff, 0xff, 0xff]),
-        malformed(CursorError::Count { found: u32::MAX.into(), max: limits::METADATA_RECORDS_MAX as u64 })
+        malformed(CursorError::Count {
+            found: u32::MAX.into(),
+            max: limits::METADATA_RECORDS_MAX as u64
+        })
     );
-    let count = u32::try_from(limits::METADATA_RECORDS_MAX).unwrap().to_le_bytes();
+    let count = u32::try_from(limits::METADATA_RECORDS_MAX)
+        .unwrap()
+        .to_le_bytes();
     assert_eq!(
         refused(&[&[1, 0], &count[..]].concat()),
-        malformed(CursorError::Truncated { needed: 140_000, available: 0 })
+        malformed(CursorError::Truncated {
+            needed: 140_000,
+            available: 0
+        })
     );
     // The same for partitions, configs and texts.
     let record = |tag: u8, rest: &[u8]| [&[1, 0, 1, 0, 0, 0, tag], &[0; 16][..], rest].concat();
     assert_eq!(
         refused(&record(6, &[0x11, 0x27, 0, 0])),
-        malformed(CursorError::Count { found: 10_001, max: 10_000 })
+        malformed(CursorError::Count {
+            found: 10_001,
+            max: 10_000
+        })
     );
     assert_eq!(
         refused(&record(6, &[0x10, 0x27, 0, 0])),
-        malformed(CursorError::Truncated { needed: 90_000, available: 0 })
+        malformed(CursorError::Truncated {
+            needed: 90_000,
+            available: 0
+        })
     );
-    assert_eq!(refused(&record(5, &[65, 0, 0, 0])), malformed(CursorError::Count { found: 65, max: 64 }));
+    assert_eq!(
+        refused(&record(5, &[65, 0, 0, 0])),
+        malformed(CursorError::Count { found: 65, max: 64 })
+    );
     assert_eq!(
         refused(&record(1, &[0xff, 0xff])),
-        malformed(CursorError::Count { found: 65_535, max: limits::TEXT_BYTES_MAX as u64 })
+        malformed(CursorError::Count {
+            found: 65_535,
+            max: limits::TEXT_BYTES_MAX as u64
+        })
     );
-    assert_eq!(refused(&record(1, &[2, 0, 0xc3, 0x28, 0, 0, 0, 0])), malformed(CursorError::Text));
+    assert_eq!(
+        refused(&record(1, &[2, 0, 0xc3, 0x28, 0, 0, 0, 0])),
+        malformed(CursorError::Text)
+    );
 }
 
 #[test]
 fn malformed_metadata_is_rejected() {
     let refused = |bytes: &[u8]| payload::decode_metadata(bytes).unwrap_err();
-    assert_eq!(refused(&[9, 0, 0, 0, 0, 0]), PayloadError::Version { found: 9 });
-    assert_eq!(refused(&[1, 0, 1, 0, 0, 0, 99, 0, 0, 0, 0, 0, 0, 0, 0]), PayloadError::Tag { found: 99 });
+    assert_eq!(
+        refused(&[9, 0, 0, 0, 0, 0]),
+        PayloadError::Version { found: 9 }
+    );
+    assert_eq!(
+        refused(&[1, 0, 1, 0, 0, 0, 99, 0, 0, 0, 0, 0, 0, 0, 0]),
+        PayloadError::Tag { found: 99 }
+    );
     let configs = |names: &[u8]| {
         let entries: Vec<u8> = names.iter().flat_map(|name| [1, 0, *name, 0, 0]).collect();
-        [&[1, 0, 1, 0, 0, 0, 5], &[0; 16][..], &[2, 0, 0, 0], &entries].concat()
+        [
+            &[1, 0, 1, 0, 0, 0, 5],
+            &[0; 16][..],
+            &[2, 0, 0, 0],
+            &entries,
+        ]
+        .concat()
     };
     assert!(payload::decode_metadata(&configs(b"ab")).is_ok());
-    assert_eq!(refused(&configs(b"ba")), PayloadError::Order { what: "config names" });
-    assert_eq!(refused(&configs(b"aa")), PayloadError::Order { what: "config names" });
+    assert_eq!(
+        refused(&configs(b"ba")),
+        PayloadError::Order {
+            what: "config names"
+        }
+    );
+    assert_eq!(
+        refused(&configs(b"aa")),
+        PayloadError::Order {
+            what: "config names"
+        }
+    );
 }
 
 #[test]
 fn metadata_over_its_limits_cannot_be_encoded() {
-    let partition = PartitionRecord { group: GroupId(1), replicas: vec![NodeId(1)], changes: None };
-    let added = |partitions| [MetadataRecord::PartitionsAdded { id: TopicId(1), partitions }];
+    let partition = PartitionRecord {
+        group: GroupId(1),
+        replicas: vec![NodeId(1)],
+        changes: None,
+    };
+    let added = |partitions| {
+        [MetadataRecord::PartitionsAdded {
+            id: TopicId(1),
+            partitions,
+        }]
+    };
     let refused = |records: &[MetadataRecord]| payload::encode_metadata(records).unwrap_err();
     assert_eq!(
         refused(&added(vec![partition; 10_001])),
-        PayloadError::Limit { what: "partitions", found: 10_001, max: 10_000 }
+        PayloadError::Limit {
+            what: "partitions",
+            found: 10_001,
+            max: 10_000
+        }
     );
     let replicas = vec![NodeId(1); 251];
     assert_eq!(
-        refused(&added(vec![PartitionRecord { group: GroupId(1), replicas, changes: None }])),
-        PayloadError::Limit { what: "replicas", found: 251, max: 250 }
+        refused(&added(vec![PartitionRecord {
+            group: GroupId(1),
+            replicas,
+            changes: None
+        }])),
+        PayloadError::Limit {
+            what: "replicas",
+            found: 251,
+            max: 250
+        }
     );
     let name = "n".repeat(250);
-    let topic =
-        MetadataRecord::TopicCreated { id: TopicId(1), name, partitions: Vec::new(), configs: [].into() };
-    assert_eq!(refused(&[topic]), PayloadError::TooLong { what: "topic name", found: 250, max: 249 });
-    let whole =
-        added(vec![
-            PartitionRecord { group: GroupId(1), replicas: vec![NodeId(1); 16], changes: None };
-            10_000
-        ]);
+    let topic = MetadataRecord::TopicCreated {
+        id: TopicId(1),
+        name,
+        partitions: Vec::new(),
+        configs: [].into(),
+    };
+    assert_eq!(
+        refused(&[topic]),
+        PayloadError::TooLong {
+            what: "topic name",
+            found: 250,
+            max: 249
+        }
+    );
+    let whole = added(vec![
+        PartitionRecord {
+            group: GroupId(1),
+            replicas: vec![NodeId(1); 16],
+            changes: None
+        };
+        10_000
+    ]);
     let bytes = whole.iter().cycle().take(30).cloned().collect::<Vec<_>>();
-    assert!(matches!(refused(&bytes), PayloadError::TooLong { what: "metadata change", .. }));
+    assert!(matches!(
+        refused(&bytes),
+        PayloadError::TooLong {
+            what: "metadata change",
+            ..
+        }
+    ));
 }
 
 #[test]
@@ -381,23 +622,63 @@ fn each_invalid_entry_header_field_has_its_own_error() {
         bytes[at..at + with.len()].copy_from_slice(with);
         EntryHeader::verify(&seal(bytes)).unwrap_err()
     };
-    assert_eq!(EntryHeader::decode(&[0; HEADER_BYTES]), Err(EntryError::Empty));
-    assert_eq!(EntryHeader::decode(&[1; 47]), Err(EntryError::Truncated { needed: 48, available: 47 }));
+    assert_eq!(
+        EntryHeader::decode(&[0; HEADER_BYTES]),
+        Err(EntryError::Empty)
+    );
+    assert_eq!(
+        EntryHeader::decode(&[1; 47]),
+        Err(EntryError::Truncated {
+            needed: 48,
+            available: 47
+        })
+    );
     assert_eq!(altered(4, &[0x53]), EntryError::Magic { found: 0x4c53 });
     assert_eq!(altered(6, &[2]), EntryError::Version { found: 2 });
     assert_eq!(altered(7, &[0]), EntryError::Kind { found: 0 });
     assert_eq!(altered(7, &[9]), EntryError::Kind { found: 9 });
-    assert_eq!(altered(8, &[0]), EntryError::Id { found: EntryId::new(Term(0), Index(4)) });
+    assert_eq!(
+        altered(8, &[0]),
+        EntryError::Id {
+            found: EntryId::new(Term(0), Index(4))
+        }
+    );
     let late = EntryId::new(Term(limits::TERM_MAX + 1), Index(4));
-    assert_eq!(altered(8, &late.term.0.to_le_bytes()), EntryError::Id { found: late });
-    assert_eq!(altered(16, &[0]), EntryError::Id { found: EntryId::new(Term(3), Index(0)) });
-    assert_eq!(altered(32, &[1]), EntryError::RecordCount { kind: EntryKind::NoOp, found: 1 });
-    assert_eq!(altered(36, &[1]), EntryError::Truncated { needed: 49, available: 48 });
-    assert_eq!(altered(36, &[0xff; 4]), EntryError::PayloadTooLarge { found: u32::MAX });
+    assert_eq!(
+        altered(8, &late.term.0.to_le_bytes()),
+        EntryError::Id { found: late }
+    );
+    assert_eq!(
+        altered(16, &[0]),
+        EntryError::Id {
+            found: EntryId::new(Term(3), Index(0))
+        }
+    );
+    assert_eq!(
+        altered(32, &[1]),
+        EntryError::RecordCount {
+            kind: EntryKind::NoOp,
+            found: 1
+        }
+    );
+    assert_eq!(
+        altered(36, &[1]),
+        EntryError::Truncated {
+            needed: 49,
+            available: 48
+        }
+    );
+    assert_eq!(
+        altered(36, &[0xff; 4]),
+        EntryError::PayloadTooLarge { found: u32::MAX }
+    );
     let mut data = noop(3, 4);
     data[7] = 2;
     let kind = EntryKind::Data;
-    assert_eq!(EntryHeader::verify(&seal(data)), Err(EntryError::RecordCount { kind, found: 0 }));
+    assert_eq!(
+        EntryHeader::verify(&seal(data)),
+        Err(EntryError::RecordCount { kind, found: 0 })
+    );
 }
 
 #[test]
@@ -410,7 +691,13 @@ fn a_run_with_an_invalid_entry_is_rejected_as_a_whole() {
     assert_eq!(entry::decode_run(&zeros.into()), Err(EntryError::Empty));
     let mut cut = good;
     cut.truncate(60);
-    assert_eq!(entry::decode_run(&cut.into()), Err(EntryError::Truncated { needed: 48, available: 12 }));
+    assert_eq!(
+        entry::decode_run(&cut.into()),
+        Err(EntryError::Truncated {
+            needed: 48,
+            available: 12
+        })
+    );
 }
 
 #[test]
@@ -429,9 +716,18 @@ fn a_payload_that_does_not_match_its_header_is_rejected() {
     };
     let kind = EntryKind::NoOp;
     let reason = PayloadError::Malformed(CursorError::Trailing { bytes: 2 });
-    assert_eq!(refused(header(kind, 0, b"hi"), b"hi"), EntryError::Payload { kind, reason });
+    assert_eq!(
+        refused(header(kind, 0, b"hi"), b"hi"),
+        EntryError::Payload { kind, reason }
+    );
     let kind = EntryKind::Membership;
     let reason = PayloadError::Version { found: 0x6968 };
-    assert_eq!(refused(header(kind, 0, b"hi"), b"hi"), EntryError::Payload { kind, reason });
-    assert!(matches!(refused(header(EntryKind::Data, 1, b"hi"), b"hi"), EntryError::Batch(_)));
+    assert_eq!(
+        refused(header(kind, 0, b"hi"), b"hi"),
+        EntryError::Payload { kind, reason }
+    );
+    assert!(matches!(
+        refused(header(EntryKind::Data, 1, b"hi"), b"hi"),
+        EntryError::Batch(_)
+    ));
 }

@@ -46,7 +46,9 @@ fn entry_header_naive(header: &EntryHeader) -> Vec<u8> {
 /// Computes CRC-32 bit by bit from its polynomial.
 fn crc32_naive(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(u32::MAX, |crc, byte| {
-        (0..8).fold(crc ^ u32::from(*byte), |crc, _| crc >> 1 ^ if crc & 1 == 1 { 0xedb8_8320 } else { 0 })
+        (0..8).fold(crc ^ u32::from(*byte), |crc, _| {
+            crc >> 1 ^ if crc & 1 == 1 { 0xedb8_8320 } else { 0 }
+        })
     })
 }
 
@@ -63,7 +65,8 @@ fn encoded_entry() -> impl Strategy<Value = (EntryInfo, Vec<u8>)> {
         snapshot_part().prop_map(|part| Some((EntryBody::Snapshot(part), Bytes::new()))),
         command().prop_map(|command| Some((EntryBody::Command(command), Bytes::new()))),
         batch().prop_map(|batch| Some((EntryBody::Data(batch::validate(&batch).unwrap()), batch))),
-        (0..=BATCH_RECORDS_MAX).prop_map(|offsets| Some((EntryBody::Gap { offsets }, Bytes::new()))),
+        (0..=BATCH_RECORDS_MAX)
+            .prop_map(|offsets| Some((EntryBody::Gap { offsets }, Bytes::new()))),
     ];
     (any::<u64>(), id(), 0..1_u64 << 60, body).prop_map(|(group, id, base_offset, body)| {
         let (body, batch) = body.unwrap_or((EntryBody::NoOp, Bytes::new()));
@@ -81,7 +84,11 @@ fn encoded_entry() -> impl Strategy<Value = (EntryInfo, Vec<u8>)> {
 #[test]
 fn a_varint_padded_beyond_five_bytes_is_rejected() {
     assert_eq!(Reader::new(&[0x80, 0x80, 0x80, 0x80, 0]).varint(), Ok(0));
-    assert!(Reader::new(&[0x80, 0x80, 0x80, 0x80, 0x80, 0]).varint().is_err());
+    assert!(
+        Reader::new(&[0x80, 0x80, 0x80, 0x80, 0x80, 0])
+            .varint()
+            .is_err()
+    );
 }
 
 proptest! {
@@ -279,7 +286,11 @@ fn exercise(bytes: &[u8]) {
         assert!(records.count() <= header.record_count as usize + 1);
     }
     if let Ok(view) = BatchView::open(&shared) {
-        let _ = view.records().filter_map(Result::ok).map(|record| record.headers.count()).sum::<usize>();
+        let _ = view
+            .records()
+            .filter_map(Result::ok)
+            .map(|record| record.headers.count())
+            .sum::<usize>();
         if let Ok(Left::Some(batch)) = rewritten(&view, |record| record.offset.0 % 2 == 0) {
             let left = BatchView::open(&batch).unwrap();
             assert!(left.records().all(|record| record.is_ok()));
@@ -291,11 +302,17 @@ fn exercise(bytes: &[u8]) {
         && header.kind == EntryKind::Gap
         && let Ok(gap) = Gap::decode(&header, &bytes[entry::HEADER_BYTES..])
     {
-        assert_eq!((gap.first(), gap.next_offset()), (header.id, header.next_offset()));
+        assert_eq!(
+            (gap.first(), gap.next_offset()),
+            (header.id, header.next_offset())
+        );
         assert!(gap.up_to() > header.id.index);
     }
     if let Ok(membership) = payload::decode_membership(bytes) {
-        assert_eq!(payload::encode_membership(&membership).as_deref(), Ok(bytes));
+        assert_eq!(
+            payload::encode_membership(&membership).as_deref(),
+            Ok(bytes)
+        );
     }
     if let Ok(records) = payload::decode_metadata(bytes) {
         assert_eq!(payload::encode_metadata(&records).as_deref(), Ok(bytes));
@@ -305,6 +322,9 @@ fn exercise(bytes: &[u8]) {
     }
     if let Ok(part) = SnapshotPart::decode(bytes) {
         assert_eq!(part.encode().as_deref(), Ok(bytes));
-        assert_eq!(SnapshotPart::head(&bytes[..snapshot::HEAD_BYTES]), Some((part.part, part.is_last)));
+        assert_eq!(
+            SnapshotPart::head(&bytes[..snapshot::HEAD_BYTES]),
+            Some((part.part, part.is_last))
+        );
     }
 }

@@ -10,14 +10,18 @@ type Command = Vec<Vec<u8>>;
 
 /// Feeds `input` to a scanner in pieces of `step` bytes.
 fn parse(input: &[u8], step: usize) -> (Vec<Command>, Option<ProtocolError>) {
-    let (mut scanner, mut commands, mut start, mut end) = (CommandScanner::default(), Vec::new(), 0, 0);
+    let (mut scanner, mut commands, mut start, mut end) =
+        (CommandScanner::default(), Vec::new(), 0, 0);
     loop {
         match scanner.scan(&input[start..end]) {
             Err(error) => return (commands, Some(error)),
             Ok(None) if end == input.len() => return (commands, None),
             Ok(None) => end = input.len().min(end + step),
             Ok(Some(frame)) => {
-                let encoded = frame.converted.as_deref().unwrap_or(&input[start..start + frame.bytes]);
+                let encoded = frame
+                    .converted
+                    .as_deref()
+                    .unwrap_or(&input[start..start + frame.bytes]);
                 let mut arguments = Vec::new();
                 assert_eq!(split_command(encoded, &mut arguments), Some(&[][..]));
                 commands.push(arguments.into_iter().map(<[u8]>::to_vec).collect());
@@ -30,8 +34,11 @@ fn parse(input: &[u8], step: usize) -> (Vec<Command>, Option<ProtocolError>) {
 #[test]
 fn inline_commands_have_quotes_and_escapes() {
     let (commands, error) = parse(b"set  \"a b\\x41\\n\" 'c\\'d'\r\n\r\nping\n", 1);
-    let expected =
-        [vec![b"set".to_vec(), b"a bA\n".to_vec(), b"c'd".to_vec()], vec![], vec![b"ping".to_vec()]];
+    let expected = [
+        vec![b"set".to_vec(), b"a bA\n".to_vec(), b"c'd".to_vec()],
+        vec![],
+        vec![b"ping".to_vec()],
+    ];
     assert_eq!((commands, error), (expected.to_vec(), None));
 }
 
@@ -54,7 +61,10 @@ fn oversized_input_is_rejected_before_it_arrives() {
 fn an_error_text_cannot_pose_as_another_reply() {
     let mut writer = ReplyWriter::new(Protocol::Resp2);
     writer.error("ERR a\r\n+OK");
-    assert_eq!(decode_replies(&writer.into_bytes()), Some(vec![RedisReply::Error("ERR a  +OK".into())]));
+    assert_eq!(
+        decode_replies(&writer.into_bytes()),
+        Some(vec![RedisReply::Error("ERR a  +OK".into())])
+    );
 }
 
 proptest! {

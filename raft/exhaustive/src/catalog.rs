@@ -60,7 +60,8 @@ impl Catalog {
 
     /// Returns the interned state of `node`, which it reached through `steps`.
     pub fn state(&mut self, node: &Node, steps: Vec<Step>) -> Arc<NodeState> {
-        let (fingerprint, raft, disk) = (node.fingerprint(), &node.replica.raft, &node.replica.disk);
+        let (fingerprint, raft, disk) =
+            (node.fingerprint(), &node.replica.raft, &node.replica.disk);
         let state = self.states.entry(fingerprint).or_insert_with(|| {
             Arc::new(NodeState {
                 fingerprint,
@@ -80,7 +81,12 @@ impl Catalog {
     }
 
     /// Returns the result of `step` in state `before`. Runs the engine only on a cache miss.
-    pub fn transition(&mut self, before: &Arc<NodeState>, step: Step, scenario: &Scenario) -> &Transition {
+    pub fn transition(
+        &mut self,
+        before: &Arc<NodeState>,
+        step: Step,
+        scenario: &Scenario,
+    ) -> &Transition {
         let key = (before.fingerprint, step);
         if !self.transitions.contains_key(&key) {
             let transition = self.run(before, step, scenario);
@@ -95,8 +101,13 @@ impl Catalog {
             node.take(*earlier, scenario, &self.wires);
         }
         let loses = step == Step::Crash && has_unsynced(&node.replica.disk);
-        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| node.take(step, scenario, &self.wires))) {
-            let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
+        if let Err(panic) =
+            catch_unwind(AssertUnwindSafe(|| node.take(step, scenario, &self.wires)))
+        {
+            let text = panic
+                .downcast_ref::<String>()
+                .map(String::as_str)
+                .or(panic.downcast_ref().copied());
             let failure = Some(text.unwrap_or("a panic without a message").into());
             return Transition {
                 after: Arc::clone(before),
@@ -106,7 +117,11 @@ impl Catalog {
             };
         }
         let after = self.state(&node, [&before.steps[..], &[step]].concat());
-        let mut situations = if loses { Situation::LossInCrash.bit() } else { 0 };
+        let mut situations = if loses {
+            Situation::LossInCrash.bit()
+        } else {
+            0
+        };
         let mut failure = None;
         for output in &node.done.outputs {
             situations |= situations_of(output, &after);
@@ -118,25 +133,39 @@ impl Catalog {
         for wire in node.done.wires {
             sent.insert(self.number(wire));
         }
-        Transition { after, sent, situations, failure }
+        Transition {
+            after,
+            sent,
+            situations,
+            failure,
+        }
     }
 
     fn number(&mut self, wire: Wire) -> usize {
-        self.wires.iter().position(|known| *known == wire).unwrap_or_else(|| {
-            self.addressed_to[place(wire.to)].insert(self.wires.len());
-            self.wires.push(wire);
-            self.wires.len() - 1
-        })
+        self.wires
+            .iter()
+            .position(|known| *known == wire)
+            .unwrap_or_else(|| {
+                self.addressed_to[place(wire.to)].insert(self.wires.len());
+                self.wires.push(wire);
+                self.wires.len() - 1
+            })
     }
 }
 
 fn situations_of(output: &Output, after: &NodeState) -> u8 {
     match output {
-        Output::RoleChanged { role: Role::Leader, .. } => Situation::NextLeader.bit(),
+        Output::RoleChanged {
+            role: Role::Leader, ..
+        } => Situation::NextLeader.bit(),
         Output::Truncate { .. } => Situation::Truncation.bit(),
         Output::Reset { .. } => Situation::Reset.bit(),
         Output::Committed { through } if after.role == Role::Leader => {
-            let change = match after.log.get(*through).and_then(|stored| stored.entry.membership.as_ref()) {
+            let change = match after
+                .log
+                .get(*through)
+                .and_then(|stored| stored.entry.membership.as_ref())
+            {
                 Some(membership) if membership.is_joint() => Situation::Joint.bit(),
                 // The group starts without learners, so a learner proves that the change completed.
                 Some(membership) if !membership.learners.is_empty() => Situation::Settled.bit(),

@@ -37,7 +37,11 @@ fn main() -> ExitCode {
     // Print only the first panic: an engine assertion may fail on thousands of paths before the search stops.
     let (print, once) = (std::panic::take_hook(), Once::new());
     std::panic::set_hook(Box::new(move |panic| once.call_once(|| print(panic))));
-    if scenarios.into_iter().all(passes) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if scenarios.into_iter().all(passes) {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
 }
 
 fn choose(arguments: &[String]) -> Option<Vec<Scenario>> {
@@ -45,7 +49,10 @@ fn choose(arguments: &[String]) -> Option<Vec<Scenario>> {
     match arguments {
         [] => Some(SCENARIOS.to_vec()),
         [name] => Some(vec![named(name)?]),
-        [name, depth] => Some(vec![Scenario { depth: depth.parse().ok()?, ..named(name)? }]),
+        [name, depth] => Some(vec![Scenario {
+            depth: depth.parse().ok()?,
+            ..named(name)?
+        }]),
         _ => None,
     }
 }
@@ -56,7 +63,10 @@ fn passes(scenario: Scenario) -> bool {
     // With one thread the search is strictly breadth-first, so it first sees each state at its smallest depth. With
     // more threads it could first see a state at the depth bound and never explore its successors.
     let builder = Search::new(scenario).checker().threads(1);
-    let checker = builder.finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
+    let checker = builder
+        .finish_when(HasDiscoveries::AnyFailures)
+        .spawn_bfs()
+        .join();
     let search = checker.model();
     let message_count = search.catalog().wires.len();
     println!(

@@ -84,16 +84,20 @@ impl Search {
     }
 
     pub fn catalog(&self) -> MutexGuard<'_, Catalog> {
-        self.catalog.lock().expect("panics of the engine are caught")
+        self.catalog
+            .lock()
+            .expect("panics of the engine are caught")
     }
 
     /// Returns the group after `step`, or `None` if the step changes nothing or exceeds the scenario's last term.
     pub fn after(&self, group: &Group, id: NodeId, step: Step) -> Option<Group> {
         let mut catalog = self.catalog();
         let transition = catalog.transition(group.node(id), step, &self.scenario);
-        let is_idle =
-            Arc::ptr_eq(&transition.after, group.node(id)) && group.network.includes(&transition.sent);
-        if transition.failure.is_none() && (is_idle || transition.after.term > self.scenario.term_max) {
+        let is_idle = Arc::ptr_eq(&transition.after, group.node(id))
+            && group.network.includes(&transition.sent);
+        if transition.failure.is_none()
+            && (is_idle || transition.after.term > self.scenario.term_max)
+        {
             return None;
         }
         let mut next = group.clone();
@@ -141,7 +145,10 @@ impl Model for Search {
 
     fn init_states(&self) -> Vec<Group> {
         let new = Group {
-            nodes: NODES.map(|id| self.catalog().state(&Node::new(id, &self.scenario), Vec::new())),
+            nodes: NODES.map(|id| {
+                self.catalog()
+                    .state(&Node::new(id, &self.scenario), Vec::new())
+            }),
             network: Network::default(),
             history: Arc::default(),
             budget: self.scenario.budget,
@@ -150,7 +157,10 @@ impl Model for Search {
             situations: 0,
         };
         // Situations caused by the script do not count as reached.
-        let mut group = Group { situations: 0, ..script::play(self, new) };
+        let mut group = Group {
+            situations: 0,
+            ..script::play(self, new)
+        };
         self.add_answers(&mut group, Network::default());
         vec![group]
     }
@@ -170,7 +180,9 @@ impl Model for Search {
 
     fn next_state(&self, group: &Group, (id, step): Self::Action) -> Option<Group> {
         let mut next = self.after(group, id, step)?;
-        let answered = group.network.without(&self.catalog().addressed_to[place(id)]);
+        let answered = group
+            .network
+            .without(&self.catalog().addressed_to[place(id)]);
         self.add_answers(&mut next, answered);
         next.depth += 1;
         match step {
@@ -179,7 +191,8 @@ impl Model for Search {
             Step::ChangeVoters => next.budget.changes -= 1,
             Step::Trim(_) => next.budget.trims -= 1,
             Step::Timeout if group.node(id).role == Role::Leader => next.budget.resends -= 1,
-            Step::Timeout | Step::Receive(_) | Step::SuspectLeader | Step::Sync(_) | Step::Save => {}
+            Step::Timeout | Step::Receive(_) | Step::SuspectLeader | Step::Sync(_) | Step::Save => {
+            }
         }
         Some(next)
     }
@@ -194,7 +207,11 @@ impl Model for Search {
         let known = networks.entry(hasher.finish()).or_default();
         // At the depth bound the network is irrelevant: no step follows, and no property reads it.
         let is_last = group.depth == self.scenario.depth;
-        if known.iter().rev().any(|network| is_last || network.includes(&group.network)) {
+        if known
+            .iter()
+            .rev()
+            .any(|network| is_last || network.includes(&group.network))
+        {
             return false;
         }
         known.retain(|network| !group.network.includes(network));
@@ -206,9 +223,15 @@ impl Model for Search {
     fn properties(&self) -> Vec<Property<Self>> {
         let always = Property::<Self>::always;
         let mut properties = vec![
-            always("election safety", |search, group| search.verdict(group, safety::election_safety)),
-            always("log matching", |search, group| search.verdict(group, safety::log_matching)),
-            always("leader completeness", |search, group| search.verdict(group, safety::leader_completeness)),
+            always("election safety", |search, group| {
+                search.verdict(group, safety::election_safety)
+            }),
+            always("log matching", |search, group| {
+                search.verdict(group, safety::log_matching)
+            }),
+            always("leader completeness", |search, group| {
+                search.verdict(group, safety::leader_completeness)
+            }),
             always("state-machine safety", |search, group| {
                 search.verdict(group, safety::state_machine_safety)
             }),
@@ -234,8 +257,14 @@ fn own_steps(node: &NodeState, budget: Budget) -> impl Iterator<Item = Step> {
         (leads && budget.changes > 0).then_some(Step::ChangeVoters),
     ];
     let indexes = node.log.entries.iter().map(|stored| stored.entry.id.index);
-    let trims = indexes.take_while(move |index| budget.trims > 0 && *index <= node.commit).map(Step::Trim);
-    single.into_iter().flatten().chain((1..=node.unsynced_count).map(Step::Sync)).chain(trims)
+    let trims = indexes
+        .take_while(move |index| budget.trims > 0 && *index <= node.commit)
+        .map(Step::Trim);
+    single
+        .into_iter()
+        .flatten()
+        .chain((1..=node.unsynced_count).map(Step::Sync))
+        .chain(trims)
 }
 
 fn reached(situation: Situation) -> Property<Search> {
@@ -247,9 +276,15 @@ fn reached(situation: Situation) -> Property<Search> {
         }),
         Commit => sometimes("a commit", |_, group| group.shows(Commit)),
         Truncation => sometimes("a truncation", |_, group| group.shows(Truncation)),
-        Joint => sometimes("a committed joint membership", |_, group| group.shows(Joint)),
-        Settled => sometimes("a committed settled membership", |_, group| group.shows(Settled)),
+        Joint => sometimes("a committed joint membership", |_, group| {
+            group.shows(Joint)
+        }),
+        Settled => sometimes("a committed settled membership", |_, group| {
+            group.shows(Settled)
+        }),
         Reset => sometimes("a reset by a snapshot", |_, group| group.shows(Reset)),
-        LossInCrash => sometimes("a crash with unsynced state", |_, group| group.shows(LossInCrash)),
+        LossInCrash => sometimes("a crash with unsynced state", |_, group| {
+            group.shows(LossInCrash)
+        }),
     }
 }

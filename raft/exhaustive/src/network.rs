@@ -6,7 +6,10 @@ pub struct Network([u64; MESSAGES_MAX / 64]);
 
 impl Network {
     pub fn insert(&mut self, number: usize) {
-        assert!(number < MESSAGES_MAX, "more than {MESSAGES_MAX} different messages: raise MESSAGES_MAX");
+        assert!(
+            number < MESSAGES_MAX,
+            "more than {MESSAGES_MAX} different messages: raise MESSAGES_MAX"
+        );
         self.0[number / 64] |= 1 << (number % 64);
     }
 
@@ -19,7 +22,10 @@ impl Network {
     }
 
     pub fn includes(&self, other: &Self) -> bool {
-        self.0.iter().zip(&other.0).all(|(ours, theirs)| theirs & !ours == 0)
+        self.0
+            .iter()
+            .zip(&other.0)
+            .all(|(ours, theirs)| theirs & !ours == 0)
     }
 
     /// Returns the message numbers in ascending order.

@@ -55,7 +55,11 @@ impl Node {
         config.election_timeout_max = config.election_timeout_min + Duration::from_micros(1);
         let mut replica = Replica::new(config, Disk::default(), Monotonic::ZERO);
         replica.batch_max = scenario.batch_max;
-        let mut node = Self { replica, now: Monotonic::ZERO, done: Done::default() };
+        let mut node = Self {
+            replica,
+            now: Monotonic::ZERO,
+            done: Done::default(),
+        };
         node.connect();
         node
     }
@@ -66,7 +70,9 @@ impl Node {
         match step {
             Step::Receive(number) => self.handle(&Event::Wire(wires[number].clone())),
             Step::Timeout => {
-                self.now = self.now.max(self.replica.raft.deadline().expect("a timer runs"));
+                self.now = self
+                    .now
+                    .max(self.replica.raft.deadline().expect("a timer runs"));
                 self.handle(&Event::Tick);
             }
             Step::SuspectLeader => {
@@ -85,8 +91,17 @@ impl Node {
             }
             Step::Propose(value) => self.propose(value, None),
             Step::ChangeVoters => {
-                let (voters, learners) = NODES.iter().partition(|node| scenario.new_voters.contains(node));
-                self.propose(0, Some(Membership { voters, learners, ..Membership::default() }));
+                let (voters, learners) = NODES
+                    .iter()
+                    .partition(|node| scenario.new_voters.contains(node));
+                self.propose(
+                    0,
+                    Some(Membership {
+                        voters,
+                        learners,
+                        ..Membership::default()
+                    }),
+                );
             }
             Step::Trim(through) => self.handle(&Event::Trim(through)),
         }
@@ -108,8 +123,13 @@ impl Node {
             match part.rsplit_once('(') {
                 Some((name, _)) if name.ends_with("Random") => name.hash(&mut hasher),
                 Some((name, time)) if name.ends_with("Monotonic") => {
-                    let ahead = time.parse::<i128>().expect("a time is a number") - i128::from(self.now.0);
-                    let ahead = if name.ends_with("grants_from: Monotonic") { ahead.max(0) } else { ahead };
+                    let ahead =
+                        time.parse::<i128>().expect("a time is a number") - i128::from(self.now.0);
+                    let ahead = if name.ends_with("grants_from: Monotonic") {
+                        ahead.max(0)
+                    } else {
+                        ahead
+                    };
                     (name, ahead).hash(&mut hasher);
                 }
                 _ => part.hash(&mut hasher),
@@ -126,7 +146,9 @@ impl Node {
 
     /// Proposes an entry. A rejected proposal changes nothing, so the search drops the step.
     fn propose(&mut self, value: u8, membership: Option<Membership>) {
-        (_, self.done) = self.replica.propose(self.now, value.into(), ENTRY_BYTES, membership);
+        (_, self.done) = self
+            .replica
+            .propose(self.now, value.into(), ENTRY_BYTES, membership);
     }
 
     fn handle(&mut self, event: &Event) {
@@ -138,7 +160,10 @@ impl Node {
 
 /// Returns the replica's index in `NODES`.
 pub fn place(id: NodeId) -> usize {
-    NODES.iter().position(|node| *node == id).expect("messages go to members only")
+    NODES
+        .iter()
+        .position(|node| *node == id)
+        .expect("messages go to members only")
 }
 
 /// Returns whether a crash would lose a log write or a hard state.

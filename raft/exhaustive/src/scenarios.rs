@@ -68,13 +68,20 @@ impl Situation {
 }
 
 /// All scenarios, in the order in which they run.
-pub const SCENARIOS: [Scenario; 7] =
-    [FIGURE_8, ELECTIONS, FAILOVER, MEMBERSHIP, SNAPSHOT, PRE_VOTE, EVERYTHING];
+pub const SCENARIOS: [Scenario; 7] = [
+    FIGURE_8, ELECTIONS, FAILOVER, MEMBERSHIP, SNAPSHOT, PRE_VOTE, EVERYTHING,
+];
 
 const ONE: NodeId = NODES[0];
 const TWO: NodeId = NODES[1];
 const THREE: NodeId = NODES[2];
-const ONE_CRASH: Budget = Budget { crashes: 1, proposals: 0, changes: 0, trims: 0, resends: 0 };
+const ONE_CRASH: Budget = Budget {
+    crashes: 1,
+    proposals: 0,
+    changes: 0,
+    trims: 0,
+    resends: 0,
+};
 
 /// The scenario that explores two terms of elections, starting from empty disks. The other scenarios override fields of
 /// this one.
@@ -105,7 +112,13 @@ const PRE_VOTE: Scenario = Scenario {
 const EVERYTHING: Scenario = Scenario {
     name: "everything",
     depth: 11,
-    budget: Budget { crashes: 1, proposals: 1, changes: 1, trims: 1, resends: 1 },
+    budget: Budget {
+        crashes: 1,
+        proposals: 1,
+        changes: 1,
+        trims: 1,
+        resends: 1,
+    },
     disks: Disks::Instant,
     reaches: &[NextLeader, Commit, Truncation, Joint, Settled, Reset],
     ..ELECTIONS
@@ -116,7 +129,10 @@ const FAILOVER: Scenario = Scenario {
     name: "failover",
     script: &[Take(ONE, Timeout), Converse(&NODES), Take(ONE, Propose(9))],
     depth: 12,
-    budget: Budget { crashes: 2, ..ONE_CRASH },
+    budget: Budget {
+        crashes: 2,
+        ..ONE_CRASH
+    },
     ..ELECTIONS
 };
 
@@ -124,7 +140,11 @@ const FAILOVER: Scenario = Scenario {
 /// not overlap, and node 1 must transfer its leadership.
 const MEMBERSHIP: Scenario = Scenario {
     name: "membership",
-    script: &[Take(ONE, Timeout), Converse(&NODES), Take(ONE, ChangeVoters)],
+    script: &[
+        Take(ONE, Timeout),
+        Converse(&NODES),
+        Take(ONE, ChangeVoters),
+    ],
     depth: 13,
     new_voters: &[THREE],
     reaches: &[NextLeader, Commit, Truncation, Joint, Settled, LossInCrash],
@@ -134,9 +154,18 @@ const MEMBERSHIP: Scenario = Scenario {
 /// Nodes 1 and 2 have committed two entries, and node 3 has received nothing.
 const SNAPSHOT: Scenario = Scenario {
     name: "snapshot",
-    script: &[Take(ONE, Timeout), Converse(&[ONE, TWO]), Take(ONE, Propose(9)), Converse(&[ONE, TWO])],
+    script: &[
+        Take(ONE, Timeout),
+        Converse(&[ONE, TWO]),
+        Take(ONE, Propose(9)),
+        Converse(&[ONE, TWO]),
+    ],
     depth: 11,
-    budget: Budget { trims: 1, resends: 1, ..ONE_CRASH },
+    budget: Budget {
+        trims: 1,
+        resends: 1,
+        ..ONE_CRASH
+    },
     reaches: &[NextLeader, Commit, Reset, LossInCrash],
     ..ELECTIONS
 };
@@ -165,7 +194,10 @@ const FIGURE_8: Scenario = Scenario {
     ],
     depth: 10,
     term_max: Term(4),
-    budget: Budget { resends: 1, ..ONE_CRASH },
+    budget: Budget {
+        resends: 1,
+        ..ONE_CRASH
+    },
     disks: Disks::Instant,
     batch_max: 1,
     reaches: &[NextLeader, Commit, Truncation],

@@ -17,7 +17,11 @@ pub enum Line {
 
 /// Returns the group after running the scenario's script.
 pub fn play(search: &Search, group: Group) -> Group {
-    let mut player = Player { search, group, delivered: Vec::new() };
+    let mut player = Player {
+        search,
+        group,
+        delivered: Vec::new(),
+    };
     for line in search.scenario.script {
         match *line {
             Line::Take(id, step) => player.take(id, step),
@@ -44,7 +48,10 @@ impl Player<'_> {
     fn deliver(&mut self, from: &[NodeId], to: &[NodeId]) {
         for number in self.group.network.numbers() {
             let wire = self.search.catalog().wires[number].clone();
-            if from.contains(&wire.from) && to.contains(&wire.to) && !self.delivered.contains(&number) {
+            if from.contains(&wire.from)
+                && to.contains(&wire.to)
+                && !self.delivered.contains(&number)
+            {
                 self.delivered.push(number);
                 self.take(wire.to, Step::Receive(number));
             }

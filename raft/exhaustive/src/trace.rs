@@ -24,9 +24,17 @@ fn print_group(title: &str, group: &Group) {
     for node in &group.nodes {
         println!("      node {}: {}", node.id, node_text(node));
     }
-    let leaders = group.history.leaders.iter().map(|(term, id)| format!("node {id} in term {term}"));
+    let leaders = group
+        .history
+        .leaders
+        .iter()
+        .map(|(term, id)| format!("node {id} in term {term}"));
     println!("      leaders so far: {}", list(leaders));
-    let committed = group.history.committed.iter().map(|committed| entry_text(&committed.stored));
+    let committed = group
+        .history
+        .committed
+        .iter()
+        .map(|committed| entry_text(&committed.stored));
     println!("      committed so far: {}", list(committed));
     if let Some(failure) = &group.failure {
         println!("      failure: {failure}");
@@ -34,23 +42,43 @@ fn print_group(title: &str, group: &Group) {
 }
 
 fn step_text(search: &Search, step: Step) -> String {
-    let Step::Receive(number) = step else { return format!("{step:?}") };
+    let Step::Receive(number) = step else {
+        return format!("{step:?}");
+    };
     let wire = &search.catalog().wires[number];
-    format!("from node {}, {:?} {}", wire.from, wire.message, list(wire.entries.iter().map(entry_text)))
+    format!(
+        "from node {}, {:?} {}",
+        wire.from,
+        wire.message,
+        list(wire.entries.iter().map(entry_text))
+    )
 }
 
 fn node_text(node: &NodeState) -> String {
-    let NodeState { role, term, commit, log, .. } = node;
+    let NodeState {
+        role,
+        term,
+        commit,
+        log,
+        ..
+    } = node;
     let (start, entries) = (log.start.previous, list(log.entries.iter().map(entry_text)));
     let unsynced = node.unsynced_count + node.unsaved_count;
-    format!("{role:?} in term {term}, commit {commit}, {unsynced} unsynced, log after {start}: {entries}")
+    format!(
+        "{role:?} in term {term}, commit {commit}, {unsynced} unsynced, log after {start}: {entries}"
+    )
 }
 
 fn entry_text(Stored { entry, value }: &Stored) -> String {
     let ids = |nodes: &[NodeId]| list(nodes.iter().map(NodeId::to_string));
     match &entry.membership {
         Some(joint) if joint.is_joint() => {
-            format!("{} voters {} to {}", entry.id, ids(&joint.outgoing), ids(&joint.voters))
+            format!(
+                "{} voters {} to {}",
+                entry.id,
+                ids(&joint.outgoing),
+                ids(&joint.voters)
+            )
         }
         Some(membership) => format!("{} voters {}", entry.id, ids(&membership.voters)),
         None => format!("{} value {value}", entry.id),

@@ -23,7 +23,9 @@ const FAULTY_US: u64 = 12_000_000;
 const CALM_US: u64 = 12_000_000;
 
 fn from_environment(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().expect("a number"))
+    std::env::var(name)
+        .ok()
+        .map(|text| text.parse().expect("a number"))
 }
 
 /// Prints the seed if the test panics while it runs.
@@ -32,7 +34,10 @@ struct SeedReporter(u64);
 impl Drop for SeedReporter {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("\nfailing seed: RAFT_MODEL_SEED={} cargo test --workspace --test raft model", self.0);
+            eprintln!(
+                "\nfailing seed: RAFT_MODEL_SEED={} cargo test --workspace --test raft model",
+                self.0
+            );
         }
     }
 }
@@ -75,7 +80,10 @@ fn random_faults() {
     eprintln!("{seeds} seeds: {total:#?}");
     if seeds > 1 {
         total.assert_reached();
-        assert!(total.thin_runs * 5 < seeds, "runs that commit next to nothing prove nothing");
+        assert!(
+            total.thin_runs * 5 < seeds,
+            "runs that commit next to nothing prove nothing"
+        );
     }
 }
 
@@ -100,7 +108,10 @@ fn changing_members() {
 fn moving_replicas() {
     let (seeds, total) = campaign(MOVING_SEEDS, Faults::moving);
     eprintln!("{seeds} seeds: {total:#?}");
-    assert!(total.forgotten > 5 * seeds, "few replicas were removed: {total:#?}");
+    assert!(
+        total.forgotten > 5 * seeds,
+        "few replicas were removed: {total:#?}"
+    );
 }
 
 #[test]

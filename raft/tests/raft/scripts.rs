@@ -15,7 +15,10 @@ use std::path::{Path, PathBuf};
 
 fn scripts() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
-    let mut paths: Vec<PathBuf> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let mut paths: Vec<PathBuf> = fs::read_dir(folder)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .collect();
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "txt"));
     paths.sort();
     paths
@@ -49,11 +52,29 @@ fn play(script: &str) -> String {
 
 /// Describes the first line in which two texts differ, with context.
 fn difference(expected: &str, found: &str) -> String {
-    let (expected, found): (Vec<&str>, Vec<&str>) = (expected.lines().collect(), found.lines().collect());
-    let same = expected.iter().zip(&found).take_while(|(expected, found)| expected == found).count();
+    let (expected, found): (Vec<&str>, Vec<&str>) =
+        (expected.lines().collect(), found.lines().collect());
+    let same = expected
+        .iter()
+        .zip(&found)
+        .take_while(|(expected, found)| expected == found)
+        .count();
     let context = expected[same.saturating_sub(4)..same].join("\n");
-    let show = |lines: &[&str]| lines.iter().skip(same).take(6).copied().collect::<Vec<_>>().join("\n");
-    format!("line {}:\n{context}\n--- expected\n{}\n--- found\n{}\n", same + 1, show(&expected), show(&found))
+    let show = |lines: &[&str]| {
+        lines
+            .iter()
+            .skip(same)
+            .take(6)
+            .copied()
+            .collect::<Vec<_>>()
+            .join("\n")
+    };
+    format!(
+        "line {}:\n{context}\n--- expected\n{}\n--- found\n{}\n",
+        same + 1,
+        show(&expected),
+        show(&found)
+    )
 }
 
 #[test]
@@ -76,7 +97,11 @@ fn every_script_produces_its_expected_output() {
             failures.push(format!("{name}, {}", difference(&expected, &found)));
         }
     }
-    assert!(failures.is_empty(), "REWRITE=1 accepts what is found.\n\n{}", failures.join("\n"));
+    assert!(
+        failures.is_empty(),
+        "REWRITE=1 accepts what is found.\n\n{}",
+        failures.join("\n")
+    );
 }
 
 /// Injects each fault on each replica after each command of each script. The output then differs, so only the
@@ -86,10 +111,15 @@ fn every_script_is_safe_and_recovers_under_every_disk_fault() {
     let mut runs = BTreeMap::new();
     for path in scripts() {
         let script = fs::read_to_string(&path).unwrap();
-        let commands: Vec<&str> = script.lines().filter_map(|line| line.strip_prefix("> ")).collect();
+        let commands: Vec<&str> = script
+            .lines()
+            .filter_map(|line| line.strip_prefix("> "))
+            .collect();
         let played = |count: usize| {
             let mut stage = Stage::default();
-            commands[..count].iter().for_each(|command| drop(stage.command(command)));
+            commands[..count]
+                .iter()
+                .for_each(|command| drop(stage.command(command)));
             stage
         };
         for at in 1..=commands.len() {
@@ -106,7 +136,11 @@ fn every_script_is_safe_and_recovers_under_every_disk_fault() {
                         }
                         stage.assert_recovers();
                     });
-                    assert!(run.is_ok(), "{}: {fault:?} on node {node} after command {at}", path.display());
+                    assert!(
+                        run.is_ok(),
+                        "{}: {fault:?} on node {node} after command {at}",
+                        path.display()
+                    );
                     *runs.entry((fault, leads)).or_insert(0) += 1;
                 }
             }

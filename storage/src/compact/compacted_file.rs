@@ -56,7 +56,10 @@ impl<D: Disk> CompactedFile<D> {
             clean_through: clean.0,
             tombstones_before: clean.1,
         };
-        let header = SegmentHeader { compacted: Some(range), ..first.header };
+        let header = SegmentHeader {
+            compacted: Some(range),
+            ..first.header
+        };
         Ok(Self {
             file,
             path,
@@ -67,7 +70,10 @@ impl<D: Disk> CompactedFile<D> {
             buffer: Vec::new(),
             buffer_at: header.entries_at(),
             index: SparseIndex::default(),
-            dirty: Dirty { at: header.entries_at(), time: None },
+            dirty: Dirty {
+                at: header.entries_at(),
+                time: None,
+            },
             replaced: Vec::new(),
         })
     }
@@ -83,7 +89,10 @@ impl<D: Disk> CompactedFile<D> {
         self.range.clean_through = through;
         self.range.tombstones_before = tombstones_before;
         self.header.compacted = Some(self.range);
-        self.dirty = Dirty { at: self.bytes(), time: None };
+        self.dirty = Dirty {
+            at: self.bytes(),
+            time: None,
+        };
     }
 
     /// Returns the membership block that follows the header.
@@ -110,7 +119,10 @@ impl<D: Disk> CompactedFile<D> {
     /// Appends an entry whose batch has lost some records to compaction.
     pub(super) fn shrink(&mut self, header: &EntryHeader, batch: &Bytes) -> io::Result<()> {
         let payload_bytes = u32::try_from(batch.len()).map_err(io::Error::other)?;
-        let header = EntryHeader { payload_bytes, ..*header };
+        let header = EntryHeader {
+            payload_bytes,
+            ..*header
+        };
         let time_max = batch_time_max(header.kind, [batch, &[]]);
         self.push(&header, &header.encode(&[batch]), batch, time_max)
     }
@@ -118,7 +130,9 @@ impl<D: Disk> CompactedFile<D> {
     /// Removes a stored entry, and leaves a placeholder (gap) that keeps its index and offsets.
     pub(super) fn drop_entries(&mut self, frame: &Frame<'_>) -> io::Result<()> {
         match &frame.gap {
-            Some(gap) => gap.entries(gap.first().index).try_for_each(|header| self.drop_entry(&header)),
+            Some(gap) => gap
+                .entries(gap.first().index)
+                .try_for_each(|header| self.drop_entry(&header)),
             None => self.drop_entry(&frame.header),
         }
     }
@@ -133,7 +147,9 @@ impl<D: Disk> CompactedFile<D> {
     }
 
     fn write_gap(&mut self) -> io::Result<()> {
-        let Some(gap) = self.gap.take() else { return Ok(()) };
+        let Some(gap) = self.gap.take() else {
+            return Ok(());
+        };
         let (header, bytes) = gap.frame();
         self.push(&header, &bytes, &[], None)
     }
@@ -149,12 +165,18 @@ impl<D: Disk> CompactedFile<D> {
         self.index.note(header, self.bytes(), time_max);
         self.buffer.extend_from_slice(bytes);
         self.buffer.extend_from_slice(more);
-        self.dirty.note(&self.header, header.id.index, self.bytes(), time_max);
-        if self.buffer.len() >= BUFFER_BYTES { self.write() } else { Ok(()) }
+        self.dirty
+            .note(&self.header, header.id.index, self.bytes(), time_max);
+        if self.buffer.len() >= BUFFER_BYTES {
+            self.write()
+        } else {
+            Ok(())
+        }
     }
 
     fn write(&mut self) -> io::Result<()> {
-        self.file.write_at(&[IoSlice::new(&self.buffer)], self.buffer_at)?;
+        self.file
+            .write_at(&[IoSlice::new(&self.buffer)], self.buffer_at)?;
         self.buffer_at += self.buffer.len() as u64;
         self.buffer.clear();
         Ok(())
@@ -187,16 +209,32 @@ impl<D: Disk> CompactedFile<D> {
             is_snapshot: false,
             has_footer: false,
         };
-        Ok((OutputSegment { segment, replaced: self.replaced }, self.path))
+        Ok((
+            OutputSegment {
+                segment,
+                replaced: self.replaced,
+            },
+            self.path,
+        ))
     }
 
     fn finish_file(&mut self) -> io::Result<SegmentHeader> {
         self.write_gap()?;
         self.write()?;
         self.range.end = self.buffer_at;
-        let header = SegmentHeader { compacted: Some(self.range), ..self.header };
-        let membership = self.membership.as_deref().map(encode_membership).unwrap_or_default();
-        self.file.write_at(&[IoSlice::new(&header.encode()), IoSlice::new(&membership)], 0)?;
+        let header = SegmentHeader {
+            compacted: Some(self.range),
+            ..self.header
+        };
+        let membership = self
+            .membership
+            .as_deref()
+            .map(encode_membership)
+            .unwrap_or_default();
+        self.file.write_at(
+            &[IoSlice::new(&header.encode()), IoSlice::new(&membership)],
+            0,
+        )?;
         self.file.sync_data()?;
         Ok(header)
     }

@@ -73,18 +73,27 @@ impl Filter<'_> {
             Target::Records(keys, has_old_markers) => (keys, has_old_markers),
             Target::Markers(indexes) => {
                 let is_listed = indexes.binary_search(&frame.header.id.index).is_ok();
-                return if is_listed { EntryAction::Remove } else { EntryAction::Keep };
+                return if is_listed {
+                    EntryAction::Remove
+                } else {
+                    EntryAction::Keep
+                };
             }
         };
-        let Ok(header) = BatchHeader::decode(frame.payload()) else { return EntryAction::Keep };
+        let Ok(header) = BatchHeader::decode(frame.payload()) else {
+            return EntryAction::Keep;
+        };
         if header.attributes.is_control() {
-            has_old_markers.set(has_old_markers.get() || header.base_offset < self.rule.tombstones_before);
+            has_old_markers
+                .set(has_old_markers.get() || header.base_offset < self.rule.tombstones_before);
             return EntryAction::Keep;
         }
         if self.survey.aborted.of(&header).is_some() {
             return self.without_records(frame, &header);
         }
-        let Batch::Readable(view) = open_batch(frame.payload()) else { return EntryAction::Keep };
+        let Batch::Readable(view) = open_batch(frame.payload()) else {
+            return EntryAction::Keep;
+        };
         match rewritten(&view, |record| self.keeps(keys, record)) {
             Ok(Left::Everything) | Err(_) => EntryAction::Keep,
             Ok(Left::Some(batch)) => EntryAction::Rewrite(batch),
@@ -99,7 +108,11 @@ impl Filter<'_> {
         }
         let empty = emptied(header);
         // A batch that was already emptied is unchanged.
-        if empty == frame.payload() { EntryAction::Keep } else { EntryAction::Rewrite(empty) }
+        if empty == frame.payload() {
+            EntryAction::Keep
+        } else {
+            EntryAction::Rewrite(empty)
+        }
     }
 
     fn keeps(&self, keys: &KeyTable, record: &Record<'_>) -> bool {
@@ -110,7 +123,8 @@ impl Filter<'_> {
             return true;
         }
         let is_last = keys.last_of(hash).is_none_or(|last| last <= record.offset);
-        let is_old_tombstone = record.value.is_none() && record.offset < self.rule.tombstones_before;
+        let is_old_tombstone =
+            record.value.is_none() && record.offset < self.rule.tombstones_before;
         is_last && !is_old_tombstone
     }
 

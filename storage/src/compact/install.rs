@@ -52,13 +52,18 @@ impl<D: Disk> SegmentInstall<D> {
     /// the process.
     pub fn run(&self) -> Result<(), InstallError> {
         let TempFiles { disk, dir, .. } = &*self.files;
-        let failed = |source| InstallError::Io { file: self.path.clone(), source };
+        let failed = |source| InstallError::Io {
+            file: self.path.clone(),
+            source,
+        };
         let not_synced = |file: &PathBuf| {
             let file = file.clone();
             move |source| InstallError::SyncFailed { file, source }
         };
         if let Some(header) = &self.header {
-            self.file.write_at(&[IoSlice::new(&header.encode())], 0).map_err(failed)?;
+            self.file
+                .write_at(&[IoSlice::new(&header.encode())], 0)
+                .map_err(failed)?;
             self.file.sync_data().map_err(not_synced(&self.path))?;
         }
         let _held = disk.hold_dir(dir).map_err(failed)?;
@@ -96,10 +101,16 @@ impl<D: Disk> Log<D> {
                         .files
                         .disk
                         .open(&path)
-                        .map_err(|source| InstallError::Io { file: path.clone(), source })?;
+                        .map_err(|source| InstallError::Io {
+                            file: path.clone(),
+                            source,
+                        })?;
                     self.files
                         .pin(made.segment.header.sequence)
-                        .map_err(|source| InstallError::Io { file: name.clone(), source })?;
+                        .map_err(|source| InstallError::Io {
+                            file: name.clone(),
+                            source,
+                        })?;
                     return Ok(Some(SegmentInstall {
                         files: Arc::clone(&done.files),
                         made,
@@ -126,9 +137,18 @@ impl<D: Disk> Log<D> {
     ) -> Result<(), InstallError> {
         self.files.unpin();
         result?;
-        let SegmentInstall { mut made, file, name, .. } = placement;
+        let SegmentInstall {
+            mut made,
+            file,
+            name,
+            ..
+        } = placement;
         let kept = made.segment.header.sequence;
-        let Some(nth) = self.segments.iter().position(|segment| segment.header.sequence == kept) else {
+        let Some(nth) = self
+            .segments
+            .iter()
+            .position(|segment| segment.header.sequence == kept)
+        else {
             // The log was reset or trimmed meanwhile, and the rename may have recreated a removed file. Remove it like
             // the other dead segments, once their replacement is durable.
             let after = self.written_position();
@@ -144,7 +164,8 @@ impl<D: Disk> Log<D> {
             .map_err(|source| InstallError::Io { file: name, source })?;
         let others = made.replaced.iter().map(|replaced| replaced.sequence);
         let gone: Vec<u64> = others.filter(|sequence| *sequence != kept).collect();
-        self.segments.splice(nth..nth + made.replaced.len(), [made.segment]);
+        self.segments
+            .splice(nth..nth + made.replaced.len(), [made.segment]);
         for sequence in gone {
             // A file that cannot be removed now is ignored anyway. Retry after the next fsync.
             if self.files.remove(sequence).is_err() {
@@ -159,7 +180,10 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// After [`InstallError::Io`], some leading outputs may be installed. After [`InstallError::SyncFailed`], stop the
     /// process.
-    pub fn install_all(&mut self, mut done: Compacted<D>) -> Result<CompactionExtent, InstallError> {
+    pub fn install_all(
+        &mut self,
+        mut done: Compacted<D>,
+    ) -> Result<CompactionExtent, InstallError> {
         while let Some(placement) = self.next_install(&mut done)? {
             let result = placement.run();
             self.finish_install(placement, result)?;
@@ -169,7 +193,11 @@ impl<D: Disk> Log<D> {
 
     fn fit(&self, made: &OutputSegment) -> Fit {
         let sequence = made.segment.header.sequence;
-        let Some(nth) = self.segments.iter().position(|segment| segment.header.sequence == sequence) else {
+        let Some(nth) = self
+            .segments
+            .iter()
+            .position(|segment| segment.header.sequence == sequence)
+        else {
             let trimmed = made.segment.up_to <= self.start.0.index.next();
             return if trimmed { Fit::Trimmed } else { Fit::No };
         };
@@ -179,7 +207,10 @@ impl<D: Disk> Log<D> {
         // replace it.
         let begins_within = self.pending_start.as_ref().is_some_and(|beginning| {
             beginning.sequence != sequence
-                && made.replaced.iter().any(|replaced| replaced.sequence == beginning.sequence)
+                && made
+                    .replaced
+                    .iter()
+                    .any(|replaced| replaced.sequence == beginning.sequence)
         });
         if begins_within {
             return Fit::No;

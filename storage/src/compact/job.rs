@@ -31,13 +31,36 @@ impl<D: Disk> Compaction<D> {
     /// # Errors
     /// On any error, the job's files are removed and the log is unchanged.
     pub fn run(self) -> Result<Compacted<D>, CompactionError> {
-        let Self { files, options, rule, before, mut pieces, aborted, cancelled } = self;
-        let reading = InputReader { disk: &files.disk, cancelled: &cancelled };
+        let Self {
+            files,
+            options,
+            rule,
+            before,
+            mut pieces,
+            aborted,
+            cancelled,
+        } = self;
+        let reading = InputReader {
+            disk: &files.disk,
+            cancelled: &cancelled,
+        };
         let survey = Survey::of(&reading, &pieces, &rule, AbortedSet::new(&aborted))?;
         let run_pass = |number, target: Target<'_>, pieces| {
-            let filter = Filter { survey: &survey, target, rule: &rule };
-            Pass { reading: &reading, files: &files, options, rule: &rule, before, filter, number }
-                .run(pieces)
+            let filter = Filter {
+                survey: &survey,
+                target,
+                rule: &rule,
+            };
+            Pass {
+                reading: &reading,
+                files: &files,
+                options,
+                rule: &rule,
+                before,
+                filter,
+                number,
+            }
+            .run(pieces)
         };
         let (mut round, mut share, has_old_markers) = (0, Some(0), Cell::new(false));
         while let Some(first) = share {
@@ -52,7 +75,10 @@ impl<D: Disk> Compaction<D> {
                 pieces = run_pass(round, Target::Markers(&obsolete), pieces)?;
             }
         }
-        let pieces = pieces.into_iter().filter_map(InputSegment::into_output).collect();
+        let pieces = pieces
+            .into_iter()
+            .filter_map(InputSegment::into_output)
+            .collect();
         Ok(Compacted { files, pieces })
     }
 }
@@ -71,7 +97,10 @@ impl<D: Disk> InputReader<'_, D> {
         piece: &InputSegment,
         mut visit: impl FnMut(&Frame<'_>) -> Result<ControlFlow<()>, CompactionError>,
     ) -> Result<(), CompactionError> {
-        let failed = |source| CompactionError::Io { file: piece.file.clone(), source };
+        let failed = |source| CompactionError::Io {
+            file: piece.file.clone(),
+            source,
+        };
         let file = match self.disk.open(&piece.file) {
             // Retention has removed the segment.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(piece.changed()),
@@ -79,9 +108,16 @@ impl<D: Disk> InputReader<'_, D> {
         };
         let header = piece.header;
         let mut reader = Reader::new(&*file, piece.end);
-        let head = reader.bytes(0, header.entries_at()).map_err(failed)?.unwrap_or(&[]);
+        let head = reader
+            .bytes(0, header.entries_at())
+            .map_err(failed)?
+            .unwrap_or(&[]);
         match SegmentHeader::decode(head) {
-            Ok(found) if (SegmentHeader { start: header.start, ..found }) == header => {}
+            Ok(found)
+                if (SegmentHeader {
+                    start: header.start,
+                    ..found
+                }) == header => {}
             Ok(_) => return Err(piece.changed()),
             Err(error) => return Err(piece.corrupt(0, error.into())),
         }
@@ -102,7 +138,13 @@ impl<D: Disk> InputReader<'_, D> {
         if expected.index == piece.up_to && expected.offset == piece.next_offset {
             return Ok(());
         }
-        Err(piece.corrupt(at, Damage::Index { expected: piece.up_to, found: expected.index }))
+        Err(piece.corrupt(
+            at,
+            Damage::Index {
+                expected: piece.up_to,
+                found: expected.index,
+            },
+        ))
     }
 }
 
@@ -124,7 +166,9 @@ impl<D: Disk> Pass<'_, D> {
         let mut pieces = pieces.into_iter().peekable();
         while let Some(piece) = pieces.next() {
             let mut under_way = match output.take() {
-                Some(under_way) if self.can_merge(under_way.bytes(), under_way.time_first(), &piece) => {
+                Some(under_way)
+                    if self.can_merge(under_way.bytes(), under_way.time_first(), &piece) =>
+                {
                     under_way
                 }
                 other => {
@@ -135,7 +179,8 @@ impl<D: Disk> Pass<'_, D> {
                         done.push(piece);
                         continue;
                     }
-                    CompactedFile::new(self.files, &piece, self.number, self.before).map_err(io_error)?
+                    CompactedFile::new(self.files, &piece, self.number, self.before)
+                        .map_err(io_error)?
                 }
             };
             self.rewrite(&piece, &mut under_way)?;
@@ -159,7 +204,11 @@ impl<D: Disk> Pass<'_, D> {
     }
 
     /// Returns whether `piece` needs no rewrite: it loses no record, and is not worth merging.
-    fn can_skip(&self, piece: &InputSegment, next: Option<&InputSegment>) -> Result<bool, CompactionError> {
+    fn can_skip(
+        &self,
+        piece: &InputSegment,
+        next: Option<&InputSegment>,
+    ) -> Result<bool, CompactionError> {
         // The last input is always rewritten, because its header records the compaction point.
         if piece.holds(self.rule.through) && piece.made.is_none() {
             return Ok(false);
@@ -177,18 +226,28 @@ impl<D: Disk> Pass<'_, D> {
                 // gap.
                 (EntryAction::Remove, Some(gap)) => {
                     let is_one = frame.header.payload_bytes == 0;
-                    stays =
-                        !(is_one && before.as_mut().is_some_and(|before| before.try_extend(&frame.header)));
+                    stays = !(is_one
+                        && before
+                            .as_mut()
+                            .is_some_and(|before| before.try_extend(&frame.header)));
                     before = Some(gap.clone());
                 }
                 (EntryAction::Remove | EntryAction::Rewrite(_), _) => stays = false,
             }
-            Ok(if stays { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
+            Ok(if stays {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            })
         })?;
         Ok(stays)
     }
 
-    fn rewrite(&self, piece: &InputSegment, output: &mut CompactedFile<D>) -> Result<(), CompactionError> {
+    fn rewrite(
+        &self,
+        piece: &InputSegment,
+        output: &mut CompactedFile<D>,
+    ) -> Result<(), CompactionError> {
         if piece.holds(self.rule.through) {
             output.set_clean(self.rule.through, self.rule.tombstones_before);
         }
@@ -211,7 +270,11 @@ fn finished<D: Disk>(output: CompactedFile<D>) -> Result<InputSegment, Compactio
     let (made, path) = output.finish().map_err(io_error)?;
     let OutputSegment { segment, replaced } = made;
     let piece = InputSegment::of(&segment, membership, path);
-    Ok(InputSegment { replaced, made: Some((segment.index, segment.dirty)), ..piece })
+    Ok(InputSegment {
+        replaced,
+        made: Some((segment.index, segment.dirty)),
+        ..piece
+    })
 }
 
 fn io_error((file, source): (PathBuf, io::Error)) -> CompactionError {

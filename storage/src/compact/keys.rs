@@ -49,7 +49,10 @@ struct KeySlot {
     offset: Option<Offset>,
 }
 
-const FREE: KeySlot = KeySlot { hash: KeyHash(0, 0), offset: None };
+const FREE: KeySlot = KeySlot {
+    hash: KeyHash(0, 0),
+    offset: None,
+};
 
 /// The minimum table size, which applies whatever the memory limit.
 const SLOTS_MIN: usize = 8;
@@ -58,7 +61,13 @@ impl KeyTable {
     /// Creates a table for the hashes from `first` upwards. The range later shrinks as needed to keep the table within
     /// `bytes_max`.
     pub(crate) fn from(first: u64, bytes_max: u64) -> Self {
-        Self { slots: vec![FREE; SLOTS_MIN], used: 0, bytes_max, first, last: u64::MAX }
+        Self {
+            slots: vec![FREE; SLOTS_MIN],
+            used: 0,
+            bytes_max,
+            first,
+            last: u64::MAX,
+        }
     }
 
     /// Returns the first hash above this table's range, where the next pass starts, or `None` if there is none.
@@ -84,7 +93,10 @@ impl KeyTable {
             }
             self.used += 1;
         }
-        self.slots[at] = KeySlot { hash, offset: Some(offset) };
+        self.slots[at] = KeySlot {
+            hash,
+            offset: Some(offset),
+        };
     }
 
     /// Returns the key's last recorded offset, or `None` if there is none or its hash is outside this table's range.
@@ -151,7 +163,11 @@ mod tests {
                 let hash = hashes.of(&key.to_le_bytes());
                 if keys.covers(hash) {
                     let offset = keys.last_of(hash).expect("it was noted");
-                    assert!(found.insert(*key, offset).is_none_or(|before| before == offset));
+                    assert!(
+                        found
+                            .insert(*key, offset)
+                            .is_none_or(|before| before == offset)
+                    );
                 }
             }
             let bytes = (keys.slots.len() * size_of::<KeySlot>()) as u64;
@@ -164,13 +180,17 @@ mod tests {
 
     #[test]
     fn every_key_is_in_one_share_whatever_the_bound() {
-        let records: Vec<(u64, Offset)> =
-            (0..5000).map(|at| (at * at % 1777, Offset(3 * at + at % 2))).collect();
+        let records: Vec<(u64, Offset)> = (0..5000)
+            .map(|at| (at * at % 1777, Offset(3 * at + at % 2)))
+            .collect();
         let expected: BTreeMap<u64, Offset> = records.iter().copied().collect();
         for (bytes_max, at_least) in [(u64::MAX, 1), (100_000, 2), (10_000, 9), (0, 100)] {
             let (found, rounds) = all_shares(&records, bytes_max);
             assert_eq!(found, expected);
-            assert!(rounds >= at_least && (rounds == 1) == (at_least == 1), "{rounds} at {bytes_max}");
+            assert!(
+                rounds >= at_least && (rounds == 1) == (at_least == 1),
+                "{rounds} at {bytes_max}"
+            );
         }
     }
 }

@@ -34,7 +34,11 @@ impl Survey {
         rule: &CompactionRule,
         aborted: AbortedSet,
     ) -> Result<Self, CompactionError> {
-        let mut survey = Self { hashes: KeyHasher::new(), last_batch: None, aborted };
+        let mut survey = Self {
+            hashes: KeyHasher::new(),
+            last_batch: None,
+            aborted,
+        };
         for piece in pieces.iter().rev() {
             reading.for_each_frame(piece, |frame| {
                 let header = &frame.header;
@@ -62,13 +66,21 @@ impl Survey {
     ) -> Result<KeyTable, CompactionError> {
         let mut keys = KeyTable::from(first, rule.memory_bytes_max);
         let mut noted = Vec::new();
-        for piece in pieces.iter().filter(|piece| piece.up_to > clean_through.next()) {
+        for piece in pieces
+            .iter()
+            .filter(|piece| piece.up_to > clean_through.next())
+        {
             reading.for_each_frame(piece, |frame| {
                 let index = frame.header.id.index;
-                if frame.header.kind == EntryKind::Data && index > clean_through && index <= rule.through {
+                if frame.header.kind == EntryKind::Data
+                    && index > clean_through
+                    && index <= rule.through
+                {
                     noted.clear();
                     self.hash_keys(frame, &mut noted);
-                    noted.iter().for_each(|(hash, offset)| keys.note(*hash, *offset));
+                    noted
+                        .iter()
+                        .for_each(|(hash, offset)| keys.note(*hash, *offset));
                 }
                 Ok(ControlFlow::Continue(()))
             })?;
@@ -84,12 +96,18 @@ impl Survey {
         rule: &CompactionRule,
     ) -> Result<Vec<Index>, CompactionError> {
         let (mut obsolete, mut with_batches) = (Vec::new(), BTreeSet::new());
-        for piece in pieces.iter().filter(|piece| piece.header.base_offset < rule.tombstones_before) {
+        for piece in pieces
+            .iter()
+            .filter(|piece| piece.header.base_offset < rule.tombstones_before)
+        {
             reading.for_each_frame(piece, |frame| {
                 if frame.header.kind == EntryKind::Data
                     && frame.header.base_offset < rule.tombstones_before
-                    && let Ok(BatchHeader { producer: Some(stamp), attributes, .. }) =
-                        BatchHeader::decode(frame.payload())
+                    && let Ok(BatchHeader {
+                        producer: Some(stamp),
+                        attributes,
+                        ..
+                    }) = BatchHeader::decode(frame.payload())
                     && attributes.is_transactional()
                 {
                     let index = frame.header.id.index;
@@ -108,12 +126,16 @@ impl Survey {
     /// Collects the key hashes of a batch, or none if any record is unreadable. Compaction keeps such a batch
     /// unchanged, so its records must not cause older records to be removed either.
     fn hash_keys(&self, frame: &Frame<'_>, into: &mut Vec<(KeyHash, Offset)>) {
-        let Batch::Readable(view) = open_batch(frame.payload()) else { return };
+        let Batch::Readable(view) = open_batch(frame.payload()) else {
+            return;
+        };
         if view.header().attributes.is_control() || self.aborted.of(view.header()).is_some() {
             return;
         }
         for record in view.records() {
-            let Ok(record) = record else { return into.clear() };
+            let Ok(record) = record else {
+                return into.clear();
+            };
             into.extend(record.key.map(|key| (self.hashes.of(key), record.offset)));
         }
     }

@@ -22,7 +22,12 @@ pub(crate) struct Appends {
 impl Appends {
     /// Starts with the complete entries `bytes`, which were appended at file offset `at`.
     pub(crate) fn new(header: &SegmentHeader, at: u64, bytes: Bytes) -> Self {
-        let SegmentHeader { group, sequence, base_position, .. } = *header;
+        let SegmentHeader {
+            group,
+            sequence,
+            base_position,
+            ..
+        } = *header;
         Self {
             group,
             sequence,
@@ -37,7 +42,8 @@ impl Appends {
     /// Adds the complete entries that directly follow.
     pub(crate) fn push(&mut self, bytes: Bytes) {
         self.end += bytes.len() as u64;
-        self.earlier.push(std::mem::replace(&mut self.latest, bytes));
+        self.earlier
+            .push(std::mem::replace(&mut self.latest, bytes));
     }
 
     /// Returns the entries of the last append.

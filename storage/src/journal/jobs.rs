@@ -34,7 +34,14 @@ impl<D: Disk> JournalWrite<D> {
         at: u64,
         is_refused: Arc<AtomicBool>,
     ) -> Self {
-        Self { file, lap, at, records: Vec::new(), segments: Vec::new(), is_refused }
+        Self {
+            file,
+            lap,
+            at,
+            records: Vec::new(),
+            segments: Vec::new(),
+            is_refused,
+        }
     }
 
     pub(super) fn push(&mut self, redo: Appends, segment: UnsyncedFile<D::File>) {
@@ -59,12 +66,19 @@ impl<D: Disk> JournalWrite<D> {
     /// An fsync failed. Never retry: stop the process.
     pub fn run(&self) -> io::Result<()> {
         let mut bytes = Vec::with_capacity(usize::try_from(self.bytes()).unwrap_or_default());
-        self.records.iter().for_each(|redo| redo.encode(self.lap.lap, self.at, &mut bytes));
-        match self.file.write_at(&[IoSlice::new(&bytes)], self.lap.records_at() + self.at) {
+        self.records
+            .iter()
+            .for_each(|redo| redo.encode(self.lap.lap, self.at, &mut bytes));
+        match self
+            .file
+            .write_at(&[IoSlice::new(&bytes)], self.lap.records_at() + self.at)
+        {
             Ok(()) => self.file.sync_data().inspect(|()| self.write_behind()),
             Err(_) => {
                 self.is_refused.store(true, Ordering::Relaxed);
-                self.segments.iter().try_for_each(|it| it.write_tail().and_then(|()| it.file.sync_data()))
+                self.segments
+                    .iter()
+                    .try_for_each(|it| it.write_tail().and_then(|()| it.file.sync_data()))
             }
         }
     }
@@ -74,7 +88,11 @@ impl<D: Disk> JournalWrite<D> {
     /// would delay concurrent fsyncs.
     fn write_behind(&self) {
         let is_due = |redo: &Appends| redo.at / WRITE_BEHIND_BYTES != redo.end / WRITE_BEHIND_BYTES;
-        let due = self.records.iter().zip(&self.segments).filter(|(redo, _)| is_due(redo));
+        let due = self
+            .records
+            .iter()
+            .zip(&self.segments)
+            .filter(|(redo, _)| is_due(redo));
         for (_, UnsyncedFile { file, tail }) in due.take(WRITE_BEHIND_FILES_MAX) {
             // After a failure, the checkpoint writes the tail again and reports the error.
             if tail.as_ref().is_none_or(|tail| tail.write().is_ok()) {
@@ -99,8 +117,16 @@ pub struct JournalJob<D: Disk> {
 }
 
 pub(super) enum JournalTask<D: Disk> {
-    Create { dir: PathBuf, headers: [LapHeader; 2] },
-    Checkpoint { file: Arc<D::File>, segments: Vec<UnsyncedFile<D::File>>, next: LapHeader, is_urgent: bool },
+    Create {
+        dir: PathBuf,
+        headers: [LapHeader; 2],
+    },
+    Checkpoint {
+        file: Arc<D::File>,
+        segments: Vec<UnsyncedFile<D::File>>,
+        next: LapHeader,
+        is_urgent: bool,
+    },
 }
 
 /// The result of a [`JournalJob`].
@@ -120,7 +146,12 @@ impl<D: Disk> JournalJob<D> {
     pub fn run(self) -> JournalJobDone<D> {
         JournalJobDone(match self.task {
             JournalTask::Create { dir, headers } => create_journal(&self.disk, &dir, headers),
-            JournalTask::Checkpoint { file, segments, next, is_urgent } => {
+            JournalTask::Checkpoint {
+                file,
+                segments,
+                next,
+                is_urgent,
+            } => {
                 let threads = if is_urgent { CHECKPOINT_THREADS_MAX } else { 1 };
                 sync_segments(&self.disk, &segments, threads).and_then(|()| renew(&*file, next))
             }
@@ -129,22 +160,35 @@ impl<D: Disk> JournalJob<D> {
 }
 
 /// Writes and fsyncs a checkpoint's segment files, on up to `threads` threads.
-fn sync_segments<D: Disk>(disk: &D, segments: &[UnsyncedFile<D::File>], threads: usize) -> io::Result<()> {
-    let threads = if disk.can_sync_filesystem() { 1 } else { threads };
+fn sync_segments<D: Disk>(
+    disk: &D,
+    segments: &[UnsyncedFile<D::File>],
+    threads: usize,
+) -> io::Result<()> {
+    let threads = if disk.can_sync_filesystem() {
+        1
+    } else {
+        threads
+    };
     let mut shares = segments.chunks(segments.len().div_ceil(threads).max(FILES_PER_THREAD_MIN));
     let own = shares.next().unwrap_or_default();
     thread::scope(|scope| {
         let start = |share| {
             let work = move || sync_files(disk, share, &[]);
-            thread::Builder::new().name("checkpoint".into()).spawn_scoped(scope, work).map_err(|_| work)
+            thread::Builder::new()
+                .name("checkpoint".into())
+                .spawn_scoped(scope, work)
+                .map_err(|_| work)
         };
         let others: Vec<_> = shares.map(start).collect();
-        others.into_iter().fold(sync_files(disk, own, &[]), |result, other| {
-            result.and(match other {
-                Ok(thread) => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
-                Err(unstarted) => unstarted(),
+        others
+            .into_iter()
+            .fold(sync_files(disk, own, &[]), |result, other| {
+                result.and(match other {
+                    Ok(thread) => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
+                    Err(unstarted) => unstarted(),
+                })
             })
-        })
     })
 }
 
@@ -160,16 +204,25 @@ fn renew<D: Disk>(file: &D::File, next: LapHeader) -> io::Result<JobOutcome<D>> 
 
 /// Creates the journal under a temporary name and renames it once complete. If that is not possible, logs continue
 /// without it.
-fn create_journal<D: Disk>(disk: &D, dir: &Path, headers: [LapHeader; 2]) -> io::Result<JobOutcome<D>> {
+fn create_journal<D: Disk>(
+    disk: &D,
+    dir: &Path,
+    headers: [LapHeader; 2],
+) -> io::Result<JobOutcome<D>> {
     let (aside, len) = (temporary_path(dir), headers[0].file_bytes());
     let refused = || {
         drop(disk.remove(&aside));
         Ok(JobOutcome::NotCreated)
     };
-    if !disk.free_bytes(dir).is_ok_and(|free| free / FREE_SPACE_DIVISOR >= len) {
+    if !disk
+        .free_bytes(dir)
+        .is_ok_and(|free| free / FREE_SPACE_DIVISOR >= len)
+    {
         return refused();
     }
-    let (Ok(_held), Ok(file)) = (disk.hold_dir(dir), disk.create(&aside)) else { return refused() };
+    let (Ok(_held), Ok(file)) = (disk.hold_dir(dir), disk.create(&aside)) else {
+        return refused();
+    };
     for at in (0..len).step_by(FILL_BYTES) {
         if file.allocate(at, len.min(at + FILL_BYTES as u64)).is_err() {
             return refused();
@@ -185,7 +238,10 @@ fn create_journal<D: Disk>(disk: &D, dir: &Path, headers: [LapHeader; 2]) -> io:
     }
     disk.sync_dir(dir)?;
     // Reopen the file so that errors show its final name.
-    Ok(JobOutcome::Created(disk.open(&path(dir)).unwrap_or(file), headers))
+    Ok(JobOutcome::Created(
+        disk.open(&path(dir)).unwrap_or(file),
+        headers,
+    ))
 }
 
 /// Returns the temporary path of a journal that is being created.

@@ -3,7 +3,9 @@
 use super::appends::Appends;
 use crate::disk::{Disk, DiskFile, is_bad_sector};
 use crate::recover::{Reader, scan_entries};
-use crate::segment::{HEAD_BYTES_MAX, POSITION_MAX, SegmentHeader, crc32, file_name, u32_at, u64_at};
+use crate::segment::{
+    HEAD_BYTES_MAX, POSITION_MAX, SegmentHeader, crc32, file_name, u32_at, u64_at,
+};
 use raftline_proto::ids::{GroupId, Incarnation, Position};
 use std::borrow::Borrow;
 use std::hash::{BuildHasher, RandomState};
@@ -44,13 +46,24 @@ pub(super) struct LapHeader {
 impl LapHeader {
     /// Returns the headers of a new journal file, one for each of its two alternately filled regions.
     pub(super) fn first(bytes: u64, owner: Incarnation) -> [Self; 2] {
-        [0, 1].map(|half| Self { half, lap: 0, bytes, owner }.renewed())
+        [0, 1].map(|half| {
+            Self {
+                half,
+                lap: 0,
+                bytes,
+                owner,
+            }
+            .renewed()
+        })
     }
 
     /// Returns the header with which one of the journal file's two regions is reused. Writing it invalidates the
     /// region's current records.
     pub(super) fn renewed(self) -> Self {
-        Self { lap: RandomState::new().hash_one(self.lap) | 1, ..self }
+        Self {
+            lap: RandomState::new().hash_one(self.lap) | 1,
+            ..self
+        }
     }
 
     /// Returns the offset in the journal file at which this region's records start.
@@ -72,14 +85,18 @@ impl LapHeader {
         bytes[32..40].copy_from_slice(&self.owner.0.to_le_bytes());
         let crc = crc32(&bytes[4..]);
         bytes[..4].copy_from_slice(&crc.to_le_bytes());
-        file.write_at(&[IoSlice::new(&bytes)], self.half as u64 * HEADER_PAGE_BYTES)
+        file.write_at(
+            &[IoSlice::new(&bytes)],
+            self.half as u64 * HEADER_PAGE_BYTES,
+        )
     }
 
     /// Reads the header of one of the journal file's two regions; `half` is 0 or 1. Returns `None` if the header is
     /// corrupt.
     fn read(file: &impl DiskFile, half: usize) -> io::Result<Option<Self>> {
         let mut bytes = [0; HEADER_BYTES];
-        let is_read = none_if_lost(file.read_at(&mut bytes, half as u64 * HEADER_PAGE_BYTES))?.is_some();
+        let is_read =
+            none_if_lost(file.read_at(&mut bytes, half as u64 * HEADER_PAGE_BYTES))?.is_some();
         if !is_read || u32_at(&bytes, 4) != MAGIC || u32_at(&bytes, 0) != crc32(&bytes[4..]) {
             return Ok(None);
         }
@@ -139,7 +156,8 @@ impl Redo {
     /// Decodes a journal record, and the offset below which its region was durable when it was written. Returns `None`
     /// if the record is corrupt.
     fn decode(record: &[u8]) -> Option<(Self, u64)> {
-        let is_sound = u32_at(record, 0) == crc32(&record[4..]) && u64_at(record, 48) <= POSITION_MAX;
+        let is_sound =
+            u32_at(record, 0) == crc32(&record[4..]) && u64_at(record, 48) <= POSITION_MAX;
         is_sound.then(|| {
             let redo = Self {
                 group: GroupId(u64_at(record, 24)),
@@ -164,8 +182,19 @@ impl Appends {
     pub(super) fn encode(&self, lap: u64, synced: u64, into: &mut Vec<u8>) {
         let start = into.len();
         into.extend_from_slice(&[0; 4]);
-        into.extend_from_slice(&u32::try_from(self.end - self.at).unwrap_or(u32::MAX).to_le_bytes());
-        for field in [lap, synced, self.group.0, self.sequence, self.base_position.0, self.at] {
+        into.extend_from_slice(
+            &u32::try_from(self.end - self.at)
+                .unwrap_or(u32::MAX)
+                .to_le_bytes(),
+        );
+        for field in [
+            lap,
+            synced,
+            self.group.0,
+            self.sequence,
+            self.base_position.0,
+            self.at,
+        ] {
             into.extend_from_slice(&field.to_le_bytes());
         }
         self.parts().for_each(|part| into.extend_from_slice(part));
@@ -197,7 +226,9 @@ impl JournalContent {
     pub(super) fn read(file: &impl DiskFile, owner: Option<Incarnation>) -> io::Result<Self> {
         let (len, mut content, mut sound) = (file.len()?, Self::default(), Vec::new());
         for half in 0..2 {
-            let Some(header) = LapHeader::read(file, half)? else { continue };
+            let Some(header) = LapHeader::read(file, half)? else {
+                continue;
+            };
             if owner.is_some_and(|owner| owner != header.owner) {
                 let text = "this write-ahead journal belongs to another data directory. Replace it with \
                     this broker's original journal, or delete it if the original is lost. Replicas that \
@@ -208,21 +239,34 @@ impl JournalContent {
                 sound.push(header);
             }
         }
-        Ok(Self { headers: sound.try_into().ok(), ..content })
+        Ok(Self {
+            headers: sound.try_into().ok(),
+            ..content
+        })
     }
 
     /// Collects the valid records in one of the journal file's two regions. Reading continues after an invalid record,
     /// because later records may belong to other logs. Returns true if the region is readable and any missing records
     /// are from the last write, which may simply have been incomplete.
     fn read_lap(&mut self, file: &impl DiskFile, header: LapHeader) -> io::Result<bool> {
-        let mut half = HalfReader { file, header, bytes: Vec::new(), start: 0, is_readable: true };
+        let mut half = HalfReader {
+            file,
+            header,
+            bytes: Vec::new(),
+            start: 0,
+            is_readable: true,
+        };
         let (mut at, mut sound_end, mut first_gap, mut is_whole) = (0, 0, None, true);
         while at < sound_end + GAP_BYTES_MAX
             && let Some(head) = half.bytes(at, RECORD_HEAD_BYTES as u64)?
         {
             let is_of_lap = u64_at(head, 8) == header.lap;
             let count = RECORD_HEAD_BYTES as u64 + u64::from(u32_at(head, 4));
-            let record = if is_of_lap { half.bytes(at, count)?.and_then(Redo::decode) } else { None };
+            let record = if is_of_lap {
+                half.bytes(at, count)?.and_then(Redo::decode)
+            } else {
+                None
+            };
             if let Some((redo, synced)) = record {
                 self.is_torn |= first_gap.is_some();
                 is_whole &= first_gap.is_none_or(|gap| gap >= synced);
@@ -254,8 +298,12 @@ impl<F: DiskFile> HalfReader<'_, F> {
     fn candidate_after(&self, at: u64) -> u64 {
         // The lap number is a record's second word.
         let (words, _) = self.bytes.as_chunks::<ALIGN>();
-        let later = words.iter().skip(usize::try_from(at - self.start).unwrap_or(usize::MAX) / ALIGN + 2);
-        let others = later.take_while(|word| u64::from_le_bytes(**word) != self.header.lap).count();
+        let later = words
+            .iter()
+            .skip(usize::try_from(at - self.start).unwrap_or(usize::MAX) / ALIGN + 2);
+        let others = later
+            .take_while(|word| u64::from_le_bytes(**word) != self.header.lap)
+            .count();
         at + ((1 + others) * ALIGN) as u64
     }
 
@@ -266,9 +314,14 @@ impl<F: DiskFile> HalfReader<'_, F> {
         if read < up_to && up_to <= self.header.bytes {
             self.bytes.drain(..place(at.min(read) - self.start));
             self.start = at.min(read);
-            self.bytes
-                .resize(place(up_to.next_multiple_of(READ_BYTES).min(self.header.bytes) - self.start), 0);
-            let (new, from) = (&mut self.bytes[place(read - self.start)..], self.header.records_at() + read);
+            self.bytes.resize(
+                place(up_to.next_multiple_of(READ_BYTES).min(self.header.bytes) - self.start),
+                0,
+            );
+            let (new, from) = (
+                &mut self.bytes[place(read - self.start)..],
+                self.header.records_at() + read,
+            );
             if none_if_lost(self.file.read_at(new, from))?.is_none() {
                 self.is_readable = false;
                 for (page, at) in new.chunks_mut(PAGE_BYTES).zip((from..).step_by(PAGE_BYTES)) {
@@ -276,7 +329,9 @@ impl<F: DiskFile> HalfReader<'_, F> {
                 }
             }
         }
-        Ok(self.bytes.get(place(at - self.start)..place(up_to - self.start)))
+        Ok(self
+            .bytes
+            .get(place(at - self.start)..place(up_to - self.start)))
     }
 }
 
@@ -293,22 +348,40 @@ pub(super) fn records_belong_to<F: DiskFile>(
     }
     let (len, mut first_change) = (file.len()?, None::<u64>);
     for redo in records().filter(|redo| redo.at < len) {
-        let mut there = vec![0; usize::try_from(redo.end().min(len) - redo.at).map_err(io::Error::other)?];
+        let mut there =
+            vec![0; usize::try_from(redo.end().min(len) - redo.at).map_err(io::Error::other)?];
         none_if_lost(file.read_at(&mut there, redo.at))?;
         // Zeros are not a conflict: a write that never reached the disk leaves them.
-        let change = there.iter().zip(&redo.bytes).position(|(there, byte)| *there != 0 && there != byte);
-        first_change = first_change.into_iter().chain(change.map(|nth| redo.at + nth as u64)).min();
+        let change = there
+            .iter()
+            .zip(&redo.bytes)
+            .position(|(there, byte)| *there != 0 && there != byte);
+        first_change = first_change
+            .into_iter()
+            .chain(change.map(|nth| redo.at + nth as u64))
+            .min();
     }
-    let Some(at) = first_change else { return Ok(true) };
-    let sound = none_if_lost(scan_entries(&mut Reader::new(file, len), header, None, |_| {}))?;
+    let Some(at) = first_change else {
+        return Ok(true);
+    };
+    let sound = none_if_lost(scan_entries(
+        &mut Reader::new(file, len),
+        header,
+        None,
+        |_| {},
+    ))?;
     Ok(sound.is_some_and(|sound| sound.end <= at))
 }
 
 /// Opens a segment file and decodes its header if that is valid. Returns `None` if the file is missing.
 pub(super) fn open_segment<D: Disk>(disk: &D, path: &Path) -> io::Result<Option<FoundSegment<D>>> {
-    let Some(file) = none_if_lost(disk.open(path))? else { return Ok(None) };
-    let mut head = vec![0; usize::try_from(file.len()?.min(HEAD_BYTES_MAX)).map_err(io::Error::other)?];
-    let header = none_if_lost(file.read_at(&mut head, 0))?.and_then(|()| SegmentHeader::decode(&head).ok());
+    let Some(file) = none_if_lost(disk.open(path))? else {
+        return Ok(None);
+    };
+    let mut head =
+        vec![0; usize::try_from(file.len()?.min(HEAD_BYTES_MAX)).map_err(io::Error::other)?];
+    let header =
+        none_if_lost(file.read_at(&mut head, 0))?.and_then(|()| SegmentHeader::decode(&head).ok());
     Ok(Some((file, header)))
 }
 
@@ -320,7 +393,12 @@ pub(super) fn none_if_lost<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     use io::ErrorKind::{IsADirectory, NotADirectory, NotFound, UnexpectedEof};
     match result {
         Err(error) if is_bad_sector(&error) => Ok(None),
-        Err(error) if matches!(error.kind(), NotFound | IsADirectory | NotADirectory | UnexpectedEof) => {
+        Err(error)
+            if matches!(
+                error.kind(),
+                NotFound | IsADirectory | NotADirectory | UnexpectedEof
+            ) =>
+        {
             Ok(None)
         }
         result => result.map(Some),

@@ -36,11 +36,18 @@ impl<D: Disk> Overlay<D> {
         let names = none_if_lost(disk.list(data_dir))?.unwrap_or_default();
         for name in names.iter().filter(|name| name.starts_with("shard-")) {
             let path = path(&data_dir.join(name));
-            let Some(file) = none_if_lost(disk.open(&path))? else { continue };
-            let JournalContent { headers, records, .. } = JournalContent::read(&*file, owner)
-                .map_err(|error| io::Error::new(error.kind(), format!("{name}/journal: {error}")))?;
+            let Some(file) = none_if_lost(disk.open(&path))? else {
+                continue;
+            };
+            let JournalContent {
+                headers, records, ..
+            } = JournalContent::read(&*file, owner).map_err(|error| {
+                io::Error::new(error.kind(), format!("{name}/journal: {error}"))
+            })?;
             damaged.extend(headers.is_none().then_some(path));
-            records.into_iter().for_each(|redo| by_file.entry(redo.path(data_dir)).or_default().push(redo));
+            records
+                .into_iter()
+                .for_each(|redo| by_file.entry(redo.path(data_dir)).or_default().push(redo));
         }
         let sorted = |(path, mut records): (PathBuf, Vec<Redo>)| {
             records.sort_by_key(|redo| redo.at);
@@ -56,7 +63,11 @@ impl<D: Disk> Overlay<D> {
     /// Wraps the disk without any journal, for logs outside a data directory.
     #[must_use]
     pub fn bare(disk: D) -> Self {
-        Self { disk, records: Arc::default(), damaged: Arc::default() }
+        Self {
+            disk,
+            records: Arc::default(),
+            damaged: Arc::default(),
+        }
     }
 
     /// Returns the journal records for a file, sorted by offset.
@@ -73,7 +84,10 @@ impl<D: Disk> Overlay<D> {
 }
 
 fn refused<T>() -> io::Result<T> {
-    Err(io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "the directory is open read-only"))
+    Err(io::Error::new(
+        io::ErrorKind::ReadOnlyFilesystem,
+        "the directory is open read-only",
+    ))
 }
 
 impl<D: Disk> Disk for Overlay<D> {
@@ -88,9 +102,15 @@ impl<D: Disk> Disk for Overlay<D> {
             && let Some((file, Some(header))) = open_segment(&self.disk, path)?
             && records_belong_to(records, &*file, header)?
         {
-            return Ok(Arc::new(OverlayFile { file, records: Arc::clone(records) }));
+            return Ok(Arc::new(OverlayFile {
+                file,
+                records: Arc::clone(records),
+            }));
         }
-        Ok(Arc::new(OverlayFile { file: self.disk.open(path)?, records: Arc::default() }))
+        Ok(Arc::new(OverlayFile {
+            file: self.disk.open(path)?,
+            records: Arc::default(),
+        }))
     }
 
     fn create_dir_all(&self, _: &Path) -> io::Result<()> {
@@ -140,7 +160,10 @@ impl<F: DiskFile> DiskFile for OverlayFile<F> {
         }
         beyond.fill(0);
         let first = self.records.partition_point(|redo| redo.end() <= at);
-        for redo in self.records[first..].iter().take_while(|redo| redo.at < up_to) {
+        for redo in self.records[first..]
+            .iter()
+            .take_while(|redo| redo.at < up_to)
+        {
             let (from, end) = (redo.at.max(at), redo.end().min(up_to));
             into[count(from - at)..count(end - at)]
                 .copy_from_slice(&redo.bytes[count(from - redo.at)..count(end - redo.at)]);
@@ -149,7 +172,8 @@ impl<F: DiskFile> DiskFile for OverlayFile<F> {
     }
 
     fn read(&self, from: u64, up_to: u64) -> io::Result<Bytes> {
-        let mut bytes = vec![0; usize::try_from(up_to.saturating_sub(from)).map_err(io::Error::other)?];
+        let mut bytes =
+            vec![0; usize::try_from(up_to.saturating_sub(from)).map_err(io::Error::other)?];
         self.read_at(&mut bytes, from)?;
         Ok(bytes.into())
     }

@@ -1,7 +1,9 @@
 //! Replays the journal's records into their segments at startup, before any log is opened.
 
 use super::jobs::temporary_path;
-use super::layout::{JournalContent, LapHeader, Redo, none_if_lost, open_segment, records_belong_to};
+use super::layout::{
+    JournalContent, LapHeader, Redo, none_if_lost, open_segment, records_belong_to,
+};
 use super::path;
 use crate::allocate::whole_pages;
 use crate::disk::{Disk, DiskFile};
@@ -44,7 +46,12 @@ pub struct Replayed {
 /// # Errors
 /// Fails without disk space, descriptors or permission, on a failed fsync, and if the journal has a newer version or
 /// another `owner`. The journal keeps its records.
-pub fn replay<D: Disk>(disk: &D, data_dir: &Path, dir: &Path, owner: Incarnation) -> io::Result<Replayed> {
+pub fn replay<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+    dir: &Path,
+    owner: Incarnation,
+) -> io::Result<Replayed> {
     replay_and_renew(disk, data_dir, dir, owner).map(|(replayed, _)| replayed)
 }
 
@@ -89,22 +96,39 @@ fn write_journal_back<D: Disk>(
     let is_marked = none_if_lost(disk.open(&dir.join(TORN)))?.is_some();
     let file = match disk.open(&path(dir)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Ok((Replayed { is_torn: is_marked, ..Replayed::default() }, None));
+            return Ok((
+                Replayed {
+                    is_torn: is_marked,
+                    ..Replayed::default()
+                },
+                None,
+            ));
         }
         file => file?,
     };
-    let JournalContent { headers, records, is_torn } = JournalContent::read(&*file, Some(owner))?;
+    let JournalContent {
+        headers,
+        records,
+        is_torn,
+    } = JournalContent::read(&*file, Some(owner))?;
     let is_torn = !write_back(disk, data_dir, &records)? || is_torn || headers.is_none();
     let groups: BTreeSet<GroupId> = records.iter().map(|redo| redo.group).collect();
-    let homeless =
-        groups.into_iter().filter(|group| disk.list(&log_dir(data_dir, *group)).is_err()).collect();
+    let homeless = groups
+        .into_iter()
+        .filter(|group| disk.list(&log_dir(data_dir, *group)).is_err())
+        .collect();
     let (was_damaged, is_torn) = (headers.is_none(), is_torn || is_marked);
     if was_damaged {
         // After a process crash, the page cache still holds the data of the lost records.
         sync_logs(disk, data_dir)?;
     }
     Ok((
-        Replayed { records: records.len(), was_damaged, is_torn, missing_groups: homeless },
+        Replayed {
+            records: records.len(),
+            was_damaged,
+            is_torn,
+            missing_groups: homeless,
+        },
         Some((file, headers)),
     ))
 }
@@ -120,7 +144,9 @@ pub(super) fn replay_and_renew<D: Disk>(
         // If the marker survives or reappears, it only makes one more startup cautious.
         drop(disk.remove(&dir.join(TORN)));
     }
-    let Some((file, headers)) = found else { return Ok((replayed, None)) };
+    let Some((file, headers)) = found else {
+        return Ok((replayed, None));
+    };
     let renewed = if let Some(headers) = headers {
         let headers = headers.map(LapHeader::renewed);
         headers.iter().try_for_each(|header| header.write(&*file))?;
@@ -148,16 +174,24 @@ pub fn write_back<D: Disk>(disk: &D, data_dir: &Path, records: &[Redo]) -> io::R
     }
     let files: Vec<(PathBuf, Vec<&Redo>)> = by_file.into_iter().collect();
     let mut shares = files.chunks(files.len().div_ceil(THREADS_MAX).max(FILES_PER_THREAD_MIN));
-    let Some(own) = shares.next() else { return Ok(true) };
+    let Some(own) = shares.next() else {
+        return Ok(true);
+    };
     // Use threads because each file blocks on a read and an fsync, and concurrent fsyncs share the disk's flushes.
     let are_taken = thread::scope(|scope| {
         let begin = |share| {
-            thread::Builder::new().name("replay".into()).spawn_scoped(scope, move || write_files(disk, share))
+            thread::Builder::new()
+                .name("replay".into())
+                .spawn_scoped(scope, move || write_files(disk, share))
         };
         let others = shares.map(begin).collect::<io::Result<Vec<_>>>()?;
-        others.into_iter().try_fold(write_files(disk, own)?, |are_taken, other| {
-            io::Result::Ok(other.join().unwrap_or_else(|panic| resume_unwind(panic))? && are_taken)
-        })
+        others
+            .into_iter()
+            .try_fold(write_files(disk, own)?, |are_taken, other| {
+                io::Result::Ok(
+                    other.join().unwrap_or_else(|panic| resume_unwind(panic))? && are_taken,
+                )
+            })
     })?;
     disk.sync_filesystem().transpose()?;
     Ok(are_taken)
@@ -168,7 +202,9 @@ fn write_files<D: Disk>(disk: &D, files: &[(PathBuf, Vec<&Redo>)]) -> io::Result
     let mut are_taken = true;
     for (path, records) in files {
         // Retention, compaction and truncation remove files.
-        let Some((file, header)) = open_segment(disk, path)? else { continue };
+        let Some((file, header)) = open_segment(disk, path)? else {
+            continue;
+        };
         if let Some(header) = header
             && records_belong_to(records, &*file, header)?
         {
@@ -178,7 +214,9 @@ fn write_files<D: Disk>(disk: &D, files: &[(PathBuf, Vec<&Redo>)]) -> io::Result
         } else {
             // Usually a compacted segment has taken the name. A power cut must not restore the old file, which lacks
             // these records.
-            path.parent().into_iter().try_for_each(|dir| disk.sync_dir(dir))?;
+            path.parent()
+                .into_iter()
+                .try_for_each(|dir| disk.sync_dir(dir))?;
         }
         if !disk.can_sync_filesystem() {
             file.sync_data()?;
@@ -203,7 +241,12 @@ fn write_one(file: &impl DiskFile, redo: &Redo) -> io::Result<()> {
 pub fn sync_logs(disk: &impl Disk, data_dir: &Path) -> io::Result<()> {
     let logs = logs_dir(data_dir);
     disk.sync_filesystem().unwrap_or_else(|| {
-        for dir in disk.list(&logs).unwrap_or_default().into_iter().map(|name| logs.join(name)) {
+        for dir in disk
+            .list(&logs)
+            .unwrap_or_default()
+            .into_iter()
+            .map(|name| logs.join(name))
+        {
             // A file that cannot be opened here is reported when its log is opened.
             let names = disk.list(&dir).unwrap_or_default();
             names

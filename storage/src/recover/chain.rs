@@ -39,7 +39,9 @@ pub(crate) fn chain(scans: &[Scan]) -> Vec<usize> {
 fn joins(scans: &[Scan], live: &[usize], next: &Scanned) -> Option<usize> {
     let previous = next.header.previous;
     for keep in (1..=live.len()).rev() {
-        let Ok(before) = &scans[live[keep - 1]].state else { continue };
+        let Ok(before) = &scans[live[keep - 1]].state else {
+            continue;
+        };
         if next.header.base_position < before.header.base_position + SEGMENT_HEADER_BYTES {
             return None;
         }
@@ -49,7 +51,12 @@ fn joins(scans: &[Scan], live: &[usize], next: &Scanned) -> Option<usize> {
         if before.header.previous.index == previous.index {
             return (before.header.previous == previous).then_some(keep - 1);
         }
-        let term = before.terms.iter().rev().find(|start| start.index <= previous.index)?.term;
+        let term = before
+            .terms
+            .iter()
+            .rev()
+            .find(|start| start.index <= previous.index)?
+            .term;
         return (term == previous.term && previous.index < before.up_to).then_some(keep);
     }
     None
@@ -63,19 +70,46 @@ pub(super) fn check_floor(
     floor: Position,
 ) -> Result<(), OpenError> {
     let file_of = |scan: &Scan| dir.join(file_name(scan.sequence));
-    let corrupt = |file, at, position, reason| OpenError::Corrupt { file, at, position, floor, reason };
+    let corrupt = |file, at, position, reason| OpenError::Corrupt {
+        file,
+        at,
+        position,
+        floor,
+        reason,
+    };
     for nth in live {
-        let Ok(Scanned { header, up_to, end, next_offset, stop, .. }) = &scans[*nth].state else { continue };
+        let Ok(Scanned {
+            header,
+            up_to,
+            end,
+            next_offset,
+            stop,
+            ..
+        }) = &scans[*nth].state
+        else {
+            continue;
+        };
         // A compacted segment was fsynced before its rename and replaced durable entries. Any missing part was
         // therefore acknowledged, whatever the floor.
         if let Some(range) = header.compacted
             && (range.up_to, range.end, range.next_offset) != (*up_to, *end, *next_offset)
         {
-            let reason = if *stop == Damage::Entry(EntryError::Empty) { Damage::Missing } else { *stop };
-            return Err(corrupt(file_of(&scans[*nth]), *end, header.position(*end), reason));
+            let reason = if *stop == Damage::Entry(EntryError::Empty) {
+                Damage::Missing
+            } else {
+                *stop
+            };
+            return Err(corrupt(
+                file_of(&scans[*nth]),
+                *end,
+                header.position(*end),
+                reason,
+            ));
         }
     }
-    let last_live = live.last().and_then(|nth| scans[*nth].state.as_ref().ok().map(|state| (*nth, state)));
+    let last_live = live
+        .last()
+        .and_then(|nth| scans[*nth].state.as_ref().ok().map(|state| (*nth, state)));
     let end = last_live.map_or(Position::ZERO, |(_, last)| last.header.position(last.end));
     if end >= floor {
         return Ok(());
@@ -85,15 +119,25 @@ pub(super) fn check_floor(
     {
         return Err(corrupt(file_of(&scans[nth]), last.end, end, last.stop));
     }
-    if let Some(scan) = scans.get(last_live.map_or(0, |(nth, _)| nth + 1)).filter(|scan| !scan.is_blank) {
+    if let Some(scan) = scans
+        .get(last_live.map_or(0, |(nth, _)| nth + 1))
+        .filter(|scan| !scan.is_blank)
+    {
         let reason = match &scan.state {
-            Ok(scanned) => Damage::Detached { previous: scanned.header.previous },
+            Ok(scanned) => Damage::Detached {
+                previous: scanned.header.previous,
+            },
             Err(reason) => *reason,
         };
         return Err(corrupt(file_of(scan), 0, end, reason));
     }
     match last_live {
-        Some((nth, last)) => Err(corrupt(file_of(&scans[nth]), last.end, end, Damage::Missing)),
+        Some((nth, last)) => Err(corrupt(
+            file_of(&scans[nth]),
+            last.end,
+            end,
+            Damage::Missing,
+        )),
         None => Err(corrupt(dir.to_path_buf(), 0, end, Damage::Missing)),
     }
 }

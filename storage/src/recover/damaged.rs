@@ -47,9 +47,12 @@ pub(crate) fn find_damaged<D: Disk>(
     for (nth, scan) in scans.iter().enumerate().skip(behind) {
         let Ok(scanned) = &scan.state else { continue };
         let is_committed = scanned.up_to <= committed.next();
-        let stands = scanned.is_whole_snapshot && is_followed_whole(&scans[nth + 1..], scanned.up_to);
+        let stands =
+            scanned.is_whole_snapshot && is_followed_whole(&scans[nth + 1..], scanned.up_to);
         if stands && is_committed {
-            return Ok(Some(RedundantDamage::Before { snapshot: scanned.header }));
+            return Ok(Some(RedundantDamage::Before {
+                snapshot: scanned.header,
+            }));
         }
         if let Some(damaged) = snapshot_before(&scans, &live, nth, scanned) {
             return Ok(Some(damaged));
@@ -61,7 +64,11 @@ pub(crate) fn find_damaged<D: Disk>(
 /// Returns whether the segment that follows a snapshot starts after the snapshot's last entry. If it starts earlier,
 /// the snapshot was truncated before it was committed, and other entries have reused its indexes.
 fn is_followed_whole(after: &[Scan], up_to: Index) -> bool {
-    match after.iter().find(|scan| !scan.is_blank).map(|scan| &scan.state) {
+    match after
+        .iter()
+        .find(|scan| !scan.is_blank)
+        .map(|scan| &scan.state)
+    {
         Some(Ok(next)) => next.header.base_index() == up_to,
         Some(Err(_)) => false,
         None => true,
@@ -70,9 +77,18 @@ fn is_followed_whole(after: &[Scan], up_to: Index) -> bool {
 
 /// Returns the snapshot that precedes segment `nth`, if that snapshot is the only part missing between the readable
 /// start of the log and that segment.
-fn snapshot_before(scans: &[Scan], live: &[usize], nth: usize, scanned: &Scanned) -> Option<RedundantDamage> {
+fn snapshot_before(
+    scans: &[Scan],
+    live: &[usize],
+    nth: usize,
+    scanned: &Scanned,
+) -> Option<RedundantDamage> {
     let next = scanned.header;
-    let first = next.base_index().0.checked_sub(next.snapshot_before.into()).map(Index)?;
+    let first = next
+        .base_index()
+        .0
+        .checked_sub(next.snapshot_before.into())
+        .map(Index)?;
     if next.snapshot_before == 0 {
         return None;
     }
@@ -82,10 +98,16 @@ fn snapshot_before(scans: &[Scan], live: &[usize], nth: usize, scanned: &Scanned
         (before.up_to == first && before.header.base_index() < first).then_some((*at, before))
     })?;
     // Exactly one sequence must be missing. Otherwise another lost segment might have truncated the log's end.
-    let sequence = next.sequence.checked_sub(1).filter(|own| *own == before.header.last_sequence() + 1)?;
+    let sequence = next
+        .sequence
+        .checked_sub(1)
+        .filter(|own| *own == before.header.last_sequence() + 1)?;
     let previous = EntryId::new(before.terms.last()?.term, first.previous()?);
-    let own = scans[at + 1..nth].iter().find_map(|scan| scan.state.as_ref().ok());
-    let is_damaged = own.is_none_or(|own| own.header.previous == previous && own.up_to < next.base_index());
+    let own = scans[at + 1..nth]
+        .iter()
+        .find_map(|scan| scan.state.as_ref().ok());
+    let is_damaged =
+        own.is_none_or(|own| own.header.previous == previous && own.up_to < next.base_index());
     (is_damaged && previous.term <= next.previous.term).then_some(RedundantDamage::Snapshot {
         sequence,
         previous,

@@ -63,7 +63,10 @@ impl Scanned {
             end: header.entries_at(),
             next_offset: header.base_offset,
             index: SparseIndex::default(),
-            dirty: Dirty { at: header.entries_at(), time: None },
+            dirty: Dirty {
+                at: header.entries_at(),
+                time: None,
+            },
             is_snapshot: false,
             is_whole_snapshot: false,
             terms: Vec::new(),
@@ -90,7 +93,10 @@ pub(crate) struct Footers {
 
 impl Footers {
     /// Ignores footers and scans every byte.
-    pub(crate) const NONE: Self = Self { below: Position::ZERO, except: None };
+    pub(crate) const NONE: Self = Self {
+        below: Position::ZERO,
+        except: None,
+    };
 }
 
 /// Opens and scans every segment file, in order of sequence.
@@ -103,7 +109,12 @@ pub(crate) fn scan_all<D: Disk>(
     let names = match disk.list(dir) {
         Ok(names) => names,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(source) => return Err(OpenError::Io { file: dir.to_path_buf(), source }),
+        Err(source) => {
+            return Err(OpenError::Io {
+                file: dir.to_path_buf(),
+                source,
+            });
+        }
     };
     let mut scans = Vec::new();
     for name in names {
@@ -124,13 +135,20 @@ fn scan_file<D: Disk>(
     group: GroupId,
     footers: Footers,
 ) -> Result<Scan, OpenError> {
-    let failed = |source| OpenError::Io { file: path.to_path_buf(), source };
+    let failed = |source| OpenError::Io {
+        file: path.to_path_buf(),
+        source,
+    };
     let file = disk.open(path).map_err(failed)?;
     let len = file.len().map_err(failed)?;
     let mut reader = Reader::new(&*file, len);
     let mut first_bytes = Reader::new(&*file, len.min(HEAD_BYTES_MAX));
-    let head = first_bytes.bytes(0, first_bytes.len).map_err(failed)?.unwrap_or(&[]);
-    let found = SegmentHeader::decode(head).and_then(|header| Ok((header, header.membership(head)?)));
+    let head = first_bytes
+        .bytes(0, first_bytes.len)
+        .map_err(failed)?
+        .unwrap_or(&[]);
+    let found =
+        SegmentHeader::decode(head).and_then(|header| Ok((header, header.membership(head)?)));
     let (header, membership) = match found {
         Ok((header, membership)) => (header, membership.map(Bytes::copy_from_slice)),
         Err(HeaderError::Version { found }) => {
@@ -140,15 +158,32 @@ fn scan_file<D: Disk>(
             let is_blank = error == HeaderError::Absent
                 && (1..=BLANK_BYTES_MAX).contains(&len)
                 && tail_used(&mut reader, 0).map_err(failed)? == 0;
-            return Ok(Scan { sequence, len, is_blank, state: Err(error.into()) });
+            return Ok(Scan {
+                sequence,
+                len,
+                is_blank,
+                state: Err(error.into()),
+            });
         }
     };
     if header.group != group {
-        return Err(OpenError::WrongGroup { file: path.to_path_buf(), expected: group, found: header.group });
+        return Err(OpenError::WrongGroup {
+            file: path.to_path_buf(),
+            expected: group,
+            found: header.group,
+        });
     }
     if header.sequence != sequence {
-        let error = HeaderError::Sequence { expected: sequence, found: header.sequence };
-        return Ok(Scan { sequence, len, is_blank: false, state: Err(error.into()) });
+        let error = HeaderError::Sequence {
+            expected: sequence,
+            found: header.sequence,
+        };
+        return Ok(Scan {
+            sequence,
+            len,
+            is_blank: false,
+            state: Err(error.into()),
+        });
     }
     if let Some((footer_at, told)) = footer::read(&*file, len, header).map_err(failed)? {
         if header.position(told.end) < footers.below && footers.except != Some(sequence) {
@@ -156,7 +191,11 @@ fn scan_file<D: Disk>(
                 sequence,
                 len,
                 is_blank: false,
-                state: Ok(Scanned { membership, has_footer: true, ..told }),
+                state: Ok(Scanned {
+                    membership,
+                    has_footer: true,
+                    ..told
+                }),
             });
         }
         reader.len = footer_at;
@@ -166,7 +205,12 @@ fn scan_file<D: Disk>(
     if let Damage::NewerEntry { found } = scanned.stop {
         return Err(newer(path, "entry", found.into(), entry::VERSION.into()));
     }
-    Ok(Scan { sequence, len, is_blank: false, state: Ok(scanned) })
+    Ok(Scan {
+        sequence,
+        len,
+        is_blank: false,
+        state: Ok(scanned),
+    })
 }
 
 /// Scans a segment's entries until the bytes are not the next valid entry. Calls `seen` for each entry, and for each
@@ -192,14 +236,22 @@ pub(crate) fn scan_entries<F: DiskFile>(
                     begins |= matches!(head, Some((0, _)));
                     scanned.is_whole_snapshot = begins && matches!(head, Some((_, true)));
                 }
-                if scanned.terms.last().is_none_or(|last| last.term != header.id.term) {
+                if scanned
+                    .terms
+                    .last()
+                    .is_none_or(|last| last.term != header.id.term)
+                {
                     scanned.terms.push(header.id);
                 }
                 if header.kind == EntryKind::Membership {
-                    scanned.memberships.push((header.id.index, Bytes::copy_from_slice(frame.payload())));
+                    scanned
+                        .memberships
+                        .push((header.id.index, Bytes::copy_from_slice(frame.payload())));
                 }
                 scanned.end += header.entry_bytes();
-                scanned.dirty.note(&scanned.header, header.id.index, scanned.end, time_max);
+                scanned
+                    .dirty
+                    .note(&scanned.header, header.id.index, scanned.end, time_max);
                 seen(&frame);
                 expected.advance(&frame);
             }
@@ -219,7 +271,9 @@ fn tail_used<F: DiskFile>(reader: &mut Reader<'_, F>, from: u64) -> io::Result<u
     let (mut at, mut used) = (from, 0);
     while at < reader.len {
         let step = (reader.len - at).min(READ_BYTES);
-        let Some(bytes) = reader.bytes(at, step)? else { break };
+        let Some(bytes) = reader.bytes(at, step)? else {
+            break;
+        };
         // A fold without early exit vectorises, and usually all bytes are zero.
         let is_used = bytes.iter().fold(0, |all, byte| all | byte) != 0;
         if is_used && let Some(last) = bytes.iter().rposition(|byte| *byte != 0) {
@@ -247,13 +301,19 @@ impl<'r> Frame<'r> {
 
     /// Returns the index after this stored entry, or after the last entry that this placeholder replaces.
     pub(crate) fn up_to(&self) -> Index {
-        self.gap.as_ref().map_or(self.header.id.index.next(), Gap::up_to)
+        self.gap
+            .as_ref()
+            .map_or(self.header.id.index.next(), Gap::up_to)
     }
 }
 
 /// Decodes the entry if it is a placeholder for compacted entries, and returns `None` for any other kind.
 pub(crate) fn gap_in(header: &EntryHeader, payload: &[u8]) -> Result<Option<Gap>, EntryError> {
-    if header.kind == EntryKind::Gap { Gap::decode(header, payload).map(Some) } else { Ok(None) }
+    if header.kind == EntryKind::Gap {
+        Gap::decode(header, payload).map(Some)
+    } else {
+        Ok(None)
+    }
 }
 
 /// Reads the stored entry at file offset `at`, and verifies its checksum.
@@ -264,8 +324,16 @@ pub(crate) fn next_entry<'r, F: DiskFile>(
 ) -> io::Result<Result<Frame<'r>, Damage>> {
     let available = reader.len.saturating_sub(at);
     let Some(head) = reader.bytes(at, entry::HEADER_BYTES as u64)? else {
-        let error = EntryError::Truncated { needed: entry::HEADER_BYTES as u64, available };
-        return Ok(Err(if available == 0 { EntryError::Empty } else { error }.into()));
+        let error = EntryError::Truncated {
+            needed: entry::HEADER_BYTES as u64,
+            available,
+        };
+        return Ok(Err(if available == 0 {
+            EntryError::Empty
+        } else {
+            error
+        }
+        .into()));
     };
     let bytes_needed = match EntryHeader::decode(head) {
         Ok(header) => header.entry_bytes(),
@@ -276,18 +344,28 @@ pub(crate) fn next_entry<'r, F: DiskFile>(
             let frame = reader.bytes(at, bytes_needed)?;
             let good = frame.is_some_and(|frame| u32_at(frame, 0) == crc32(&frame[4..]));
             let damaged = EntryError::Version { found }.into();
-            return Ok(Err(if good { Damage::NewerEntry { found } } else { damaged }));
+            return Ok(Err(if good {
+                Damage::NewerEntry { found }
+            } else {
+                damaged
+            }));
         }
         Err(error) => return Ok(Err(error.into())),
     };
     let Some(bytes) = reader.bytes(at, bytes_needed)? else {
-        return Ok(Err(EntryError::Truncated { needed: bytes_needed, available }.into()));
+        return Ok(Err(EntryError::Truncated {
+            needed: bytes_needed,
+            available,
+        }
+        .into()));
     };
-    Ok(EntryHeader::verify(bytes).map_err(Damage::from).and_then(|header| {
-        expected.check(&header)?;
-        let gap = gap_in(&header, &bytes[entry::HEADER_BYTES..])?;
-        Ok(Frame { header, gap, bytes })
-    }))
+    Ok(EntryHeader::verify(bytes)
+        .map_err(Damage::from)
+        .and_then(|header| {
+            expected.check(&header)?;
+            let gap = gap_in(&header, &bytes[entry::HEADER_BYTES..])?;
+            Ok(Frame { header, gap, bytes })
+        }))
 }
 
 /// The group, index, offset and minimum term that the next entry must have.
@@ -300,22 +378,39 @@ pub(crate) struct ExpectedEntry {
 
 impl ExpectedEntry {
     pub(crate) fn after(group: GroupId, previous: EntryId, offset: Offset) -> Self {
-        Self { group, index: previous.index.next(), offset, previous }
+        Self {
+            group,
+            index: previous.index.next(),
+            offset,
+            previous,
+        }
     }
 
     /// Checks the group, index, offset and term. A stale or misdirected entry fails at least one check.
     fn check(&self, header: &EntryHeader) -> Result<(), Damage> {
         if header.group != self.group {
-            return Err(Damage::Group { expected: self.group, found: header.group });
+            return Err(Damage::Group {
+                expected: self.group,
+                found: header.group,
+            });
         }
         if header.id.index != self.index {
-            return Err(Damage::Index { expected: self.index, found: header.id.index });
+            return Err(Damage::Index {
+                expected: self.index,
+                found: header.id.index,
+            });
         }
         if header.base_offset != self.offset {
-            return Err(Damage::Offset { expected: self.offset, found: header.base_offset });
+            return Err(Damage::Offset {
+                expected: self.offset,
+                found: header.base_offset,
+            });
         }
         if header.id.term < self.previous.term {
-            return Err(Damage::Term { previous: self.previous.term, found: header.id.term });
+            return Err(Damage::Term {
+                previous: self.previous.term,
+                found: header.id.term,
+            });
         }
         Ok(())
     }
@@ -330,8 +425,15 @@ impl ExpectedEntry {
 /// Drops a segment's entries from index `from` onwards from its in-memory metadata; the file is unchanged. `from` must
 /// be one of the segment's entries or the next one, and not in the middle of a placeholder for compacted entries. Fails
 /// with `InvalidData` if an entry that must be read is corrupt.
-pub(crate) fn truncate<F: DiskFile>(segment: &mut Segment, file: &F, from: Index) -> io::Result<()> {
-    assert!(segment.base_index() <= from && from <= segment.up_to, "entry {from} is not in this segment");
+pub(crate) fn truncate<F: DiskFile>(
+    segment: &mut Segment,
+    file: &F,
+    from: Index,
+) -> io::Result<()> {
+    assert!(
+        segment.base_index() <= from && from <= segment.up_to,
+        "entry {from} is not in this segment"
+    );
     if from == segment.up_to {
         return Ok(());
     }
@@ -346,12 +448,19 @@ pub(crate) fn truncate<F: DiskFile>(segment: &mut Segment, file: &F, from: Index
     let damaged = |damage| io::Error::new(io::ErrorKind::InvalidData, damage);
     while expected.index < from {
         let frame = next_entry(&mut reader, at, &expected)?.map_err(damaged)?;
-        index.note(&frame.header, at, batch_time_max(frame.header.kind, [frame.payload(), &[]]));
+        index.note(
+            &frame.header,
+            at,
+            batch_time_max(frame.header.kind, [frame.payload(), &[]]),
+        );
         at += frame.header.entry_bytes();
         expected.advance(&frame);
     }
     if expected.index != from {
-        return Err(io::Error::other(Damage::Index { expected: from, found: expected.index }));
+        return Err(io::Error::other(Damage::Index {
+            expected: from,
+            found: expected.index,
+        }));
     }
     segment.dirty.time = segment.dirty.time.filter(|(index, _)| *index < from);
     segment.index = index;
@@ -374,7 +483,12 @@ const READ_BYTES: u64 = 256 << 10;
 
 impl<'a, F: DiskFile> Reader<'a, F> {
     pub(crate) fn new(file: &'a F, len: u64) -> Self {
-        Self { file, len, buffer: Vec::new(), buffer_at: 0 }
+        Self {
+            file,
+            len,
+            buffer: Vec::new(),
+            buffer_at: 0,
+        }
     }
 
     /// Returns `count` bytes at `at`, or `None` if the file is too short.
@@ -382,10 +496,12 @@ impl<'a, F: DiskFile> Reader<'a, F> {
         if at.checked_add(count).is_none_or(|up_to| up_to > self.len) {
             return Ok(None);
         }
-        let buffered = at >= self.buffer_at && at + count <= self.buffer_at + self.buffer.len() as u64;
+        let buffered =
+            at >= self.buffer_at && at + count <= self.buffer_at + self.buffer.len() as u64;
         if !buffered {
             let want = count.max(READ_BYTES).min(self.len - at);
-            self.buffer.resize(usize::try_from(want).map_err(io::Error::other)?, 0);
+            self.buffer
+                .resize(usize::try_from(want).map_err(io::Error::other)?, 0);
             self.buffer_at = at;
             self.file.read_at(&mut self.buffer, at)?;
         }

@@ -48,7 +48,8 @@ impl FileBytes {
 
     /// Returns the live bytes `[from, up_to)`, or `None` past the end.
     pub(super) fn range(&self, from: u64, up_to: u64) -> Option<&[u8]> {
-        self.live.get(usize::try_from(from).ok()?..usize::try_from(up_to).ok()?)
+        self.live
+            .get(usize::try_from(from).ok()?..usize::try_from(up_to).ok()?)
     }
 
     pub(super) fn write(&mut self, at: u64, bytes: &[u8]) {
@@ -166,11 +167,18 @@ impl FileBytes {
                 continue;
             }
             let nth = index(rng.below(versions.len() as u64 + 1));
-            let survivor = versions.get(nth).cloned().unwrap_or_else(|| sector_of(&self.live, *sector));
+            let survivor = versions
+                .get(nth)
+                .cloned()
+                .unwrap_or_else(|| sector_of(&self.live, *sector));
             put_sector(&mut content, *sector, &survivor);
         }
         let content = Arc::new(content);
-        Self { live: Arc::clone(&content), durable: content, unsynced: BTreeMap::new() }
+        Self {
+            live: Arc::clone(&content),
+            durable: content,
+            unsynced: BTreeMap::new(),
+        }
     }
 }
 

@@ -29,7 +29,10 @@ fn unsynced_sectors_survive_in_any_combination() {
     for seed in 0..2000 {
         let found = disk.crash(seed).read(&path("a")).unwrap();
         for sector in found.chunks(512) {
-            assert!(sector.iter().all(|byte| *byte == sector[0]), "a sector is never torn");
+            assert!(
+                sector.iter().all(|byte| *byte == sector[0]),
+                "a sector is never torn"
+            );
         }
         outcomes.insert(found.iter().step_by(512).copied().collect::<Vec<u8>>());
     }
@@ -65,8 +68,14 @@ fn file_size_and_content_survive_independently() {
         outcomes.insert((found.len(), found.get(4).copied(), found.get(600).copied()));
     }
     assert!(outcomes.contains(&(4, None, None)));
-    assert!(outcomes.contains(&(1024, Some(0), Some(0))) && outcomes.contains(&(1024, Some(1), Some(1))));
-    assert!(outcomes.contains(&(1024, Some(0), Some(1))) && outcomes.contains(&(1024, Some(1), Some(0))));
+    assert!(
+        outcomes.contains(&(1024, Some(0), Some(0)))
+            && outcomes.contains(&(1024, Some(1), Some(1)))
+    );
+    assert!(
+        outcomes.contains(&(1024, Some(0), Some(1)))
+            && outcomes.contains(&(1024, Some(1), Some(0)))
+    );
 }
 
 #[test]
@@ -77,8 +86,9 @@ fn names_survive_randomly_until_the_directory_is_synced() {
     let new = disk.create(&path("new")).unwrap();
     new.write_at(&[IoSlice::new(b"2")], 0).unwrap();
     new.sync_data().unwrap();
-    let outcomes: std::collections::BTreeSet<Vec<String>> =
-        (0..100).map(|seed| disk.crash(seed).list(Path::new("/data")).unwrap()).collect();
+    let outcomes: std::collections::BTreeSet<Vec<String>> = (0..100)
+        .map(|seed| disk.crash(seed).list(Path::new("/data")).unwrap())
+        .collect();
     assert_eq!(outcomes.len(), 4);
     assert_eq!(disk.durable().list(Path::new("/data")).unwrap(), ["old"]);
     disk.sync_dir(Path::new("/data")).unwrap();
@@ -108,12 +118,19 @@ fn directory_contents_are_durable_only_with_the_directorys_name() {
     file.sync_data().unwrap();
     disk.sync_dir(&path("groups/7")).unwrap();
     disk.sync_dir(&path("groups")).unwrap();
-    assert!(disk.durable().list(&path("groups")).is_err(), "the name in /data was not synced");
+    assert!(
+        disk.durable().list(&path("groups")).is_err(),
+        "the name in /data was not synced"
+    );
     disk.sync_dir(Path::new("/data")).unwrap();
     assert_eq!(disk.durable().list(&path("groups/7")).unwrap(), ["a"]);
     disk.remove_dir_all(&path("groups/7")).unwrap();
     assert!(disk.open(&path("groups/7/a")).is_err());
-    assert_eq!(disk.durable().list(&path("groups/7")).unwrap(), ["a"], "nor was its removal");
+    assert_eq!(
+        disk.durable().list(&path("groups/7")).unwrap(),
+        ["a"],
+        "nor was its removal"
+    );
 }
 
 #[test]
@@ -141,9 +158,14 @@ fn full_disk_rejects_growth_until_a_file_is_removed() {
     let file = disk.create(&path("a")).unwrap();
     file.allocate(0, 900).unwrap();
     assert_eq!(disk.free_bytes(Path::new("/data")).unwrap(), 100);
-    assert_eq!(file.allocate(900, 1001).unwrap_err().kind(), io::ErrorKind::StorageFull);
     assert_eq!(
-        file.write_at(&[IoSlice::new(&[1; 101])], 900).unwrap_err().kind(),
+        file.allocate(900, 1001).unwrap_err().kind(),
+        io::ErrorKind::StorageFull
+    );
+    assert_eq!(
+        file.write_at(&[IoSlice::new(&[1; 101])], 900)
+            .unwrap_err()
+            .kind(),
         io::ErrorKind::StorageFull
     );
     file.write_at(&[IoSlice::new(&[1; 900])], 0).unwrap();
@@ -165,7 +187,11 @@ fn handles_of_a_killed_process_do_not_affect_the_new_disk() {
 
 impl SimCounters {
     fn clone_without_write(self) -> Self {
-        Self { writes: self.writes - 1, bytes_written: self.bytes_written - 1, ..self }
+        Self {
+            writes: self.writes - 1,
+            bytes_written: self.bytes_written - 1,
+            ..self
+        }
     }
 }
 
@@ -174,10 +200,14 @@ fn same_seed_gives_the_same_crash() {
     let disk = disk();
     let file = durable_file(&disk, "a", &[0; 4096]);
     for byte in 1..9 {
-        file.write_at(&[IoSlice::new(&[byte; 2000])], u64::from(byte) * 200).unwrap();
+        file.write_at(&[IoSlice::new(&[byte; 2000])], u64::from(byte) * 200)
+            .unwrap();
     }
     for seed in 0..20 {
-        assert_eq!(disk.crash(seed).read(&path("a")).unwrap(), disk.crash(seed).read(&path("a")).unwrap());
+        assert_eq!(
+            disk.crash(seed).read(&path("a")).unwrap(),
+            disk.crash(seed).read(&path("a")).unwrap()
+        );
     }
 }
 
@@ -188,9 +218,11 @@ fn descriptor_limit_blocks_opens_but_not_existing_handles() {
     let held = disk.hold_dir(Path::new("/data")).unwrap();
     assert_eq!(disk.descriptors(), 2);
     disk.set_descriptors_max(Some(2));
-    for refused in
-        [disk.open(&path("a")).map(drop), disk.create(&path("b")).map(drop), disk.list(&path("")).map(drop)]
-    {
+    for refused in [
+        disk.open(&path("a")).map(drop),
+        disk.create(&path("b")).map(drop),
+        disk.list(&path("")).map(drop),
+    ] {
         assert!(crate::is_out_of_descriptors(&refused.unwrap_err()));
     }
     file.sync_data().unwrap();

@@ -68,7 +68,9 @@ impl Tree {
 
     pub(super) fn create_dir_all(&mut self, dir: &Path) -> io::Result<()> {
         let mut names = names(dir)?.into_iter();
-        let Some(first) = names.next() else { return Ok(()) };
+        let Some(first) = names.next() else {
+            return Ok(());
+        };
         let mut at = self.child_dir(first)?;
         for name in names {
             let next = at.lock().child_dir(name)?;
@@ -96,7 +98,8 @@ impl Tree {
                 return Err(exists(path));
             }
             let file = Arc::new(Mutex::new(FileBytes::default()));
-            tree.live.insert(name.to_owned(), Node::File(Arc::clone(&file)));
+            tree.live
+                .insert(name.to_owned(), Node::File(Arc::clone(&file)));
             Ok(file)
         })
     }
@@ -111,7 +114,9 @@ impl Tree {
 
     /// Renames a node, and returns the node that it replaced.
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<Option<Node>> {
-        let node = self.at(from, |tree, name| tree.live.remove(name).ok_or_else(|| missing(from)))?;
+        let node = self.at(from, |tree, name| {
+            tree.live.remove(name).ok_or_else(|| missing(from))
+        })?;
         self.at(to, |tree, name| Ok(tree.live.insert(name.to_owned(), node)))
     }
 
@@ -137,13 +142,21 @@ impl Tree {
     }
 
     /// Calls `call` with the parent directory of `path` and the last component's name.
-    fn at<T>(&mut self, path: &Path, call: impl FnOnce(&mut Self, &str) -> io::Result<T>) -> io::Result<T> {
+    fn at<T>(
+        &mut self,
+        path: &Path,
+        call: impl FnOnce(&mut Self, &str) -> io::Result<T>,
+    ) -> io::Result<T> {
         let mut names = names(path)?;
         let name = names.pop().ok_or(io::ErrorKind::InvalidInput)?;
         self.descend(path, &names, |tree| call(tree, name))
     }
 
-    fn within<T>(&mut self, dir: &Path, call: impl FnOnce(&mut Self) -> io::Result<T>) -> io::Result<T> {
+    fn within<T>(
+        &mut self,
+        dir: &Path,
+        call: impl FnOnce(&mut Self) -> io::Result<T>,
+    ) -> io::Result<T> {
         self.descend(dir, &names(dir)?, call)
     }
 
@@ -153,7 +166,9 @@ impl Tree {
         names: &[&str],
         call: impl FnOnce(&mut Self) -> io::Result<T>,
     ) -> io::Result<T> {
-        let Some((first, rest)) = names.split_first() else { return call(self) };
+        let Some((first, rest)) = names.split_first() else {
+            return call(self);
+        };
         match self.live.get(*first) {
             Some(Node::Dir(dir)) => dir.lock().descend(path, rest, call),
             Some(Node::File(_)) => Err(io::ErrorKind::NotADirectory.into()),
@@ -188,7 +203,10 @@ impl Tree {
             };
             live.insert(name.clone(), node);
         }
-        Self { durable: live.clone(), live }
+        Self {
+            durable: live.clone(),
+            live,
+        }
     }
 
     /// Returns the directory's entries after a power cut, in which each change since the last fsync randomly survives
@@ -199,7 +217,9 @@ impl Tree {
         let names: BTreeSet<&String> = self.live.keys().chain(self.durable.keys()).collect();
         for name in names {
             let (live, durable) = (self.live.get(name), self.durable.get(name));
-            let Some(decider) = live.or(durable) else { continue };
+            let Some(decider) = live.or(durable) else {
+                continue;
+            };
             let same = live.map(Node::id) == durable.map(Node::id);
             let outcome = if same || *happened.entry(decider.id()).or_insert_with(|| rng.coin()) {
                 live
@@ -216,9 +236,15 @@ impl Tree {
     /// Returns a deep copy. A node with both a live and a durable name stays one node.
     fn copied(&self, copies: &mut BTreeMap<usize, Node>) -> Self {
         let mut copy = |names: &BTreeMap<String, Node>| -> BTreeMap<String, Node> {
-            names.iter().map(|(name, node)| (name.clone(), copied_node(node, copies))).collect()
+            names
+                .iter()
+                .map(|(name, node)| (name.clone(), copied_node(node, copies)))
+                .collect()
         };
-        Self { live: copy(&self.live), durable: copy(&self.durable) }
+        Self {
+            live: copy(&self.live),
+            durable: copy(&self.durable),
+        }
     }
 }
 
@@ -239,18 +265,28 @@ fn names(path: &Path) -> io::Result<Vec<&str>> {
     let mut names = Vec::new();
     for component in path.components() {
         match component {
-            Component::Normal(name) => names.push(name.to_str().ok_or(io::ErrorKind::InvalidInput)?),
+            Component::Normal(name) => {
+                names.push(name.to_str().ok_or(io::ErrorKind::InvalidInput)?)
+            }
             Component::RootDir | Component::CurDir => {}
-            Component::ParentDir | Component::Prefix(_) => return Err(io::ErrorKind::InvalidInput.into()),
+            Component::ParentDir | Component::Prefix(_) => {
+                return Err(io::ErrorKind::InvalidInput.into());
+            }
         }
     }
     Ok(names)
 }
 
 fn missing(path: &Path) -> io::Error {
-    io::Error::new(io::ErrorKind::NotFound, format!("{}: no such file or directory", path.display()))
+    io::Error::new(
+        io::ErrorKind::NotFound,
+        format!("{}: no such file or directory", path.display()),
+    )
 }
 
 fn exists(path: &Path) -> io::Error {
-    io::Error::new(io::ErrorKind::AlreadyExists, format!("{}: already exists", path.display()))
+    io::Error::new(
+        io::ErrorKind::AlreadyExists,
+        format!("{}: already exists", path.display()),
+    )
 }

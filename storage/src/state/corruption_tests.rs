@@ -15,16 +15,24 @@ fn flipped_bit_in_the_last_synced_record_is_corruption_after_a_power_cut() {
     let bytes = disk.read(&file).unwrap();
     let open_with_flipped = |bit: usize| {
         let disk = disk.durable();
-        disk.damage(&file, bit as u64 / 8, &[bytes[bit / 8] ^ (1 << (bit % 8))]).unwrap();
+        disk.damage(&file, bit as u64 / 8, &[bytes[bit / 8] ^ (1 << (bit % 8))])
+            .unwrap();
         StateFile::open(disk, &dir(), SHARD)
     };
     for bit in 3 * 512..4 * 512 {
         let error = open_with_flipped(bit).err();
-        assert!(matches!(error, Some(StateError::Damaged { at: 192, .. })), "bit {bit}: {error:?}");
+        assert!(
+            matches!(error, Some(StateError::Damaged { at: 192, .. })),
+            "bit {bit}: {error:?}"
+        );
     }
     // The next slot was never written.
     for bit in 4 * 512..5 * 512 {
-        assert_eq!(open_with_flipped(bit).unwrap().get(GroupId(7)).hard_state, vote(3, 1), "bit {bit}");
+        assert_eq!(
+            open_with_flipped(bit).unwrap().get(GroupId(7)).hard_state,
+            vote(3, 1),
+            "bit {bit}"
+        );
     }
 }
 

@@ -53,7 +53,9 @@ pub(super) fn inspect<D: Disk>(disk: &D, dir: &Path) -> io::Result<FloorsFile> {
     let bytes = file.read(0, file.len()?.min(SLOT_BYTES as u64))?;
     let (slots, _) = bytes.as_chunks::<SLOT_BYTES>();
     Ok(match slots.first().and_then(FloorSlot::decode) {
-        Some(FloorSlot::StateSynced(_, birth)) if birth == 0 || birth == file.birth()? => FloorsFile::Own,
+        Some(FloorSlot::StateSynced(_, birth)) if birth == 0 || birth == file.birth()? => {
+            FloorsFile::Own
+        }
         Some(FloorSlot::StateSynced(..)) => FloorsFile::Copied,
         Some(FloorSlot::Floor(..)) | None => FloorsFile::Damaged,
     })
@@ -175,7 +177,13 @@ impl<D: Disk> Floors<D> {
         let file = self.disk.create(&aside)?;
         let birth = file.birth()?;
         let first = FloorSlot::StateSynced(journal, birth);
-        file.write_at(&[IoSlice::new(&first.encode()), IoSlice::new(&self.encode(1, self.slots.len()))], 0)?;
+        file.write_at(
+            &[
+                IoSlice::new(&first.encode()),
+                IoSlice::new(&self.encode(1, self.slots.len())),
+            ],
+            0,
+        )?;
         file.sync_data()?;
         self.disk.rename(&aside, &path(&self.dir))?;
         self.disk.sync_dir(&self.dir)?;
@@ -189,7 +197,10 @@ impl<D: Disk> Floors<D> {
     fn erase(&self, file: &D::File) -> io::Result<()> {
         // All slots are written: on disk, one that was reused may still name the removed group.
         let slots = usize::try_from(file.len()?).map_err(io::Error::other)? / SLOT_BYTES;
-        file.write_at(&[IoSlice::new(&self.encode(0, slots.min(self.slots.len())))], 0)?;
+        file.write_at(
+            &[IoSlice::new(&self.encode(0, slots.min(self.slots.len())))],
+            0,
+        )?;
         file.sync_data()
     }
 
@@ -247,14 +258,19 @@ impl<D: Disk> Floors<D> {
             self.is_outdated = false;
         }
         self.note_state_synced(journal);
-        let Some(file) = &self.file else { return Ok(()) };
+        let Some(file) = &self.file else {
+            return Ok(());
+        };
         let mut changed = self.changed.iter().copied().peekable();
         while let Some(first) = changed.next() {
             let mut last = first;
             while let Some(next) = changed.next_if(|next| next - last <= SLOTS_WORTH_A_WRITE) {
                 last = next;
             }
-            file.write_at(&[IoSlice::new(&self.encode(first, last + 1))], (first * SLOT_BYTES) as u64)?;
+            file.write_at(
+                &[IoSlice::new(&self.encode(first, last + 1))],
+                (first * SLOT_BYTES) as u64,
+            )?;
         }
         self.changed.clear();
         Ok(())

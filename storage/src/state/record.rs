@@ -97,7 +97,9 @@ pub enum SlotError {
         found: u32,
     },
     /// Written by a newer Raftline.
-    #[error("the record has the unknown format version {found} (the newest known version is {VERSION})")]
+    #[error(
+        "the record has the unknown format version {found} (the newest known version is {VERSION})"
+    )]
     Version { found: u16 },
     /// A record with an unexpected sequence.
     #[error("expected record {expected}, found record {found}")]
@@ -135,7 +137,9 @@ impl Header {
     pub(super) fn decode(slot: &[u8; SLOT_BYTES]) -> Result<Self, SlotError> {
         check(slot)?;
         if u32_at(slot, 4) != HEADER_MAGIC {
-            return Err(SlotError::Magic { found: u32_at(slot, 4) });
+            return Err(SlotError::Magic {
+                found: u32_at(slot, 4),
+            });
         }
         let version = u16::from_le_bytes([slot[8], slot[9]]);
         if version != VERSION {
@@ -183,19 +187,31 @@ impl SlotRecord {
         seal(slot)
     }
 
-    pub(super) fn decode(slot: &[u8; SLOT_BYTES], generation: u32, expected: u64) -> Result<Self, SlotError> {
+    pub(super) fn decode(
+        slot: &[u8; SLOT_BYTES],
+        generation: u32,
+        expected: u64,
+    ) -> Result<Self, SlotError> {
         check(slot)?;
         let magic = u16::from_le_bytes([slot[4], slot[5]]);
         if magic != RECORD_MAGIC {
-            return Err(SlotError::Magic { found: magic.into() });
+            return Err(SlotError::Magic {
+                found: magic.into(),
+            });
         }
         let sequence = u64_at(slot, 8);
         if sequence != expected {
-            return Err(SlotError::Sequence { expected, found: sequence });
+            return Err(SlotError::Sequence {
+                expected,
+                found: sequence,
+            });
         }
         let found = u32_at(slot, 60);
         if found != generation {
-            return Err(SlotError::Generation { expected: generation, found });
+            return Err(SlotError::Generation {
+                expected: generation,
+                found,
+            });
         }
         let group = GroupId(u64_at(slot, 24));
         let voted_for = (slot[7] & 1 == 1).then_some(NodeId(u32_at(slot, 56)));
@@ -217,7 +233,12 @@ impl SlotRecord {
             KIND_DELETIONS_THROUGH => StateChange::DeletionsThrough(Index(u64_at(slot, 40))),
             found => return Err(SlotError::Kind { found }),
         };
-        Ok(Self { generation, sequence, synced_through: u64_at(slot, 16), body })
+        Ok(Self {
+            generation,
+            sequence,
+            synced_through: u64_at(slot, 16),
+            body,
+        })
     }
 }
 
@@ -264,12 +285,28 @@ mod tests {
     #[test]
     fn slots_round_trip() {
         let state = GroupState {
-            hard_state: HardState { term: Term(9), voted_for: Some(NodeId(0)), ..HardState::default() },
+            hard_state: HardState {
+                term: Term(9),
+                voted_for: Some(NodeId(0)),
+                ..HardState::default()
+            },
             commit_hint: Index(70),
             floor: Position(4096),
         };
-        let unvoted = GroupState { hard_state: HardState { voted_for: None, ..state.hard_state }, ..state };
-        let joining = GroupState { hard_state: HardState { joining: true, ..state.hard_state }, ..state };
+        let unvoted = GroupState {
+            hard_state: HardState {
+                voted_for: None,
+                ..state.hard_state
+            },
+            ..state
+        };
+        let joining = GroupState {
+            hard_state: HardState {
+                joining: true,
+                ..state.hard_state
+            },
+            ..state
+        };
         let bodies = [
             StateChange::State(GroupId(6), joining),
             StateChange::State(GroupId(5), state),
@@ -279,18 +316,35 @@ mod tests {
             StateChange::DeletionsThrough(Index(12)),
         ];
         for body in bodies {
-            let record = SlotRecord { generation: 3, sequence: 17, synced_through: 12, body };
+            let record = SlotRecord {
+                generation: 3,
+                sequence: 17,
+                synced_through: 12,
+                body,
+            };
             assert_eq!(SlotRecord::decode(&record.encode(), 3, 17), Ok(record));
             assert_eq!(
                 SlotRecord::decode(&record.encode(), 4, 17),
-                Err(SlotError::Generation { expected: 4, found: 3 })
+                Err(SlotError::Generation {
+                    expected: 4,
+                    found: 3
+                })
             );
             assert_eq!(
                 SlotRecord::decode(&record.encode(), 3, 18),
-                Err(SlotError::Sequence { expected: 18, found: 17 })
+                Err(SlotError::Sequence {
+                    expected: 18,
+                    found: 17
+                })
             );
         }
-        let header = Header { shard: 3, first: 100, synced_through: 120, generation: 7, recorded: 90 };
+        let header = Header {
+            shard: 3,
+            first: 100,
+            synced_through: 120,
+            generation: 7,
+            recorded: 90,
+        };
         assert_eq!(Header::decode(&header.encode()), Ok(header));
     }
 

@@ -79,12 +79,20 @@ impl<D: Disk> Rewrite<D> {
     }
 
     fn write(&self, aside: &Path) -> Result<Outcome<D>, Failure> {
-        let Header { generation, first, synced_through, .. } = self.header;
+        let Header {
+            generation,
+            first,
+            synced_through,
+            ..
+        } = self.header;
         let slots = encode(&self.bodies, generation, first, synced_through);
         let allocated = whole_pages(self.capacity_bytes);
         let file = self.disk.create(aside)?;
         file.allocate(0, allocated)?;
-        file.write_at(&[IoSlice::new(&self.header.encode()), IoSlice::new(&slots)], 0)?;
+        file.write_at(
+            &[IoSlice::new(&self.header.encode()), IoSlice::new(&slots)],
+            0,
+        )?;
         file.sync_data().map_err(Failure::SyncFailed)?;
         Ok(Outcome::New { file, allocated })
     }

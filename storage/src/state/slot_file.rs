@@ -98,7 +98,10 @@ impl<D: Disk> SlotFile<D> {
 
     /// Returns the record counters as of the latest write, to be confirmed once that write is fsynced.
     pub(super) fn written(&self) -> Written {
-        Written { through: self.last_sequence(), recorded: self.recorded }
+        Written {
+            through: self.last_sequence(),
+            recorded: self.recorded,
+        }
     }
 
     /// Returns how often the file of Raft terms and votes has been opened (its generation), and its last record known
@@ -136,9 +139,15 @@ impl<D: Disk> SlotFile<D> {
         // A failed write may have left complete records with valid sequences. Pad with marks to overwrite them all, or
         // a crash could restore an older vote after a newer one.
         let mut bodies = bodies.to_vec();
-        let reach = usize::try_from(self.dirty_slots.saturating_sub(self.slots)).unwrap_or(usize::MAX);
+        let reach =
+            usize::try_from(self.dirty_slots.saturating_sub(self.slots)).unwrap_or(usize::MAX);
         bodies.resize(bodies.len().max(reach), StateChange::Mark);
-        let slots = encode(&bodies, self.generation, self.next_sequence, self.synced_through);
+        let slots = encode(
+            &bodies,
+            self.generation,
+            self.next_sequence,
+            self.synced_through,
+        );
         let needed = at + slots.len() as u64;
         if needed > self.allocated {
             let up_to = whole_pages(needed.max(self.allocated + STEP_BYTES));
@@ -214,7 +223,12 @@ impl<D: Disk> SlotFile<D> {
     }
 }
 
-pub(super) fn encode(bodies: &[StateChange], generation: u64, first: u64, synced_through: u64) -> Vec<u8> {
+pub(super) fn encode(
+    bodies: &[StateChange],
+    generation: u64,
+    first: u64,
+    synced_through: u64,
+) -> Vec<u8> {
     let records = (first..).zip(bodies).map(|(sequence, body)| SlotRecord {
         generation: record::low_half(generation),
         sequence,
@@ -244,12 +258,21 @@ pub(super) struct Content {
 /// result uses that position.
 pub(super) fn read<D: Disk>(disk: &D, dir: &Path, shard: u32) -> Result<Content, StateError> {
     let file = path(dir);
-    let found = floors::read(disk, dir).map_err(|source| StateError::Io { file: file.clone(), source })?;
+    let found = floors::read(disk, dir).map_err(|source| StateError::Io {
+        file: file.clone(),
+        source,
+    })?;
     let bytes = match read_all(disk, &file) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let recovery = StateRecovery { created: true, ..StateRecovery::default() };
-            return Ok(Content { recovery, ..Content::default() });
+            let recovery = StateRecovery {
+                created: true,
+                ..StateRecovery::default()
+            };
+            return Ok(Content {
+                recovery,
+                ..Content::default()
+            });
         }
         Err(source) => return Err(StateError::Io { file, source }),
     };
@@ -258,28 +281,61 @@ pub(super) fn read<D: Disk>(disk: &D, dir: &Path, shard: u32) -> Result<Content,
     let header = match header {
         Ok(header) => header,
         Err(SlotError::Version { found }) => {
-            return Err(StateError::NewerVersion { file, found, known: VERSION });
+            return Err(StateError::NewerVersion {
+                file,
+                found,
+                known: VERSION,
+            });
         }
-        Err(reason) => return Err(StateError::Damaged { file, at: 0, reason }),
+        Err(reason) => {
+            return Err(StateError::Damaged {
+                file,
+                at: 0,
+                reason,
+            });
+        }
     };
     if header.shard != shard {
-        return Err(StateError::WrongShard { file, expected: shard, found: header.shard });
+        return Err(StateError::WrongShard {
+            file,
+            expected: shard,
+            found: header.shard,
+        });
     }
     let bytes = bytes.len() as u64;
     // The file grows by whole pages, so any other length means that it was shortened.
     if bytes != whole_pages(bytes) {
         return Err(StateError::Shortened { file, bytes });
     }
-    let left = found.state_synced.filter(|(generation, _)| *generation == header.generation);
-    let synced_through = left.map_or(0, |(_, synced_through)| synced_through).max(header.synced_through);
-    let Records { mut groups, removed, deletions_through: followed, recovery } =
-        read_records(&slots[1..], &header, synced_through).map_err(|(slot, reason)| StateError::Damaged {
+    let left = found
+        .state_synced
+        .filter(|(generation, _)| *generation == header.generation);
+    let synced_through = left
+        .map_or(0, |(_, synced_through)| synced_through)
+        .max(header.synced_through);
+    let Records {
+        mut groups,
+        removed,
+        deletions_through: followed,
+        recovery,
+    } = read_records(&slots[1..], &header, synced_through).map_err(|(slot, reason)| {
+        StateError::Damaged {
             file,
             at: (slot + 1) * SLOT_BYTES as u64,
             reason,
-        })?;
-    let stale = found.floors.keys().copied().filter(|group| removed.contains(group)).collect();
-    for (group, floor) in found.floors.into_iter().filter(|(group, _)| !removed.contains(group)) {
+        }
+    })?;
+    let stale = found
+        .floors
+        .keys()
+        .copied()
+        .filter(|group| removed.contains(group))
+        .collect();
+    for (group, floor) in found
+        .floors
+        .into_iter()
+        .filter(|(group, _)| !removed.contains(group))
+    {
         let state = groups.entry(group).or_default();
         state.floor = state.floor.max(floor);
     }
@@ -313,11 +369,19 @@ fn read_records(
     header: &Header,
     mut vouched_through: u64,
 ) -> Result<Records, (u64, SlotError)> {
-    let Records { mut groups, mut removed, deletions_through: mut followed, mut recovery } =
-        Records::default();
+    let Records {
+        mut groups,
+        mut removed,
+        deletions_through: mut followed,
+        mut recovery,
+    } = Records::default();
     let mut first_bad = None;
     // Most of the file is trailing zeros, which are equivalent to its end.
-    let unused = slots.rchunks_exact(64).take_while(|page| *page == [[0; SLOT_BYTES]; 64]).count() * 64;
+    let unused = slots
+        .rchunks_exact(64)
+        .take_while(|page| *page == [[0; SLOT_BYTES]; 64])
+        .count()
+        * 64;
     let slots = &slots[..slots.len() - unused];
     for (slot, bytes) in (0..).zip(slots) {
         let (generation, sequence) = (record::low_half(header.generation), header.first + slot);
@@ -360,7 +424,12 @@ fn read_records(
     if header.first + slot <= vouched_through {
         return Err((slot, reason));
     }
-    Ok(Records { groups, removed, deletions_through: followed, recovery })
+    Ok(Records {
+        groups,
+        removed,
+        deletions_through: followed,
+        recovery,
+    })
 }
 
 fn read_all<D: Disk>(disk: &D, path: &Path) -> io::Result<Vec<u8>> {

@@ -20,11 +20,17 @@ pub(super) fn open(disk: &SimDisk) -> StateFile<SimDisk> {
 }
 
 pub(super) fn vote(term: u64, node: u32) -> HardState {
-    HardState { term: Term(term), voted_for: Some(NodeId(node)), ..HardState::default() }
+    HardState {
+        term: Term(term),
+        voted_for: Some(NodeId(node)),
+        ..HardState::default()
+    }
 }
 
 pub(super) fn flush(state: &mut StateFile<SimDisk>, lazy: LazyWrites) -> bool {
-    let Some(ticket) = state.begin_sync(lazy).unwrap() else { return false };
+    let Some(ticket) = state.begin_sync(lazy).unwrap() else {
+        return false;
+    };
     ticket.run().unwrap();
     state.done(ticket);
     true
@@ -45,11 +51,22 @@ fn an_election_storm_costs_one_sync() {
     }
     let ticket = state.begin_sync(LazyWrites::Hold).unwrap().unwrap();
     assert_eq!(ticket.hard_states().len(), 1000);
-    assert_eq!(StateFile::inspect(&disk.durable(), &dir(), SHARD).unwrap().len(), 0);
+    assert_eq!(
+        StateFile::inspect(&disk.durable(), &dir(), SHARD)
+            .unwrap()
+            .len(),
+        0
+    );
     ticket.run().unwrap();
     state.done(ticket);
     let after = disk.counters();
-    assert_eq!((after.file_syncs - before.file_syncs, after.writes - before.writes), (1, 1));
+    assert_eq!(
+        (
+            after.file_syncs - before.file_syncs,
+            after.writes - before.writes
+        ),
+        (1, 1)
+    );
     let kept = StateFile::inspect(&disk.durable(), &dir(), SHARD).unwrap();
     assert!(kept.len() == 1000 && kept.values().all(|kept| kept.hard_state == vote(5, 2)));
     let state = open(&disk.durable());
@@ -70,7 +87,11 @@ fn hints_and_floors_are_written_with_a_hard_state_or_a_flush() {
     let kept = open(&disk.durable());
     assert_eq!(
         kept.get(GroupId(1)),
-        GroupState { hard_state: vote(1, 1), commit_hint: Index(10), floor: Position(500) }
+        GroupState {
+            hard_state: vote(1, 1),
+            commit_hint: Index(10),
+            floor: Position(500)
+        }
     );
     assert_eq!(kept.get(GroupId(2)), GroupState::default());
     assert!(flush(&mut state, LazyWrites::Flush));
@@ -88,17 +109,26 @@ fn floors_in_adjacent_and_distant_slots_are_all_written() {
     (1..=400).for_each(|group| state.note_floor(GroupId(group), Position(1)));
     flush(&mut state, LazyWrites::Flush);
     state.write_floors().unwrap();
-    raised.iter().for_each(|group| state.note_floor(GroupId(*group), Position(2)));
+    raised
+        .iter()
+        .for_each(|group| state.note_floor(GroupId(*group), Position(2)));
     state.write_floors().unwrap();
     let next = open(&disk);
-    assert!((1..=400).filter(|group| next.get(GroupId(*group)).floor == Position(2)).eq(raised));
+    assert!(
+        (1..=400)
+            .filter(|group| next.get(GroupId(*group)).floor == Position(2))
+            .eq(raised)
+    );
 }
 
 #[test]
 fn idle_shard_stops_writing() {
     let disk = disk();
     let mut state = open(&disk);
-    assert!(!flush(&mut state, LazyWrites::Flush), "a new file needs nothing");
+    assert!(
+        !flush(&mut state, LazyWrites::Flush),
+        "a new file needs nothing"
+    );
     state.set_hard_state(GroupId(1), vote(1, 1));
     assert!(flush(&mut state, LazyWrites::Hold));
     // One more record marks the vote as fsynced, and then writes stop.
@@ -125,20 +155,36 @@ fn corruption_of_a_synced_record_is_rejected_with_its_location() {
     for slot in 0..6 {
         for damage in [&[0xff; 8][..], &[0; 64]] {
             let disk = disk.kill();
-            disk.damage(&dir().join("state"), slot * 64 + if damage.len() == 8 { 30 } else { 0 }, damage)
-                .unwrap();
+            disk.damage(
+                &dir().join("state"),
+                slot * 64 + if damage.len() == 8 { 30 } else { 0 },
+                damage,
+            )
+            .unwrap();
             let Err(error) = StateFile::open(disk.clone(), &dir(), SHARD) else {
                 panic!("slot {slot} was opened")
             };
-            let StateError::Damaged { file, at, .. } = &error else { panic!("{error}") };
+            let StateError::Damaged { file, at, .. } = &error else {
+                panic!("{error}")
+            };
             assert_eq!((file, *at), (&dir().join("state"), slot * 64));
-            assert!(error.to_string().contains("stores the broker's votes"), "{error}");
+            assert!(
+                error.to_string().contains("stores the broker's votes"),
+                "{error}"
+            );
         }
     }
     // The mark itself was never acted on.
-    disk.damage(&dir().join("state"), 6 * 64, &[0xff; 64]).unwrap();
+    disk.damage(&dir().join("state"), 6 * 64, &[0xff; 64])
+        .unwrap();
     let state = open(&disk);
-    assert_eq!((state.get(GroupId(7)).hard_state, state.recovery().records_cut), (vote(5, 1), 1));
+    assert_eq!(
+        (
+            state.get(GroupId(7)).hard_state,
+            state.recovery().records_cut
+        ),
+        (vote(5, 1), 1)
+    );
 }
 
 #[test]
@@ -157,7 +203,10 @@ fn torn_tail_is_truncated() {
         }
         let disk = disk.crash(seed);
         let found = open(&disk);
-        assert!(found.get(GroupId(1)).hard_state.term >= durable[0].1.hard_state.term, "seed {seed}");
+        assert!(
+            found.get(GroupId(1)).hard_state.term >= durable[0].1.hard_state.term,
+            "seed {seed}"
+        );
         // The recovered state is durable and survives another crash.
         let again = open(&disk.crash(seed));
         assert_eq!(groups(&again), groups(&found), "seed {seed}");
@@ -191,7 +240,11 @@ fn random_life(seed: u64) {
                 }
             }
             22..36 => {
-                let lazy = if rng.coin() { LazyWrites::Flush } else { LazyWrites::Hold };
+                let lazy = if rng.coin() {
+                    LazyWrites::Flush
+                } else {
+                    LazyWrites::Hold
+                };
                 if flush(&mut state, lazy) {
                     for (group, now) in state.groups() {
                         let kept = confirmed.entry(group).or_default();
@@ -213,13 +266,25 @@ fn random_life(seed: u64) {
                 let now: BTreeMap<GroupId, GroupState> = state.groups().collect();
                 if fate == 37 {
                     disk.fail_next_sync();
-                    drop(state.begin_sync(LazyWrites::Flush).ok().flatten().map(|ticket| ticket.run()));
+                    drop(
+                        state
+                            .begin_sync(LazyWrites::Flush)
+                            .ok()
+                            .flatten()
+                            .map(|ticket| ticket.run()),
+                    );
                 }
-                disk = if fate == 39 { disk.crash(seed) } else { disk.kill() };
+                disk = if fate == 39 {
+                    disk.crash(seed)
+                } else {
+                    disk.kill()
+                };
                 state = open(&disk);
                 for (group, now) in &now {
-                    let (found, before) =
-                        (state.get(*group), confirmed.get(group).copied().unwrap_or_default());
+                    let (found, before) = (
+                        state.get(*group),
+                        confirmed.get(group).copied().unwrap_or_default(),
+                    );
                     let terms = before.hard_state.term..=now.hard_state.term;
                     assert!(
                         terms.contains(&found.hard_state.term),
@@ -230,7 +295,10 @@ fn random_life(seed: u64) {
                 }
                 // All state that a restart finds is durable.
                 confirmed = state.groups().collect();
-                assert_eq!(StateFile::inspect(&disk.durable(), &dir(), SHARD).unwrap(), confirmed);
+                assert_eq!(
+                    StateFile::inspect(&disk.durable(), &dir(), SHARD).unwrap(),
+                    confirmed
+                );
             }
         }
     }
@@ -260,9 +328,15 @@ fn writing_votes_never_fsyncs_on_the_calling_thread() {
         term += 1;
         state.set_hard_state(GroupId(term % 3), vote(term, 1));
         let before = disk.counters();
-        let ticket = state.begin_sync(LazyWrites::Hold).unwrap().expect("a vote is due");
+        let ticket = state
+            .begin_sync(LazyWrites::Hold)
+            .unwrap()
+            .expect("a vote is due");
         let after = disk.counters();
-        assert_eq!((after.file_syncs, after.dir_syncs), (before.file_syncs, before.dir_syncs));
+        assert_eq!(
+            (after.file_syncs, after.dir_syncs),
+            (before.file_syncs, before.dir_syncs)
+        );
         assert_eq!(disk.list(&dir()).unwrap(), ["floors", "state"]);
         if matches!(ticket.work, StateWork::Rewrite(_)) {
             written_anew += 1;
@@ -272,7 +346,10 @@ fn writing_votes_never_fsyncs_on_the_calling_thread() {
                 "a write to the old file would be lost"
             );
             ticket.run().unwrap();
-            assert_eq!(open(&disk.durable()).get(GroupId(term % 3)).hard_state, vote(term, 1));
+            assert_eq!(
+                open(&disk.durable()).get(GroupId(term % 3)).hard_state,
+                vote(term, 1)
+            );
             assert!(state.done(ticket).is_some(), "the old file is to be closed");
             term += 1;
             assert!(flush(&mut state, LazyWrites::Hold), "the vote that waited");
@@ -281,7 +358,10 @@ fn writing_votes_never_fsyncs_on_the_calling_thread() {
             assert!(state.done(ticket).is_none());
         }
         let group = GroupId(term % 3);
-        assert_eq!(open(&disk.durable()).get(group).hard_state, state.get(group).hard_state);
+        assert_eq!(
+            open(&disk.durable()).get(group).hard_state,
+            state.get(group).hard_state
+        );
     }
 }
 
@@ -297,7 +377,10 @@ fn a_removed_group_is_forgotten() {
     assert!(flush(&mut state, LazyWrites::Hold));
     let disk = disk.durable();
     let mut next = open(&disk);
-    assert_eq!((groups(&next).len(), next.deletions_through()), (1, Index(7)));
+    assert_eq!(
+        (groups(&next).len(), next.deletions_through()),
+        (1, Index(7))
+    );
     // A known removal is not written again. Removing an unknown group still records the metadata index.
     next.remove(GroupId(1), Index(7));
     assert!(!next.is_due(LazyWrites::Hold));
@@ -333,8 +416,10 @@ fn recreated_group_does_not_inherit_the_old_floor() {
 
 #[test]
 fn old_floor_is_erased_even_if_no_file_can_be_created() {
-    let shortages: [fn(&SimDisk); 2] =
-        [|disk| disk.set_descriptors_max(Some(0)), |disk| disk.set_capacity(Some(disk.used_bytes()))];
+    let shortages: [fn(&SimDisk); 2] = [
+        |disk| disk.set_descriptors_max(Some(0)),
+        |disk| disk.set_capacity(Some(disk.used_bytes())),
+    ];
     for shortage in shortages {
         let (disk, group) = (disk(), GroupId(1));
         let mut state = open(&disk);
@@ -351,7 +436,10 @@ fn old_floor_is_erased_even_if_no_file_can_be_created() {
         flush(&mut state, LazyWrites::Hold);
         let after = disk.durable();
         after.set_capacity(None);
-        assert_eq!(StateFile::floors_file(&disk.kill(), &dir()).unwrap(), FloorsFile::Own);
+        assert_eq!(
+            StateFile::floors_file(&disk.kill(), &dir()).unwrap(),
+            FloorsFile::Own
+        );
         assert_eq!(open(&after).get(group).floor, Position::ZERO);
     }
 }
@@ -374,7 +462,10 @@ fn full_disk_keeps_all_records_pending() {
     assert!(term > 500, "space for votes is preallocated");
     disk.set_capacity(None);
     assert!(flush(&mut state, LazyWrites::Hold));
-    assert_eq!(open(&disk.durable()).get(GroupId(1)).hard_state, vote(term, 1));
+    assert_eq!(
+        open(&disk.durable()).get(GroupId(1)).hard_state,
+        vote(term, 1)
+    );
 }
 
 #[test]
@@ -382,7 +473,14 @@ fn files_of_another_shard_or_a_newer_version_are_rejected() {
     let disk = disk();
     drop(open(&disk));
     let error = StateFile::open(disk.clone(), &dir(), 4).err().unwrap();
-    assert!(matches!(error, StateError::WrongShard { expected: 4, found: 3, .. }));
+    assert!(matches!(
+        error,
+        StateError::WrongShard {
+            expected: 4,
+            found: 3,
+            ..
+        }
+    ));
     assert!(error.to_string().contains("mixed up"));
     let mut header = disk.read(&dir().join("state")).unwrap()[..64].to_vec();
     header[8] = 2;
@@ -390,7 +488,14 @@ fn files_of_another_shard_or_a_newer_version_are_rejected() {
     header[..4].copy_from_slice(&crc.to_le_bytes());
     disk.damage(&dir().join("state"), 0, &header).unwrap();
     let error = StateFile::open(disk, &dir(), SHARD).err().unwrap();
-    assert!(matches!(error, StateError::NewerVersion { found: 2, known: 1, .. }));
+    assert!(matches!(
+        error,
+        StateError::NewerVersion {
+            found: 2,
+            known: 1,
+            ..
+        }
+    ));
     assert!(error.to_string().contains("run a newer Raftline"));
 }
 
@@ -445,8 +550,12 @@ fn loss_of_the_last_records_is_detected_without_a_mark() {
     let disk = voted(20);
     for at in 1..=20 {
         let disk = disk.kill();
-        disk.damage(&dir().join("state"), at * 64, &[0; 20 * 64][..usize::try_from(21 - at).unwrap() * 64])
-            .unwrap();
+        disk.damage(
+            &dir().join("state"),
+            at * 64,
+            &[0; 20 * 64][..usize::try_from(21 - at).unwrap() * 64],
+        )
+        .unwrap();
         let error = StateFile::open(disk.clone(), &dir(), SHARD).err();
         assert!(
             matches!(&error, Some(StateError::Damaged { at: found, .. }) if *found == at * 64),
@@ -456,10 +565,17 @@ fn loss_of_the_last_records_is_detected_without_a_mark() {
     for used in [1, 2, 3] {
         let disk = disk.kill();
         assert!(
-            disk.corrupt_live(&dir().join("state"), LiveCorruption::Shortened { len: 21 * 64 * used / 4 })
-                .unwrap()
+            disk.corrupt_live(
+                &dir().join("state"),
+                LiveCorruption::Shortened {
+                    len: 21 * 64 * used / 4
+                }
+            )
+            .unwrap()
         );
-        let error = StateFile::open(disk, &dir(), SHARD).err().expect("votes are gone");
+        let error = StateFile::open(disk, &dir(), SHARD)
+            .err()
+            .expect("votes are gone");
         assert!(matches!(error, StateError::Shortened { .. }), "{error}");
     }
     assert_eq!(open(&disk.kill()).get(GroupId(7)).hard_state, vote(20, 1));
@@ -474,10 +590,20 @@ fn record_from_an_older_generation_is_rejected() {
     assert!(flush(&mut state, LazyWrites::Hold));
     state.write_floors().unwrap();
     // Simulate a lost write of the last vote, with the sector still holding record 2 of the previous file.
-    disk.damage(&dir().join("state"), 128, &old[128..192]).unwrap();
-    let error = StateFile::open(disk.kill(), &dir(), SHARD).err().expect("a vote is gone");
+    disk.damage(&dir().join("state"), 128, &old[128..192])
+        .unwrap();
+    let error = StateFile::open(disk.kill(), &dir(), SHARD)
+        .err()
+        .expect("a vote is gone");
     assert!(
-        matches!(error, StateError::Damaged { at: 128, reason: SlotError::Generation { found: 1, .. }, .. }),
+        matches!(
+            error,
+            StateError::Damaged {
+                at: 128,
+                reason: SlotError::Generation { found: 1, .. },
+                ..
+            }
+        ),
         "{error:?}"
     );
 }
@@ -504,7 +630,10 @@ fn latest_floors_survive_a_kill_and_are_never_too_high_after_a_power_cut() {
     for seed in 0..50 {
         let next = open(&disk.crash(seed));
         for (group, state) in groups(&next) {
-            assert!(state.floor <= Position(19_000 + group.0), "seed {seed}: {state:?}");
+            assert!(
+                state.floor <= Position(19_000 + group.0),
+                "seed {seed}: {state:?}"
+            );
         }
     }
 }
@@ -517,12 +646,19 @@ fn record_count_never_decreases_and_restarts_do_not_raise_it() {
         let (mut told, mut term) = (0, 0);
         for _ in 0..12 {
             let mut state = open(&disk);
-            assert!(state.recorded() >= told, "seed {seed}: {} after {told}", state.recorded());
+            assert!(
+                state.recorded() >= told,
+                "seed {seed}: {} after {told}",
+                state.recorded()
+            );
             for _ in 0..rng.below(2500) {
                 term += 1;
                 state.set_hard_state(GroupId(rng.below(9)), vote(term, 1));
                 let before = state.recorded();
-                let ticket = state.begin_sync(LazyWrites::Hold).unwrap().expect("a vote is due");
+                let ticket = state
+                    .begin_sync(LazyWrites::Hold)
+                    .unwrap()
+                    .expect("a vote is due");
                 assert_eq!(state.recorded(), before, "only what is synced counts");
                 ticket.run().unwrap();
                 state.done(ticket);
@@ -530,7 +666,11 @@ fn record_count_never_decreases_and_restarts_do_not_raise_it() {
             }
             told = state.recorded();
             drop(state.begin_sync(LazyWrites::Flush).unwrap());
-            disk = if rng.coin() { disk.crash(seed) } else { disk.kill() };
+            disk = if rng.coin() {
+                disk.crash(seed)
+            } else {
+                disk.kill()
+            };
         }
         // An old copy of a directory must not catch up through repeated restarts.
         let found = open(&disk).recorded();
@@ -556,6 +696,10 @@ fn power_cut_does_not_restore_the_floor_of_a_removed_group() {
         state.set_hard_state(other, vote(term, 1));
         flush(&mut state, LazyWrites::Hold);
         state.write_floors().unwrap();
-        assert_eq!(open(&disk.durable()).get(gone), GroupState::default(), "after term {term}");
+        assert_eq!(
+            open(&disk.durable()).get(gone),
+            GroupState::default(),
+            "after term {term}"
+        );
     }
 }

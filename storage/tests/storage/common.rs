@@ -30,15 +30,26 @@ pub fn dir() -> PathBuf {
 /// Returns log options. An odd `segment_bytes` also sets a time limit of about twenty [`Writer::data`] entries, so that
 /// tests with random sizes cover both limits.
 pub fn options(segment_bytes: u64) -> LogOptions {
-    let segment_ms = if segment_bytes.is_multiple_of(2) { i64::MAX } else { 200 };
-    LogOptions { segment_bytes, segment_ms }
+    let segment_ms = if segment_bytes.is_multiple_of(2) {
+        i64::MAX
+    } else {
+        200
+    };
+    LogOptions {
+        segment_bytes,
+        segment_ms,
+    }
 }
 
 pub fn id(term: u64, index: u64) -> EntryId {
     EntryId::new(Term(term), Index(index))
 }
 
-pub fn open(disk: &SimDisk, segment_bytes: u64, floor: Position) -> Result<Log<SimDisk>, OpenError> {
+pub fn open(
+    disk: &SimDisk,
+    segment_bytes: u64,
+    floor: Position,
+) -> Result<Log<SimDisk>, OpenError> {
     Log::open(disk.clone(), &dir(), GROUP, options(segment_bytes), floor)
 }
 
@@ -65,7 +76,10 @@ pub struct Writer {
 
 impl Writer {
     pub fn of<D: Disk>(log: &Log<D>) -> Self {
-        Self { next: log.last().index.next(), offset: log.next_offset() }
+        Self {
+            next: log.last().index.next(),
+            offset: log.next_offset(),
+        }
     }
 
     /// Appends a data entry of 1 to 3 records. Its payload is unique per term and index, but is not a valid batch.
@@ -87,38 +101,73 @@ impl Writer {
 
     /// Appends an empty producer snapshot.
     pub fn snapshot<D: Disk>(&mut self, log: &mut Log<D>, term: u64) -> Entry {
-        let payload = Command::Producers { producers: [].into() }.encode();
+        let payload = Command::Producers {
+            producers: [].into(),
+        }
+        .encode();
         self.push(log, term, EntryKind::Command, 0, payload.into())
     }
 
     /// Appends one part of a metadata snapshot.
-    pub fn part<D: Disk>(&mut self, log: &mut Log<D>, term: u64, part: u32, is_last: bool) -> Entry {
-        let payload = SnapshotPart { part, is_last, records: [].into() }.encode().unwrap();
+    pub fn part<D: Disk>(
+        &mut self,
+        log: &mut Log<D>,
+        term: u64,
+        part: u32,
+        is_last: bool,
+    ) -> Entry {
+        let payload = SnapshotPart {
+            part,
+            is_last,
+            records: [].into(),
+        }
+        .encode()
+        .unwrap();
         self.push(log, term, EntryKind::Snapshot, 0, payload.into())
     }
 
     /// Appends a `TrimTo` command that covers all records so far.
     pub fn trim_all<D: Disk>(&mut self, log: &mut Log<D>, term: u64) -> Entry {
-        let payload = Command::TrimTo { offset: self.offset, reason: TrimReason::Age }.encode();
+        let payload = Command::TrimTo {
+            offset: self.offset,
+            reason: TrimReason::Age,
+        }
+        .encode();
         self.push(log, term, EntryKind::Command, 0, payload.into())
     }
 
     /// Appends a real record batch with one record per timestamp.
-    pub fn batch<D: Disk>(&mut self, log: &mut Log<D>, term: u64, codec: Codec, times: &[i64]) -> Entry {
+    pub fn batch<D: Disk>(
+        &mut self,
+        log: &mut Log<D>,
+        term: u64,
+        codec: Codec,
+        times: &[i64],
+    ) -> Entry {
         let mut builder = Builder::new(codec);
         for time in times {
             let value = time.to_string();
-            builder.push(Timestamp(*time), None, Some(value.as_bytes()), &[]).unwrap();
+            builder
+                .push(Timestamp(*time), None, Some(value.as_bytes()), &[])
+                .unwrap();
         }
         let parts = stamped(&builder.build(), self.offset, Term(term));
         let payload = Bytes::from([&parts[0][..], &parts[1][..]].concat());
-        self.push(log, term, EntryKind::Data, u32::try_from(times.len()).unwrap(), payload)
+        self.push(
+            log,
+            term,
+            EntryKind::Data,
+            u32::try_from(times.len()).unwrap(),
+            payload,
+        )
     }
 
     /// Appends a real batch with one record from an idempotent producer.
     pub fn batch_of<D: Disk>(&mut self, log: &mut Log<D>, term: u64, producer: u64) -> Entry {
         let mut builder = Builder::new(Codec::None);
-        builder.push(Timestamp(time_of(self.next.0)), None, None, &[]).unwrap();
+        builder
+            .push(Timestamp(time_of(self.next.0)), None, None, &[])
+            .unwrap();
         let mut batch = builder.build().to_vec();
         // Set the producer's id, epoch and sequence. Storage does not verify the batch's own checksum.
         batch[43..57].copy_from_slice(&[&producer.to_be_bytes()[..], &[0; 6]].concat());
@@ -141,7 +190,11 @@ impl Writer {
             record_count,
             payload_bytes: u32::try_from(payload.len()).unwrap(),
         };
-        let first = if kind == EntryKind::Data { payload.len() / 2 } else { payload.len() };
+        let first = if kind == EntryKind::Data {
+            payload.len() / 2
+        } else {
+            payload.len()
+        };
         log.append(header, [payload.slice(..first), payload.slice(first..)]);
         self.next = self.next.next();
         self.offset = header.next_offset();
@@ -205,7 +258,10 @@ pub fn contents<D: Disk>(log: &Log<D>) -> Vec<Entry> {
 /// Returns the paths of the non-blank segment files, oldest first.
 pub fn segment_files(disk: &SimDisk) -> Vec<PathBuf> {
     let names = disk.list(&dir()).unwrap_or_default();
-    let files = names.into_iter().filter(|name| name.ends_with(".segment")).map(|name| dir().join(name));
+    let files = names
+        .into_iter()
+        .filter(|name| name.ends_with(".segment"))
+        .map(|name| dir().join(name));
     files.filter(|file| !is_blank(disk, file)).collect()
 }
 
@@ -222,5 +278,8 @@ pub fn membership_after<'e>(
     let is_another =
         |header: &EntryHeader| header.kind == EntryKind::Membership && header.id.index > Index(1);
     let memberships = entries.into_iter().filter(|(header, _)| is_another(header));
-    memberships.last().map(|(_, payload)| payload.clone()).or(start.cloned())
+    memberships
+        .last()
+        .map(|(_, payload)| payload.clone())
+        .or(start.cloned())
 }

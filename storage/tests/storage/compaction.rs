@@ -15,11 +15,18 @@ pub fn rule(raw: &Raw, rng: &mut crate::common::Random, from: &CompactionRule) -
     let through = Index(rng.random_range(from.through.0..raw.last().0 + 1));
     let before = rng.random_range(from.tombstones_before.0..raw.offset_after(raw.last()).0 + 1);
     let memory_bytes_max = if rng.random() { 0 } else { 1 << 20 };
-    CompactionRule { through, tombstones_before: Offset(before), memory_bytes_max }
+    CompactionRule {
+        through,
+        tombstones_before: Offset(before),
+        memory_bytes_max,
+    }
 }
 
-pub const NONE: CompactionRule =
-    CompactionRule { through: Index(0), tombstones_before: Offset(0), memory_bytes_max: 0 };
+pub const NONE: CompactionRule = CompactionRule {
+    through: Index(0),
+    tombstones_before: Offset(0),
+    memory_bytes_max: 0,
+};
 
 #[test]
 fn compaction_matches_the_naive_implementation() {
@@ -48,16 +55,28 @@ fn one_log(seed: u64) {
         if concerned {
             rule_now = wanted;
         }
-        assert!(log.compaction(rule_now).unwrap().is_none(), "there is nothing left to do");
+        assert!(
+            log.compaction(rule_now).unwrap().is_none(),
+            "there is nothing left to do"
+        );
         let expected = raw.compacted(&rule_now);
         check(&log, &raw, &expected, &rule_now, &mut rng);
         for disk in [disk.durable(), disk.kill(), disk.crash(seed)] {
-            let floor = if rng.random() { log.durable_position() } else { Position::ZERO };
+            let floor = if rng.random() {
+                log.durable_position()
+            } else {
+                Position::ZERO
+            };
             let again = open(&disk, segment_bytes, floor).unwrap();
             check(&again, &raw, &expected, &rule_now, &mut rng);
             assert_eq!(again.compaction_extent(), log.compaction_extent());
-            let inspected =
-                Log::inspect(disk.clone(), &crate::common::dir(), crate::common::GROUP, floor).unwrap();
+            let inspected = Log::inspect(
+                disk.clone(),
+                &crate::common::dir(),
+                crate::common::GROUP,
+                floor,
+            )
+            .unwrap();
             assert_eq!(seen(&inspected), expected);
         }
         if rng.random() {
@@ -74,7 +93,10 @@ fn check(
     rng: &mut crate::common::Random,
 ) {
     assert_eq!(seen(log), expected);
-    assert_eq!((log.last().index, log.next_offset()), (raw.last(), raw.offset_after(raw.last())));
+    assert_eq!(
+        (log.last().index, log.next_offset()),
+        (raw.last(), raw.offset_after(raw.last()))
+    );
     for (header, _) in &raw.entries {
         assert!(log.holds(header.id));
     }
@@ -84,14 +106,27 @@ fn check(
     check_batches(log, expected, from, rng.random_range(1..3000));
     check_times(log, expected, rng);
     let facts = log.compaction_extent();
-    assert_eq!((facts.clean_through, facts.tombstones_before), (rule.through, rule.tombstones_before));
+    assert_eq!(
+        (facts.clean_through, facts.tombstones_before),
+        (rule.through, rule.tombstones_before)
+    );
     let headers = log.segment_count() as u64 * 64;
     assert!(facts.clean_bytes + facts.dirty_bytes <= log.bytes() - headers);
-    let above = raw.entries.iter().filter(|(header, _)| header.id.index > rule.through);
-    assert_eq!(facts.dirty_bytes, above.clone().map(|(header, _)| header.entry_bytes()).sum::<u64>());
+    let above = raw
+        .entries
+        .iter()
+        .filter(|(header, _)| header.id.index > rule.through);
+    assert_eq!(
+        facts.dirty_bytes,
+        above
+            .clone()
+            .map(|(header, _)| header.entry_bytes())
+            .sum::<u64>()
+    );
     let batches = above.filter(|(header, _)| header.kind == EntryKind::Data);
-    let first =
-        batches.map(|(_, batch)| Timestamp(i64::from_be_bytes(batch[35..43].try_into().unwrap()))).next();
+    let first = batches
+        .map(|(_, batch)| Timestamp(i64::from_be_bytes(batch[35..43].try_into().unwrap())))
+        .next();
     assert_eq!(facts.dirty_since, first);
 }
 
@@ -101,7 +136,9 @@ fn check_entries(log: &Log<SimDisk>, expected: &[Seen], from: Index, bytes_max: 
     let mut found = Vec::new();
     let first = usize::try_from(from.0 - 1).unwrap();
     while from <= log.last().index {
-        let read = log.read_entries(from, log.last().index.next(), bytes_max).unwrap();
+        let read = log
+            .read_entries(from, log.last().index.next(), bytes_max)
+            .unwrap();
         let bytes = Bytes::from(read.parts.concat());
         assert_eq!(bytes.len() as u64, read.bytes);
         let mut rest = bytes.clone();
@@ -138,35 +175,58 @@ fn check_batches(log: &Log<SimDisk>, expected: &[Seen], from: Offset, bytes_max:
             payload_bytes: u32::try_from(batch.len()).unwrap(),
         };
         assert_eq!(&see(&header, batch), entry);
-        assert_eq!(is_empty(batch), entry.records.as_ref().is_some_and(Vec::is_empty));
+        assert_eq!(
+            is_empty(batch),
+            entry.records.as_ref().is_some_and(Vec::is_empty)
+        );
     }
 }
 
 fn check_times(log: &Log<SimDisk>, expected: &[Seen], rng: &mut crate::common::Random) {
-    let batches = || expected.iter().filter(|entry| entry.kind == EntryKind::Data);
+    let batches = || {
+        expected
+            .iter()
+            .filter(|entry| entry.kind == EntryKind::Data)
+    };
     // All unreadable batches have timestamp 3.
     let records = || {
         batches().flat_map(|entry| match &entry.records {
-            Some(records) => records.iter().map(|record| (record.offset, record.time)).collect(),
+            Some(records) => records
+                .iter()
+                .map(|record| (record.offset, record.time))
+                .collect(),
             None => vec![(entry.base_offset, Timestamp(3))],
         })
     };
     let time = Timestamp(rng.random_range(4..10_500));
     let found = log.offset_at(time, log.next_offset()).unwrap();
-    assert_eq!(found, records().find(|(_, found)| *found >= time), "time {time:?}");
+    assert_eq!(
+        found,
+        records().find(|(_, found)| *found >= time),
+        "time {time:?}"
+    );
     let newest = records().map(|(_, time)| time).max();
     let first = records().find(|(_, time)| Some(*time) == newest);
     assert_eq!(log.newest(log.next_offset()).unwrap(), first);
     // Repeat the checks from a later start offset. These searches consider only readable records.
     let from = Offset(rng.random_range(0..log.next_offset().0 + 1));
-    let left: Vec<(Offset, Timestamp)> =
-        records().filter(|(offset, time)| *offset >= from && time.0 > 3).collect();
+    let left: Vec<(Offset, Timestamp)> = records()
+        .filter(|(offset, time)| *offset >= from && time.0 > 3)
+        .collect();
     let found = log.offset_at_from(time, from, log.next_offset()).unwrap();
-    assert_eq!(found, left.iter().copied().find(|(_, found)| *found >= time), "time {time:?} from {from}");
+    assert_eq!(
+        found,
+        left.iter().copied().find(|(_, found)| *found >= time),
+        "time {time:?} from {from}"
+    );
     if newest > Some(Timestamp(3)) && !left.is_empty() {
         let newest = left.iter().map(|(_, time)| *time).max();
         let found = log.newest_from(from, log.next_offset()).unwrap();
-        assert_eq!(found, left.iter().copied().find(|(_, time)| Some(*time) == newest), "newest from {from}");
+        assert_eq!(
+            found,
+            left.iter().copied().find(|(_, time)| Some(*time) == newest),
+            "newest from {from}"
+        );
     }
 }
 
@@ -189,7 +249,10 @@ fn result_is_independent_of_earlier_compactions_and_memory_limits() {
                 raw.append_to(&mut log, &mut rng);
                 sync(&mut log);
                 for stop in stops {
-                    let rule = CompactionRule { memory_bytes_max, ..*stop };
+                    let rule = CompactionRule {
+                        memory_bytes_max,
+                        ..*stop
+                    };
                     if let Some(job) = log.compaction(rule).unwrap() {
                         log.install_all(job.run().unwrap()).unwrap();
                     }
@@ -212,8 +275,11 @@ fn follower_can_resume_from_the_middle_of_a_gap() {
     let (_, mut leader) = fresh(4000);
     raw.append_to(&mut leader, &mut rng);
     sync(&mut leader);
-    let rule =
-        CompactionRule { through: Index(120), tombstones_before: Offset::ZERO, memory_bytes_max: 1 << 20 };
+    let rule = CompactionRule {
+        through: Index(120),
+        tombstones_before: Offset::ZERO,
+        memory_bytes_max: 1 << 20,
+    };
     compact(&mut leader, rule);
     for held in 0..150 {
         let (_, mut follower) = fresh(3000);
@@ -222,7 +288,9 @@ fn follower_can_resume_from_the_middle_of_a_gap() {
         some.append_to(&mut follower, &mut rng);
         while follower.last() != leader.last() {
             let from = follower.last().index.next();
-            let read = leader.read_entries(from, leader.last().index.next(), 1000).unwrap();
+            let read = leader
+                .read_entries(from, leader.last().index.next(), 1000)
+                .unwrap();
             let bytes = Bytes::from(read.parts.concat());
             let mut headers = Vec::new();
             let mut rest = bytes.clone();
@@ -251,23 +319,48 @@ fn compaction_requires_durable_entries_and_no_other_job() {
     raw.grow(&mut rng, 50);
     let (disk, mut log) = fresh(2000);
     raw.append_to(&mut log, &mut rng);
-    let rule = CompactionRule { through: Index(40), ..NONE };
+    let rule = CompactionRule {
+        through: Index(40),
+        ..NONE
+    };
     let refused = log.compaction(rule).map(drop);
-    assert!(matches!(refused, Err(CompactionError::NotDurable { through: Index(40), .. })));
+    assert!(matches!(
+        refused,
+        Err(CompactionError::NotDurable {
+            through: Index(40),
+            ..
+        })
+    ));
     sync(&mut log);
     assert!(log.compaction(NONE).unwrap().is_none());
-    let beyond = CompactionRule { through: Index(51), ..NONE };
-    assert!(matches!(log.compaction(beyond).map(drop), Err(CompactionError::NotDurable { .. })));
+    let beyond = CompactionRule {
+        through: Index(51),
+        ..NONE
+    };
+    assert!(matches!(
+        log.compaction(beyond).map(drop),
+        Err(CompactionError::NotDurable { .. })
+    ));
     let job = log.compaction(rule).unwrap().unwrap();
-    assert!(matches!(log.compaction(rule).map(drop), Err(CompactionError::Running)));
+    assert!(matches!(
+        log.compaction(rule).map(drop),
+        Err(CompactionError::Running)
+    ));
     let done = job.run().unwrap();
-    assert!(matches!(log.compaction(rule).map(drop), Err(CompactionError::Running)));
+    assert!(matches!(
+        log.compaction(rule).map(drop),
+        Err(CompactionError::Running)
+    ));
     assert!(leftovers(&disk) > 0);
     drop(done);
     assert_eq!(leftovers(&disk), 0, "dropping the result removes its files");
     let job = log.compaction(rule).unwrap().unwrap();
-    job.canceller().store(true, std::sync::atomic::Ordering::Relaxed);
-    assert!(matches!(job.run().map(drop), Err(CompactionError::Cancelled)));
+    job.canceller()
+        .store(true, std::sync::atomic::Ordering::Relaxed);
+    assert!(matches!(
+        job.run().map(drop),
+        Err(CompactionError::Cancelled)
+    ));
     assert_eq!((leftovers(&disk), seen(&log)), (0, raw.seen()));
     compact(&mut log, rule);
     assert_eq!(seen(&log), raw.compacted(&rule));
@@ -275,7 +368,11 @@ fn compaction_requires_durable_entries_and_no_other_job() {
 
 pub fn leftovers(disk: &SimDisk) -> usize {
     use raftline_storage::Disk;
-    disk.list(&crate::common::dir()).unwrap().iter().filter(|name| name.ends_with(".compacting")).count()
+    disk.list(&crate::common::dir())
+        .unwrap()
+        .iter()
+        .filter(|name| name.ends_with(".compacting"))
+        .count()
 }
 
 #[test]
@@ -286,7 +383,10 @@ fn corruption_is_reported_and_no_output_is_installed() {
     let (disk, mut log) = fresh(2000);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
-    let rule = CompactionRule { through: Index(50), ..NONE };
+    let rule = CompactionRule {
+        through: Index(50),
+        ..NONE
+    };
     let job = log.compaction(rule).unwrap().unwrap();
     let file = segment_files(&disk)[1].clone();
     let was = disk.read(&file).unwrap()[200];
@@ -305,12 +405,24 @@ fn corruption_is_reported_and_no_output_is_installed() {
     for at in [70, 100, 130, 180, bytes.len() as u64 - 1] {
         let byte = bytes[usize::try_from(at).unwrap()];
         disk.damage(&file, at, &[byte ^ 1]).unwrap();
-        let floor = if at < 128 { log.durable_position() } else { Position::ZERO };
+        let floor = if at < 128 {
+            log.durable_position()
+        } else {
+            Position::ZERO
+        };
         let error = open(&disk, 2000, floor).map(drop).unwrap_err();
-        assert!(error.to_string().contains("in data that was already fsynced"), "{error}");
+        assert!(
+            error
+                .to_string()
+                .contains("in data that was already fsynced"),
+            "{error}"
+        );
         disk.damage(&file, at, &[byte]).unwrap();
     }
-    assert_eq!(seen(&open(&disk, 2000, Position::ZERO).unwrap()), raw.compacted(&rule));
+    assert_eq!(
+        seen(&open(&disk, 2000, Position::ZERO).unwrap()),
+        raw.compacted(&rule)
+    );
 }
 
 #[test]
@@ -332,7 +444,11 @@ fn compaction_makes_a_log_smaller_and_merges_segments() {
         compact(&mut log, rule);
     }
     assert!(log.bytes() < bytes / 10, "{} of {bytes}", log.bytes());
-    assert!(log.segment_count() < segments / 5, "{} of {segments}", log.segment_count());
+    assert!(
+        log.segment_count() < segments / 5,
+        "{} of {segments}",
+        log.segment_count()
+    );
     assert_eq!(segment_files(&disk).len(), log.segment_count());
     let facts = log.compaction_extent();
     assert_eq!((facts.dirty_bytes, facts.dirty_since), (0, None));
@@ -343,26 +459,50 @@ fn a_log_on_the_real_disk_is_compacted_and_reopened() {
     let temporary = tempfile::tempdir().unwrap();
     let real = RealDisk::new(temporary.path()).unwrap();
     let dir = temporary.path().join("groups/7");
-    let mut log = Log::open(real.clone(), &dir, crate::common::GROUP, options(8000), Position::ZERO).unwrap();
+    let mut log = Log::open(
+        real.clone(),
+        &dir,
+        crate::common::GROUP,
+        options(8000),
+        Position::ZERO,
+    )
+    .unwrap();
     let mut rng = random(5);
     let mut raw = Raw::new();
     raw.grow(&mut rng, 400);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
     // Slices that were handed out must not change.
-    let before = log.read_batches(Offset(0), log.next_offset(), u64::MAX).unwrap().batches;
+    let before = log
+        .read_batches(Offset(0), log.next_offset(), u64::MAX)
+        .unwrap()
+        .batches;
     let copies: Vec<Vec<u8>> = before.iter().map(|batch| batch.to_vec()).collect();
-    let mut rule = CompactionRule { through: Index(200), ..NONE };
+    let mut rule = CompactionRule {
+        through: Index(200),
+        ..NONE
+    };
     for through in [200, 390] {
-        rule = CompactionRule { through: Index(through), tombstones_before: Offset(through), ..rule };
+        rule = CompactionRule {
+            through: Index(through),
+            tombstones_before: Offset(through),
+            ..rule
+        };
         let job = log.compaction(rule).unwrap().unwrap();
-        let done =
-            std::thread::Builder::new().name("compaction".into()).spawn(|| job.run().unwrap()).unwrap();
+        let done = std::thread::Builder::new()
+            .name("compaction".into())
+            .spawn(|| job.run().unwrap())
+            .unwrap();
         log.install_all(done.join().unwrap()).unwrap();
         assert_eq!(seen(&log), raw.compacted(&rule));
         assert_eq!(log.last(), raw.entries.last().unwrap().0.id);
     }
-    assert!(before.iter().zip(&copies).all(|(batch, copy)| batch == copy));
+    assert!(
+        before
+            .iter()
+            .zip(&copies)
+            .all(|(batch, copy)| batch == copy)
+    );
     raw.grow(&mut rng, 20);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
@@ -381,11 +521,17 @@ fn a_full_disk_leaves_the_log_as_it_was() {
     let mut log = open(&disk, 3000, Position::ZERO).unwrap();
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
-    let rule = CompactionRule { through: Index(90), ..NONE };
+    let rule = CompactionRule {
+        through: Index(90),
+        ..NONE
+    };
     for room in [0, 100, 1000] {
         let job = log.compaction(rule).unwrap().unwrap();
         disk.set_capacity(Some(disk.used_bytes() + room));
-        assert!(matches!(job.run().map(drop), Err(CompactionError::Io { .. })));
+        assert!(matches!(
+            job.run().map(drop),
+            Err(CompactionError::Io { .. })
+        ));
         disk.set_capacity(None);
         assert_eq!((seen(&log), leftovers(&disk)), (raw.seen(), 0));
     }
@@ -401,7 +547,13 @@ fn trimming_a_compacted_log_removes_whole_segments() {
     let (disk, mut log) = fresh(2000);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
-    compact(&mut log, CompactionRule { through: Index(40), ..NONE });
+    compact(
+        &mut log,
+        CompactionRule {
+            through: Index(40),
+            ..NONE
+        },
+    );
     assert!(!log.trim(Offset(0), Index(101)).unwrap());
     let before = seen(&log);
     for below in [30, 100, 250, 100_000] {
@@ -427,7 +579,10 @@ fn replaced_files_are_handed_to_the_caller_to_close() {
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
     log.remove_later();
-    let rule = CompactionRule { through: raw.last(), ..NONE };
+    let rule = CompactionRule {
+        through: raw.last(),
+        ..NONE
+    };
     let mut done = log.compaction(rule).unwrap().unwrap().run().unwrap();
     let mut placed = 0;
     while let Some(placement) = log.next_install(&mut done).unwrap() {
@@ -454,7 +609,10 @@ fn log_stays_usable_while_a_compacted_segment_is_installed() {
         let (disk, mut log) = fresh(rng.random_range(400..4000));
         raw.append_to(&mut log, &mut rng);
         sync(&mut log);
-        let rule = CompactionRule { through: Index(100), ..NONE };
+        let rule = CompactionRule {
+            through: Index(100),
+            ..NONE
+        };
         let mut done = log.compaction(rule).unwrap().unwrap().run().unwrap();
         while let Some(placement) = log.next_install(&mut done).unwrap() {
             let before = seen(&log);
@@ -465,7 +623,10 @@ fn log_stays_usable_while_a_compacted_segment_is_installed() {
                 placement.run().unwrap();
             }
             assert!(seen(&log) == before, "seed {seed}: the log stays readable");
-            assert!(!log.trim(Offset(u64::MAX), Index(100)).unwrap(), "no trim during an install");
+            assert!(
+                !log.trim(Offset(u64::MAX), Index(100)).unwrap(),
+                "no trim during an install"
+            );
             match what {
                 0 => {
                     log.reset(log.last(), log.next_offset(), None).unwrap();
@@ -479,8 +640,14 @@ fn log_stays_usable_while_a_compacted_segment_is_installed() {
                 }
                 2 => {
                     let again = open(&disk.kill(), 2000, log.durable_position()).unwrap();
-                    assert!(records_of(&again) == records_of(&log) || named, "seed {seed}: killed meanwhile");
-                    assert_eq!((again.last(), again.next_offset()), (log.last(), log.next_offset()));
+                    assert!(
+                        records_of(&again) == records_of(&log) || named,
+                        "seed {seed}: killed meanwhile"
+                    );
+                    assert_eq!(
+                        (again.last(), again.next_offset()),
+                        (log.last(), log.next_offset())
+                    );
                 }
                 _ => {}
             }
@@ -494,7 +661,11 @@ fn log_stays_usable_while_a_compacted_segment_is_installed() {
                 );
                 log.reset(log.last(), log.next_offset(), None).unwrap();
                 sync(&mut log);
-                assert_eq!(segment_files(&disk).len(), log.segment_count(), "seed {seed}: a file too many");
+                assert_eq!(
+                    segment_files(&disk).len(),
+                    log.segment_count(),
+                    "seed {seed}: a file too many"
+                );
                 break;
             }
         }
@@ -519,7 +690,14 @@ fn segment_truncated_during_its_installation_is_kept() {
         let [mut done, of_twin] = [&mut log, &mut twin].map(|log| {
             raw.append_to(log, &mut rng);
             sync(log);
-            log.compaction(CompactionRule { through: Index(100), ..NONE }).unwrap().unwrap().run().unwrap()
+            log.compaction(CompactionRule {
+                through: Index(100),
+                ..NONE
+            })
+            .unwrap()
+            .unwrap()
+            .run()
+            .unwrap()
         });
         twin.install_all(of_twin).unwrap();
         twin.truncate(Index(from)).unwrap();
@@ -535,7 +713,10 @@ fn segment_truncated_during_its_installation_is_kept() {
         }
         open(&disk, 1 << 20, log.durable_position()).unwrap();
         let again = open(&disk.durable(), 1 << 20, log.durable_position()).unwrap();
-        assert!(seen(&log) == seen(&twin) && seen(&again) == seen(&twin), "cut from {from}");
+        assert!(
+            seen(&log) == seen(&twin) && seen(&again) == seen(&twin),
+            "cut from {from}"
+        );
     }
 }
 

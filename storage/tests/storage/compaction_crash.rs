@@ -1,6 +1,8 @@
 //! Tests power cuts at every step of a compaction, and logs that change while one runs.
 
-use crate::common::{GROUP, dir, disk, fresh, id, open, options, random, retain, segment_files, sync};
+use crate::common::{
+    GROUP, dir, disk, fresh, id, open, options, random, retain, segment_files, sync,
+};
 use crate::compaction::{NONE, leftovers, rule};
 use crate::keyed::{Raw, Record, Seen, compact, seen};
 use crate::power_disk::PowerDisk;
@@ -13,14 +15,22 @@ use std::collections::BTreeMap;
 /// Returns whether `found` is a prefix of `after` followed by the rest of `before`. A crash may leave a log partly
 /// compacted.
 fn is_between(found: &[Seen], before: &[Seen], after: &[Seen]) -> bool {
-    let same = found.iter().zip(after).take_while(|(found, after)| found == after).count();
+    let same = found
+        .iter()
+        .zip(after)
+        .take_while(|(found, after)| found == after)
+        .count();
     found.len() == before.len() && found[same..] == before[same..]
 }
 
 /// Returns each key's last record as a consumer sees it, or `None` if that is a tombstone.
 fn last_values(entries: &[Seen]) -> BTreeMap<&[u8], Option<&Record>> {
     let mut values = BTreeMap::new();
-    for record in entries.iter().filter_map(|entry| entry.records.as_ref()).flatten() {
+    for record in entries
+        .iter()
+        .filter_map(|entry| entry.records.as_ref())
+        .flatten()
+    {
         if let Some(key) = &record.key {
             values.insert(&key[..], record.value.is_some().then_some(record));
         }
@@ -30,7 +40,10 @@ fn last_values(entries: &[Seen]) -> BTreeMap<&[u8], Option<&Record>> {
 
 /// Like `last_values`, but omits deleted keys.
 fn living(entries: &[Seen]) -> BTreeMap<&[u8], &Record> {
-    last_values(entries).into_iter().filter_map(|(key, record)| record.map(|record| (key, record))).collect()
+    last_values(entries)
+        .into_iter()
+        .filter_map(|(key, record)| record.map(|record| (key, record)))
+        .collect()
 }
 
 #[test]
@@ -59,7 +72,14 @@ fn cut(seed: u64, operations: u64) -> Cut {
     let mut rng = random(seed);
     let segment_bytes = rng.random_range(300..4000);
     let power = PowerDisk::new(disk());
-    let mut log = Log::open(power.clone(), &dir(), GROUP, options(segment_bytes), Position::ZERO).unwrap();
+    let mut log = Log::open(
+        power.clone(),
+        &dir(),
+        GROUP,
+        options(segment_bytes),
+        Position::ZERO,
+    )
+    .unwrap();
     let mut raw = Raw::new();
     raw.grow(&mut rng, 40);
     raw.append_to(&mut log, &mut rng);
@@ -71,12 +91,19 @@ fn cut(seed: u64, operations: u64) -> Cut {
     sync(&mut log);
     // Seed 0 needs several passes.
     let memory_bytes_max = if seed == 0 { 600 } else { 1 << 20 };
-    let second = CompactionRule { through: Index(70), tombstones_before: Offset(200), memory_bytes_max };
+    let second = CompactionRule {
+        through: Index(70),
+        tombstones_before: Offset(200),
+        memory_bytes_max,
+    };
     let (before, after) = (seen(&log), raw.compacted(&second));
     assert!(second.through > first.through || second.tombstones_before > first.tombstones_before);
     let mut floor = log.durable_position();
     power.cut_after(operations);
-    let done = log.compaction(second).ok().and_then(|job| job.unwrap().run().ok());
+    let done = log
+        .compaction(second)
+        .ok()
+        .and_then(|job| job.unwrap().run().ok());
     // Meanwhile, the segment that the compaction opened becomes durable.
     if let Some(ticket) = log.begin_sync()
         && ticket.run().is_ok()
@@ -86,15 +113,23 @@ fn cut(seed: u64, operations: u64) -> Cut {
     }
     let adopted = done.map(|done| log.install_all(done));
     let killed = power.disk.kill();
-    let outcome = if power.left() > 0 { Cut::TooLate } else { Cut::InTime };
+    let outcome = if power.left() > 0 {
+        Cut::TooLate
+    } else {
+        Cut::InTime
+    };
     if let Cut::TooLate = outcome {
         assert!(adopted.is_some_and(|adopted| adopted.is_ok()));
     }
     drop(log);
-    for (nth, disk) in
-        [power.disk.kill(), power.disk.durable(), power.disk.crash(seed), power.disk.crash(!seed)]
-            .into_iter()
-            .enumerate()
+    for (nth, disk) in [
+        power.disk.kill(),
+        power.disk.durable(),
+        power.disk.crash(seed),
+        power.disk.crash(!seed),
+    ]
+    .into_iter()
+    .enumerate()
     {
         let floor = if nth % 2 == 0 { floor } else { Position::ZERO };
         let log = open(&disk, segment_bytes, floor).unwrap();
@@ -103,7 +138,10 @@ fn cut(seed: u64, operations: u64) -> Cut {
         let disk = disk.crash(seed ^ 7);
         let mut log = open(&disk, segment_bytes, floor).unwrap();
         found(&log, &before, &after);
-        assert_eq!((leftovers(&disk), segment_files(&disk).len()), (0, log.segment_count()));
+        assert_eq!(
+            (leftovers(&disk), segment_files(&disk).len()),
+            (0, log.segment_count())
+        );
         compact(&mut log, second);
         assert_eq!(seen(&log), after, "the next compaction completes the work");
         raw.append_to(&mut log, &mut rng);
@@ -112,8 +150,23 @@ fn cut(seed: u64, operations: u64) -> Cut {
     // The power also fails during the next startup.
     let restarted = PowerDisk::new(killed);
     restarted.cut_after(rng.random_range(0..6));
-    let _ = Log::open(restarted.clone(), &dir(), GROUP, options(segment_bytes), floor);
-    found(&open(&restarted.disk.crash(seed ^ operations), segment_bytes, floor).unwrap(), &before, &after);
+    let _ = Log::open(
+        restarted.clone(),
+        &dir(),
+        GROUP,
+        options(segment_bytes),
+        floor,
+    );
+    found(
+        &open(
+            &restarted.disk.crash(seed ^ operations),
+            segment_bytes,
+            floor,
+        )
+        .unwrap(),
+        &before,
+        &after,
+    );
     outcome
 }
 
@@ -126,7 +179,11 @@ fn startup_makes_renames_durable_before_removing_replaced_segments() {
     raw.grow(&mut rng, 60);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
-    let rule = CompactionRule { through: raw.last(), tombstones_before: Offset(50), memory_bytes_max: 0 };
+    let rule = CompactionRule {
+        through: raw.last(),
+        tombstones_before: Offset(50),
+        memory_bytes_max: 0,
+    };
     // Merge all segments into one.
     log.configure(options(1 << 20));
     let done = log.compaction(rule).unwrap().unwrap().run().unwrap();
@@ -143,8 +200,9 @@ fn startup_makes_renames_durable_before_removing_replaced_segments() {
             restarted.cut_after(operations);
             let _ = Log::open(restarted.clone(), &dir(), GROUP, options(1000), floor);
             let log = open(&restarted.disk.crash(seed), 1000, floor);
-            let log =
-                log.unwrap_or_else(|error| panic!("after {operations} operations, seed {seed}: {error}"));
+            let log = log.unwrap_or_else(|error| {
+                panic!("after {operations} operations, seed {seed}: {error}")
+            });
             found(&log, &raw.seen(), &raw.compacted(&rule));
         }
     }
@@ -158,7 +216,11 @@ fn sequences_of_replaced_segments_are_never_reused() {
     raw.grow(&mut rng, 60);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
-    let rule = CompactionRule { through: raw.last(), tombstones_before: Offset(1000), memory_bytes_max: 0 };
+    let rule = CompactionRule {
+        through: raw.last(),
+        tombstones_before: Offset(1000),
+        memory_bytes_max: 0,
+    };
     // With a larger size limit, all sealed segments are merged.
     log.configure(options(1 << 20));
     compact(&mut log, rule);
@@ -174,7 +236,10 @@ fn sequences_of_replaced_segments_are_never_reused() {
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
     assert_eq!(log.segment_count(), 2);
-    assert_eq!(seen(&open(&disk, 1000, log.durable_position()).unwrap()), raw.compacted(&rule));
+    assert_eq!(
+        seen(&open(&disk, 1000, log.durable_position()).unwrap()),
+        raw.compacted(&rule)
+    );
 }
 
 fn found(log: &Log<SimDisk>, before: &[Seen], after: &[Seen]) {
@@ -193,18 +258,31 @@ fn failed_rename_or_sync_leaves_a_valid_partly_compacted_log() {
     raw.grow(&mut rng, 80);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
-    let rule = CompactionRule { through: Index(70), ..NONE };
+    let rule = CompactionRule {
+        through: Index(70),
+        ..NONE
+    };
     let done = log.compaction(rule).unwrap().unwrap().run().unwrap();
     power.cut_after(2);
     // The first rename and its fsync succeed, and the second rename fails.
-    assert!(matches!(log.install_all(done), Err(InstallError::Io { .. })));
+    assert!(matches!(
+        log.install_all(done),
+        Err(InstallError::Io { .. })
+    ));
     power.cut_after(u64::MAX);
     assert_eq!(log.last().index, raw.last());
     assert!(is_between(&seen(&log), &raw.seen(), &raw.compacted(&rule)));
-    assert_eq!(log.compaction_extent().clean_through, Index::ZERO, "the compaction is incomplete");
+    assert_eq!(
+        log.compaction_extent().clean_through,
+        Index::ZERO,
+        "the compaction is incomplete"
+    );
     let done = log.compaction(rule).unwrap().unwrap().run().unwrap();
     power.cut_after(1);
-    assert!(matches!(log.install_all(done), Err(InstallError::SyncFailed { .. })));
+    assert!(matches!(
+        log.install_all(done),
+        Err(InstallError::SyncFailed { .. })
+    ));
 }
 
 /// Returns a durable log of about 120 entries, its contents, and a rule for compacting it.
@@ -219,7 +297,11 @@ fn prepared(seed: u64) -> (SimDisk, Log<SimDisk>, Raw, CompactionRule) {
         disk,
         log,
         raw,
-        CompactionRule { through: Index(80), tombstones_before: Offset(30), memory_bytes_max: 1 << 20 },
+        CompactionRule {
+            through: Index(80),
+            tombstones_before: Offset(30),
+            memory_bytes_max: 1 << 20,
+        },
     )
 }
 
@@ -229,7 +311,10 @@ fn log_trimmed_during_compaction_installs_the_outputs_that_still_fit() {
         let mut rng = random(seed);
         let (disk, mut log, raw, rule) = prepared(seed);
         // Compact once first, so that the trim can fall within an output of the next job.
-        let earlier = CompactionRule { through: Index(rng.random_range(1..70)), ..NONE };
+        let earlier = CompactionRule {
+            through: Index(rng.random_range(1..70)),
+            ..NONE
+        };
         compact(&mut log, earlier);
         let before = seen(&log);
         let after = raw.compacted(&rule);
@@ -252,14 +337,22 @@ fn log_trimmed_during_compaction_installs_the_outputs_that_still_fit() {
             Err(error) => assert!(trims_early, "{error}"),
         }
         let start = usize::try_from(log.start().0.index.0).unwrap();
-        assert!(is_between(&seen(&log), &before[start..], &after[start..]), "seed {seed}");
+        assert!(
+            is_between(&seen(&log), &before[start..], &after[start..]),
+            "seed {seed}"
+        );
         assert_eq!(leftovers(&disk), 0);
         let again = open(&disk.crash(seed), 1500, log.durable_position()).unwrap();
         assert_eq!((again.start(), seen(&again)), (log.start(), seen(&log)));
         if log.start().0.index < rule.through {
             compact(&mut log, rule);
         }
-        let batches = |entries: &[Seen]| entries.iter().filter(|entry| entry.kind == EntryKind::Data).count();
+        let batches = |entries: &[Seen]| {
+            entries
+                .iter()
+                .filter(|entry| entry.kind == EntryKind::Data)
+                .count()
+        };
         assert!(batches(&seen(&log)) <= batches(&before[start..]));
     }
 }
@@ -281,16 +374,25 @@ fn compaction_does_not_restore_truncated_entries() {
         assert!(under_way || facts.clean_through == rule.through);
         log.truncate(from).unwrap();
         raw.truncate(from);
-        assert_eq!((log.last().index.next(), log.next_offset()), (from, raw.offset_after(raw.last())));
+        assert_eq!(
+            (log.last().index.next(), log.next_offset()),
+            (from, raw.offset_after(raw.last()))
+        );
         raw.grow(&mut rng, 30);
         raw.append_to(&mut log, &mut rng);
         assert_eq!(seen(&log)[80..], raw.seen()[80..]);
         sync(&mut log);
         let again = open(&disk.crash(seed), 1500, log.durable_position()).unwrap();
-        assert_eq!((seen(&again), again.compaction_extent()), (seen(&log), log.compaction_extent()));
+        assert_eq!(
+            (seen(&again), again.compaction_extent()),
+            (seen(&log), log.compaction_extent())
+        );
         compact(&mut log, rule);
         assert_eq!(seen(&log), raw.compacted(&rule));
-        let next = CompactionRule { through: raw.last(), ..rule };
+        let next = CompactionRule {
+            through: raw.last(),
+            ..rule
+        };
         compact(&mut log, next);
         assert_eq!(seen(&log), raw.compacted(&next), "seed {seed}");
     }
@@ -300,9 +402,17 @@ fn compaction_does_not_restore_truncated_entries() {
 fn reset_log_installs_no_output_of_an_earlier_compaction() {
     let (disk, mut log, raw, rule) = prepared(3);
     let done = log.compaction(rule).unwrap().unwrap().run().unwrap();
-    log.reset(id(raw.entries.last().unwrap().0.id.term.0 + 1, 500), Offset(5000), None).unwrap();
+    log.reset(
+        id(raw.entries.last().unwrap().0.id.term.0 + 1, 500),
+        Offset(5000),
+        None,
+    )
+    .unwrap();
     let facts = log.install_all(done).unwrap();
-    assert_eq!((facts.clean_through, facts.clean_bytes, facts.dirty_bytes), (Index::ZERO, 0, 0));
+    assert_eq!(
+        (facts.clean_through, facts.clean_bytes, facts.dirty_bytes),
+        (Index::ZERO, 0, 0)
+    );
     assert_eq!((seen(&log), leftovers(&disk)), (Vec::new(), 0));
     let compacting = log.compaction(rule).unwrap();
     assert!(compacting.is_none(), "all of that is gone");

@@ -3,7 +3,9 @@
 //! After each restart, the log must be a prefix of a state that it had since the last confirmed fsync. No confirmed
 //! entry may be missing, unless it was truncated or trimmed on purpose.
 
-use crate::common::{Entry, Random, Writer, contents, fresh, id, membership_after, open, random, sync};
+use crate::common::{
+    Entry, Random, Writer, contents, fresh, id, membership_after, open, random, sync,
+};
 use bytes::Bytes;
 use raftline_proto::ids::{EntryId, Index, Offset, Position};
 use raftline_storage::{CompactionRule, Log, SimDisk};
@@ -58,7 +60,11 @@ impl World {
         let mut rng = random(seed);
         let segment_bytes = rng.random_range(300..5000);
         let (disk, log) = fresh(segment_bytes);
-        let states = vec![State { start: EntryId::ZERO, start_membership: None, entries: Vec::new() }];
+        let states = vec![State {
+            start: EntryId::ZERO,
+            start_membership: None,
+            entries: Vec::new(),
+        }];
         Self {
             rng,
             disk,
@@ -118,13 +124,19 @@ impl World {
             Err(error) => {
                 // Rejected entries may be complete in the file, and reappear after a restart until others replace them.
                 self.refused.push(state.clone());
-                state.entries.retain(|(header, _)| header.id.index <= error.last.index);
+                state
+                    .entries
+                    .retain(|(header, _)| header.id.index <= error.last.index);
                 self.states.push(state);
             }
         }
         assert_eq!(
             self.log.last().index,
-            self.now().entries.last().map_or(self.now().start, |e| e.0.id).index
+            self.now()
+                .entries
+                .last()
+                .map_or(self.now().start, |e| e.0.id)
+                .index
         );
     }
 
@@ -137,7 +149,11 @@ impl World {
         // Compacted entries are committed, so they are never truncated.
         let from = from.max(self.log.compaction_extent().clean_through.next());
         // The same holds for the first entry of a trimmed log.
-        let from = if state.start.index == Index::ZERO { from } else { from.max(state.start.index + 2) };
+        let from = if state.start.index == Index::ZERO {
+            from
+        } else {
+            from.max(state.start.index + 2)
+        };
         if from > self.log.last().index {
             return;
         }
@@ -156,7 +172,13 @@ impl World {
         }
         let last = sync(&mut self.log);
         let state = self.now();
-        assert_eq!(last, state.entries.last().map_or(state.start, |(header, _)| header.id));
+        assert_eq!(
+            last,
+            state
+                .entries
+                .last()
+                .map_or(state.start, |(header, _)| header.id)
+        );
         self.kept_up_to = last.index.next();
         self.states = vec![state];
         if self.rng.random() {
@@ -167,7 +189,9 @@ impl World {
     /// Leaves little or no free space on the disk.
     fn fill_disk(&mut self) {
         self.full = true;
-        self.disk.set_capacity(Some(self.disk.used_bytes() + self.rng.random_range(0..3000)));
+        self.disk.set_capacity(Some(
+            self.disk.used_bytes() + self.rng.random_range(0..3000),
+        ));
     }
 
     fn free_disk(&mut self) {
@@ -180,15 +204,29 @@ impl World {
         self.sync();
         let bytes_max = self.rng.random_range(0..self.log.bytes() + 1);
         let up_to = self.kept_up_to.previous().unwrap_or(self.kept_up_to);
-        let Some(outlived) = self.log.expired_prefix(None, Some(bytes_max), up_to) else { return };
-        let Some(first_left) = self.log.first_retained(outlived.below, up_to) else { return };
+        let Some(outlived) = self.log.expired_prefix(None, Some(bytes_max), up_to) else {
+            return;
+        };
+        let Some(first_left) = self.log.first_retained(outlived.below, up_to) else {
+            return;
+        };
         assert!(self.log.trim(outlived.below, up_to).unwrap());
         let mut state = self.now();
-        state.start =
-            state.entries.iter().find(|(header, _)| header.id.index.next() == first_left).unwrap().0.id;
-        let gone = state.entries.iter().filter(|(header, _)| header.id.index <= state.start.index);
+        state.start = state
+            .entries
+            .iter()
+            .find(|(header, _)| header.id.index.next() == first_left)
+            .unwrap()
+            .0
+            .id;
+        let gone = state
+            .entries
+            .iter()
+            .filter(|(header, _)| header.id.index <= state.start.index);
         state.start_membership = membership_after(state.start_membership.as_ref(), gone);
-        state.entries.retain(|(header, _)| header.id.index > state.start.index);
+        state
+            .entries
+            .retain(|(header, _)| header.id.index > state.start.index);
         match self.rng.random_range(0..3) {
             // Leave the trim unsynced, so that a crash or further operations may come first.
             0 => self.states.push(state),
@@ -210,9 +248,15 @@ impl World {
             return;
         }
         let through = state.start.index + 1 + self.rng.random_range(0..state.entries.len() as u64);
-        let rule = CompactionRule { through, tombstones_before: Offset(0), memory_bytes_max: 0 };
+        let rule = CompactionRule {
+            through,
+            tombstones_before: Offset(0),
+            memory_bytes_max: 0,
+        };
         // Only one job can exist at a time, and an earlier one may have been leaked.
-        let Ok(Some(job)) = self.log.compaction(rule) else { return };
+        let Ok(Some(job)) = self.log.compaction(rule) else {
+            return;
+        };
         if self.rng.random() {
             self.append();
         }
@@ -229,12 +273,23 @@ impl World {
 
     fn reset(&mut self) {
         let state = self.now();
-        let end = state.entries.last().map_or(state.start, |(header, _)| header.id);
+        let end = state
+            .entries
+            .last()
+            .map_or(state.start, |(header, _)| header.id);
         let previous = id(self.term, end.index.0 + self.rng.random_range(0..50));
-        let membership: Option<Bytes> =
-            self.rng.random::<bool>().then(|| format!("the voters at {previous}").into());
-        self.log.reset(previous, self.log.next_offset() + 10, membership.clone()).unwrap();
-        self.states.push(State { start: previous, start_membership: membership, entries: Vec::new() });
+        let membership: Option<Bytes> = self
+            .rng
+            .random::<bool>()
+            .then(|| format!("the voters at {previous}").into());
+        self.log
+            .reset(previous, self.log.next_offset() + 10, membership.clone())
+            .unwrap();
+        self.states.push(State {
+            start: previous,
+            start_membership: membership,
+            entries: Vec::new(),
+        });
         self.kept_up_to = Index::ZERO;
         self.term += 1;
     }
@@ -263,7 +318,12 @@ impl World {
         }
         self.log = self.reopen();
         let state = self.found(&self.log);
-        self.kept_up_to = state.entries.last().map_or(state.start, |(header, _)| header.id).index.next();
+        self.kept_up_to = state
+            .entries
+            .last()
+            .map_or(state.start, |(header, _)| header.id)
+            .index
+            .next();
         self.states = vec![state];
         self.refused.clear();
         self.term += 1;
@@ -293,7 +353,10 @@ impl World {
                 let trimmed = before.filter(|(header, _)| header.id.index <= state.start.index);
                 let whole = trimmed.chain(&state.entries);
                 let whole = whole.filter(|(header, _)| header.id.index > found.start.index);
-                whole.cloned().collect::<Vec<_>>().starts_with(&found.entries)
+                whole
+                    .cloned()
+                    .collect::<Vec<_>>()
+                    .starts_with(&found.entries)
             });
         assert!(
             possible,
@@ -301,10 +364,21 @@ impl World {
             summary(&found),
             self.states.iter().map(summary).collect::<Vec<_>>()
         );
-        let kept = self.states[0].entries.iter().filter(|(header, _)| header.id.index < self.kept_up_to);
+        let kept = self.states[0]
+            .entries
+            .iter()
+            .filter(|(header, _)| header.id.index < self.kept_up_to);
         for (header, payload) in kept.filter(|(header, _)| header.id.index > found.start.index) {
-            let there = found.entries.iter().find(|(other, _)| other.id == header.id);
-            assert_eq!(there.map(|(_, bytes)| bytes), Some(payload), "entry {} was durable", header.id);
+            let there = found
+                .entries
+                .iter()
+                .find(|(other, _)| other.id == header.id);
+            assert_eq!(
+                there.map(|(_, bytes)| bytes),
+                Some(payload),
+                "entry {} was durable",
+                header.id
+            );
         }
         found
     }
@@ -313,7 +387,10 @@ impl World {
 /// Formats a state's runs of terms for failure messages.
 fn summary(state: &State) -> String {
     let mut runs = format!("after {}:", state.start);
-    for pair in state.entries.chunk_by(|(a, _), (b, _)| a.id.term == b.id.term) {
+    for pair in state
+        .entries
+        .chunk_by(|(a, _), (b, _)| a.id.term == b.id.term)
+    {
         runs += &format!(" {}..={}", pair[0].0.id, pair[pair.len() - 1].0.id.index);
     }
     runs

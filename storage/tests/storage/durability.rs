@@ -1,7 +1,8 @@
 //! Tests which entries an fsync makes durable, and the deletion of old segments, which depends on that.
 
 use crate::common::{
-    Entry, GROUP, Writer, contents, dir, disk, fill, fresh, id, open, options, retain, segment_files, sync,
+    Entry, GROUP, Writer, contents, dir, disk, fill, fresh, id, open, options, retain,
+    segment_files, sync,
 };
 use raftline_proto::batch::Codec;
 use raftline_proto::command::TrimReason;
@@ -44,12 +45,19 @@ fn late_completion_after_a_reset_covers_nothing() {
     let late = log.begin_sync().unwrap();
     log.reset(id(3, 100), Offset(50), None).unwrap();
     late.run().unwrap();
-    assert_eq!(log.durable_through(late.through()), id(0, 0), "the new start itself is not durable yet");
+    assert_eq!(
+        log.durable_through(late.through()),
+        id(0, 0),
+        "the new start itself is not durable yet"
+    );
     assert_eq!(after_power_cut(&disk, Position::ZERO).last(), id(1, 5));
     let ticket = log.begin_sync().unwrap();
     ticket.run().unwrap();
     assert_eq!(log.durable_through(ticket.through()), id(3, 100));
-    assert_eq!(after_power_cut(&disk, log.durable_position()).last(), id(3, 100));
+    assert_eq!(
+        after_power_cut(&disk, log.durable_position()).last(),
+        id(3, 100)
+    );
     fill(&mut log, 3, 5, 100);
     assert_eq!(sync(&mut log), id(3, 105));
 }
@@ -74,7 +82,11 @@ fn next_ticket_covers_a_dropped_one() {
     log.truncate(Index(5)).unwrap();
     fill(&mut log, 2, 5, 100);
     let ticket = log.begin_sync().unwrap();
-    assert_eq!(ticket.files().len(), 2, "the first segment was never synced");
+    assert_eq!(
+        ticket.files().len(),
+        2,
+        "the first segment was never synced"
+    );
     ticket.run().unwrap();
     assert_eq!(log.durable_through(ticket.through()), id(2, 9));
     assert!(after_power_cut(&disk, log.durable_position()).holds(id(2, 9)));
@@ -92,7 +104,11 @@ fn several_tickets_may_be_in_flight() {
         ticket.run().unwrap();
     }
     assert_eq!(log.durable_through(second.through()), id(1, 10));
-    assert_eq!(log.durable_through(first.through()), id(1, 10), "an older one takes nothing back");
+    assert_eq!(
+        log.durable_through(first.through()),
+        id(1, 10),
+        "an older one takes nothing back"
+    );
     assert_eq!(sync(&mut log), id(1, 15));
     assert!(log.begin_sync().is_none());
 }
@@ -103,7 +119,14 @@ fn directories_are_synced_only_when_names_change() {
     fill(&mut log, 1, 1, 100);
     let ticket = log.begin_sync().unwrap();
     let dirs: Vec<&Path> = ticket.dirs().iter().map(PathBuf::as_path).collect();
-    assert_eq!(dirs, [Path::new("/data/groups/7"), Path::new("/data/groups"), Path::new("/data")]);
+    assert_eq!(
+        dirs,
+        [
+            Path::new("/data/groups/7"),
+            Path::new("/data/groups"),
+            Path::new("/data")
+        ]
+    );
     ticket.run().unwrap();
     log.durable_through(ticket.through());
     fill(&mut log, 1, 1, 100);
@@ -111,7 +134,10 @@ fn directories_are_synced_only_when_names_change() {
     fill(&mut log, 1, 40, 100);
     assert_eq!(log.segment_count(), 2);
     let ticket = log.begin_sync().unwrap();
-    assert_eq!((ticket.files().len(), ticket.dirs()), (2, &[PathBuf::from("/data/groups/7")][..]));
+    assert_eq!(
+        (ticket.files().len(), ticket.dirs()),
+        (2, &[PathBuf::from("/data/groups/7")][..])
+    );
 }
 
 #[test]
@@ -135,9 +161,15 @@ fn trim_takes_effect_once_durable_and_keeps_uncommitted_entries() {
     sync(&mut log);
     let early = log.begin_sync();
     assert!(early.is_none());
-    assert_eq!(log.first_retained(log.next_offset(), Index(15)), Some(Index(13)));
+    assert_eq!(
+        log.first_retained(log.next_offset(), Index(15)),
+        Some(Index(13))
+    );
     assert!(log.trim(log.next_offset(), Index(15)).unwrap());
-    assert_eq!((log.start().0, contents(&log), log.take_trim_report()), (id(0, 0), entries.clone(), None));
+    assert_eq!(
+        (log.start().0, contents(&log), log.take_trim_report()),
+        (id(0, 0), entries.clone(), None)
+    );
     // Until the fsync, a power cut may undo the trim, but never partly.
     for seed in 0..50 {
         let again = open(&disk.crash(seed), 1000, log.durable_position()).unwrap();
@@ -151,14 +183,21 @@ fn trim_takes_effect_once_durable_and_keeps_uncommitted_entries() {
     let start = log.start();
     assert_eq!(start.0, id(1, 12));
     let let_go = log.take_trim_report().unwrap();
-    assert_eq!((let_go.before, let_go.start, log.take_trim_report()), (before, start, None));
+    assert_eq!(
+        (let_go.before, let_go.start, log.take_trim_report()),
+        (before, start, None)
+    );
     assert!(let_go.bytes > 1200 && segment_files(&disk).len() < files);
     assert_eq!(contents(&log), entries[12..]);
     assert_eq!(log.term_starts(), [id(1, 13)]);
     assert!(log.holds(start.0) && !log.holds(id(1, 11)));
     for seed in 0..50 {
         let again = open(&disk.crash(seed), 1000, log.durable_position()).unwrap();
-        assert_eq!((again.start(), contents(&again)), (start, entries[12..].to_vec()), "seed {seed}");
+        assert_eq!(
+            (again.start(), contents(&again)),
+            (start, entries[12..].to_vec()),
+            "seed {seed}"
+        );
     }
     retain(&mut log, None, Some(0), Index(61)).unwrap();
     assert_eq!(log.segment_count(), 1, "the last segment stays");
@@ -173,14 +212,21 @@ fn ticket_issued_before_a_trim_does_not_complete_it() {
     early.run().unwrap();
     assert!(log.trim(log.next_offset(), Index(15)).unwrap());
     log.durable_through(early.through());
-    assert_eq!(log.start().0, id(0, 0), "the header was written after that sync");
+    assert_eq!(
+        log.start().0,
+        id(0, 0),
+        "the header was written after that sync"
+    );
     // Nor does a ticket that never ran.
     drop(log.begin_sync().unwrap());
     let late = log.begin_sync().unwrap();
     assert_eq!(late.files().len(), 1, "the file of the new first segment");
     late.run().unwrap();
     log.durable_through(late.through());
-    assert_eq!((log.start().0, log.begin_sync().is_none()), (id(1, 12), true));
+    assert_eq!(
+        (log.start().0, log.begin_sync().is_none()),
+        (id(1, 12), true)
+    );
 }
 
 #[test]
@@ -191,7 +237,10 @@ fn reset_overrides_a_pending_trim() {
     log.trim(log.next_offset(), Index(15)).unwrap();
     log.reset(id(3, 100), Offset(500), None).unwrap();
     sync(&mut log);
-    assert_eq!((log.start(), log.take_trim_report()), ((id(3, 100), Offset(500)), None));
+    assert_eq!(
+        (log.start(), log.take_trim_report()),
+        ((id(3, 100), Offset(500)), None)
+    );
     let again = open(&disk.durable(), 1000, log.durable_position()).unwrap();
     assert_eq!(again.start(), (id(3, 100), Offset(500)));
 }
@@ -225,9 +274,20 @@ fn records_trimmed_for_size_are_not_reported_as_too_old() {
     assert_eq!(log.segment_count(), 4);
     let (older_than, half) = (Some(Timestamp(100)), Some(log.bytes() / 2));
     let up_to = Index(5);
-    let by = |records, reason| Some(ExpiredPrefix { below: Offset(records), reason });
-    assert_eq!(log.expired_prefix(older_than, None, up_to), by(1, TrimReason::Age));
-    assert_eq!(log.expired_prefix(older_than, half, up_to), by(2, TrimReason::Size));
+    let by = |records, reason| {
+        Some(ExpiredPrefix {
+            below: Offset(records),
+            reason,
+        })
+    };
+    assert_eq!(
+        log.expired_prefix(older_than, None, up_to),
+        by(1, TrimReason::Age)
+    );
+    assert_eq!(
+        log.expired_prefix(older_than, half, up_to),
+        by(2, TrimReason::Size)
+    );
     let quarter = Some(log.bytes() / 4);
     assert_eq!(
         log.expired_prefix(older_than, quarter, up_to),
@@ -236,7 +296,10 @@ fn records_trimmed_for_size_are_not_reported_as_too_old() {
     );
     log.trim(Offset(2), up_to).unwrap();
     sync(&mut log);
-    assert_eq!(log.expired_prefix(older_than, half, up_to), by(3, TrimReason::Age));
+    assert_eq!(
+        log.expired_prefix(older_than, half, up_to),
+        by(3, TrimReason::Age)
+    );
 }
 
 /// Regression test for simulator seed 6826: a first segment without records exceeded the size limit, and kept later
@@ -254,17 +317,39 @@ fn segment_without_records_does_not_block_retention() {
     log.write().unwrap();
     assert_eq!(log.segment_count(), 3);
     let (older_than, all_but_one) = (Some(Timestamp(100)), Some(log.bytes() - first_bytes));
-    let old = Some(ExpiredPrefix { below: Offset(1), reason: TrimReason::Age });
+    let old = Some(ExpiredPrefix {
+        below: Offset(1),
+        reason: TrimReason::Age,
+    });
     assert_eq!(log.expired_prefix(older_than, all_but_one, Index(4)), old);
-    assert_eq!(log.expired_prefix(None, all_but_one, Index(4)), None, "no record goes");
+    assert_eq!(
+        log.expired_prefix(None, all_but_one, Index(4)),
+        None,
+        "no record goes"
+    );
 }
 
 #[test]
 fn segment_is_sealed_when_it_exceeds_segment_ms() {
     let hour = 3_600_000;
-    let options = LogOptions { segment_bytes: 1 << 20, segment_ms: hour };
+    let options = LogOptions {
+        segment_bytes: 1 << 20,
+        segment_ms: hour,
+    };
     // Neither a decreasing timestamp nor exactly one hour seals a segment. Entries without a timestamp are ignored.
-    let times = [0, hour, 5, hour + 1, hour, 0, 2 * hour + 1, 2 * hour + 2, 2 * hour, 9 * hour, i64::MAX];
+    let times = [
+        0,
+        hour,
+        5,
+        hour + 1,
+        hour,
+        0,
+        2 * hour + 1,
+        2 * hour + 2,
+        2 * hour,
+        9 * hour,
+        i64::MAX,
+    ];
     let sealed_before = [3, 7, 9, 10];
     for staged in 1..=times.len() {
         let (disk, mut log) = fresh(1 << 20);
@@ -278,13 +363,18 @@ fn segment_is_sealed_when_it_exceeds_segment_ms() {
             }
             log.write().unwrap();
         }
-        assert_eq!(log.segment_count(), 1 + sealed_before.len(), "{staged} at once");
+        assert_eq!(
+            log.segment_count(),
+            1 + sealed_before.len(),
+            "{staged} at once"
+        );
         sync(&mut log);
         // The timestamps are in the log, so a restart behaves the same.
         log = Log::open(disk.clone(), &dir(), GROUP, options, log.durable_position()).unwrap();
         assert_eq!(log.segment_count(), 1 + sealed_before.len());
         let last = u64::try_from(times.len()).unwrap() + 1;
-        let (start, _) = retain(&mut log, Some(Timestamp(2 * hour)), None, Index(last + 1)).unwrap();
+        let (start, _) =
+            retain(&mut log, Some(Timestamp(2 * hour)), None, Index(last + 1)).unwrap();
         assert_eq!(start, id(1, 4), "{staged} at once: no-op and three batches");
         assert_eq!(contents(&log), entries[4..]);
     }
@@ -293,7 +383,10 @@ fn segment_is_sealed_when_it_exceeds_segment_ms() {
 #[test]
 fn truncation_resets_the_segments_first_timestamp() {
     let (_, mut log) = fresh(1 << 20);
-    log.configure(LogOptions { segment_bytes: 1 << 20, segment_ms: 10 });
+    log.configure(LogOptions {
+        segment_bytes: 1 << 20,
+        segment_ms: 10,
+    });
     let mut writer = Writer::of(&log);
     writer.no_op(&mut log, 1);
     writer.batch(&mut log, 1, Codec::None, &[100]);
@@ -306,7 +399,11 @@ fn truncation_resets_the_segments_first_timestamp() {
         writer.batch(&mut log, 2, Codec::None, &[time]);
         log.write().unwrap();
     }
-    assert_eq!(log.segment_count(), segments + 1, "only the last is too late");
+    assert_eq!(
+        log.segment_count(),
+        segments + 1,
+        "only the last is too late"
+    );
 }
 
 #[test]
@@ -316,28 +413,59 @@ fn retention_empties_an_idle_log() {
     fill(&mut log, 1, 20, 100);
     sync(&mut log);
     let later = Timestamp(time_of(20) + 1000);
-    assert_eq!(log.expired_prefix(Some(later), None, Index(20)), None, "not all committed yet");
-    assert_eq!(log.expired_prefix(Some(Timestamp(time_of(19))), None, Index(21)), None, "not all too old");
-    assert_eq!(log.expired_prefix(None, Some(0), Index(21)), None, "the last one goes by age alone");
+    assert_eq!(
+        log.expired_prefix(Some(later), None, Index(20)),
+        None,
+        "not all committed yet"
+    );
+    assert_eq!(
+        log.expired_prefix(Some(Timestamp(time_of(19))), None, Index(21)),
+        None,
+        "not all too old"
+    );
+    assert_eq!(
+        log.expired_prefix(None, Some(0), Index(21)),
+        None,
+        "the last one goes by age alone"
+    );
     let end = (id(1, 20), log.next_offset());
     let outlived = log.expired_prefix(Some(later), None, Index(21));
-    assert_eq!(outlived, Some(ExpiredPrefix { below: end.1, reason: TrimReason::Age }));
-    assert!(!log.trim(end.1, Index(21)).unwrap(), "nothing takes its place yet");
+    assert_eq!(
+        outlived,
+        Some(ExpiredPrefix {
+            below: end.1,
+            reason: TrimReason::Age
+        })
+    );
+    assert!(
+        !log.trim(end.1, Index(21)).unwrap(),
+        "nothing takes its place yet"
+    );
     // The `TrimTo` command starts a new segment, which allows the old one to be removed.
     let command = Writer::of(&log).trim_all(&mut log, 1);
     log.write().unwrap();
     assert_eq!(log.segment_count(), 2);
     assert!(log.trim(end.1, Index(21)).unwrap());
     sync(&mut log);
-    assert_eq!((log.start(), log.last(), segment_files(&disk).len()), (end, id(1, 21), 1));
-    assert_eq!(log.expired_prefix(Some(later), None, Index(22)), None, "no record is left");
+    assert_eq!(
+        (log.start(), log.last(), segment_files(&disk).len()),
+        (end, id(1, 21), 1)
+    );
+    assert_eq!(
+        log.expired_prefix(Some(later), None, Index(22)),
+        None,
+        "no record is left"
+    );
     for seed in 0..20 {
         let again = open(&disk.crash(seed), 1 << 20, log.durable_position()).unwrap();
         assert_eq!((again.start(), again.last()), (end, id(1, 21)));
     }
     let entries = [vec![command], fill(&mut log, 2, 3, 100)].concat();
     sync(&mut log);
-    assert_eq!(contents(&open(&disk.durable(), 1 << 20, log.durable_position()).unwrap()), entries);
+    assert_eq!(
+        contents(&open(&disk.durable(), 1 << 20, log.durable_position()).unwrap()),
+        entries
+    );
 }
 
 #[test]
@@ -388,8 +516,15 @@ fn segment_kept_for_a_snapshot_is_trimmed_after_the_next_snapshot() {
     log.write().unwrap();
     sync(&mut log);
     assert_eq!(log.first_retained(all, Index(14)), Some(Index(12)));
-    assert_eq!(log.first_retained(all, Index(11)), None, "not all committed yet");
-    assert!(!log.trim(all, Index(1)).unwrap(), "kept for the first snapshot");
+    assert_eq!(
+        log.first_retained(all, Index(11)),
+        None,
+        "not all committed yet"
+    );
+    assert!(
+        !log.trim(all, Index(1)).unwrap(),
+        "kept for the first snapshot"
+    );
     assert!(log.trim(all, Index(12)).unwrap());
     sync(&mut log);
     assert_eq!(log.start(), (id(1, 11), all));
@@ -409,7 +544,14 @@ fn one_round_syncs_many_logs_and_each_directory_once() {
     let mut logs: Vec<Log<SimDisk>> = (1..=20)
         .map(|group| {
             let dir = PathBuf::from(format!("/data/groups/{group}"));
-            Log::open(disk.clone(), &dir, GroupId(group), options(1 << 20), Position::ZERO).unwrap()
+            Log::open(
+                disk.clone(),
+                &dir,
+                GroupId(group),
+                options(1 << 20),
+                Position::ZERO,
+            )
+            .unwrap()
         })
         .collect();
     let mut state = StateFile::open(disk.clone(), Path::new("/data/shard-0"), 0).unwrap();
@@ -420,7 +562,10 @@ fn one_round_syncs_many_logs_and_each_directory_once() {
         for log in &mut logs {
             let header = raftline_proto::entry::EntryHeader {
                 group: log.group(),
-                id: raftline_proto::ids::EntryId::new(raftline_proto::ids::Term(1), log.last().index.next()),
+                id: raftline_proto::ids::EntryId::new(
+                    raftline_proto::ids::Term(1),
+                    log.last().index.next(),
+                ),
                 kind: raftline_proto::entry::EntryKind::NoOp,
                 base_offset: log.next_offset(),
                 record_count: 0,

@@ -17,8 +17,16 @@ fn full_disk_rejects_the_write_and_leaves_the_log_intact() {
         writer.data(&mut log, 1, 100);
     }
     let error = log.write().unwrap_err();
-    assert_eq!((error.last, error.source.kind()), (id(1, 100), ErrorKind::StorageFull));
-    assert!(error.to_string().contains("0000000000000001.segment: no space left"), "{error}");
+    assert_eq!(
+        (error.last, error.source.kind()),
+        (id(1, 100), ErrorKind::StorageFull)
+    );
+    assert!(
+        error
+            .to_string()
+            .contains("0000000000000001.segment: no space left"),
+        "{error}"
+    );
     assert_eq!((log.last(), contents(&log)), (id(1, 100), entries.clone()));
     assert!(log.begin_sync().is_none(), "nothing changed");
 
@@ -28,7 +36,10 @@ fn full_disk_rejects_the_write_and_leaves_the_log_intact() {
     entries.extend(fill(&mut log, 1, 200, 100));
     sync(&mut log);
     assert_eq!(contents(&log), entries);
-    assert_eq!(contents(&open(&disk.durable(), 1 << 20, log.durable_position()).unwrap()), entries);
+    assert_eq!(
+        contents(&open(&disk.durable(), 1 << 20, log.durable_position()).unwrap()),
+        entries
+    );
 }
 
 #[test]
@@ -38,7 +49,10 @@ fn a_nearly_full_disk_is_used_to_the_last_page() {
     disk.set_capacity(Some(disk.used_bytes() + 8192));
     let before = log.bytes();
     fill(&mut log, 1, 1, 20_000);
-    assert!(log.bytes() > before + 20_000, "a whole step does not fit any more, but the entry does");
+    assert!(
+        log.bytes() > before + 20_000,
+        "a whole step does not fit any more, but the entry does"
+    );
 }
 
 #[test]
@@ -63,7 +77,10 @@ fn full_disk_leaves_no_partly_created_segment() {
     let mut kept = entries[..29].to_vec();
     kept.extend(fill(&mut log, 2, 5, 100));
     sync(&mut log);
-    assert_eq!(contents(&open(&disk.durable(), 8192, log.durable_position()).unwrap()), kept);
+    assert_eq!(
+        contents(&open(&disk.durable(), 8192, log.durable_position()).unwrap()),
+        kept
+    );
 }
 
 #[test]
@@ -77,7 +94,10 @@ fn truncation_needs_no_disk_space() {
     log.truncate(Index(100)).unwrap();
     log.truncate(Index(30)).unwrap();
     assert!(log.has_pending_segment());
-    assert_eq!((log.last(), log.durable(), contents(&log)), (id(1, 29), id(1, 29), entries[..29].to_vec()));
+    assert_eq!(
+        (log.last(), log.durable(), contents(&log)),
+        (id(1, 29), id(1, 29), entries[..29].to_vec())
+    );
     // An fsync that started earlier confirms none of the truncated entries.
     under_way.run().unwrap();
     assert_eq!(log.durable_through(under_way.through()), id(1, 29));
@@ -94,8 +114,15 @@ fn truncation_needs_no_disk_space() {
     kept.extend(fill(&mut log, 2, 5, 100));
     assert!(!log.has_pending_segment());
     sync(&mut log);
-    assert_eq!(contents(&open(&disk.durable(), 8192, log.durable_position()).unwrap()), kept);
-    assert_eq!(segment_files(&disk).len(), log.segment_count(), "the replaced segments are removed");
+    assert_eq!(
+        contents(&open(&disk.durable(), 8192, log.durable_position()).unwrap()),
+        kept
+    );
+    assert_eq!(
+        segment_files(&disk).len(),
+        log.segment_count(),
+        "the replaced segments are removed"
+    );
 }
 
 #[test]
@@ -106,8 +133,18 @@ fn reset_needs_no_disk_space_but_is_not_durable_without_it() {
     disk.set_capacity(Some(disk.used_bytes()));
     log.truncate(Index(50)).unwrap();
     log.reset(id(2, 500), Offset(900), None).unwrap();
-    assert_eq!((log.last(), log.start()), (id(2, 500), (id(2, 500), Offset(900))));
-    assert_eq!((log.durable(), contents(&log).len(), log.begin_sync().is_none()), (id(0, 0), 0, true));
+    assert_eq!(
+        (log.last(), log.start()),
+        (id(2, 500), (id(2, 500), Offset(900)))
+    );
+    assert_eq!(
+        (
+            log.durable(),
+            contents(&log).len(),
+            log.begin_sync().is_none()
+        ),
+        (id(0, 0), 0, true)
+    );
     let again = open(&disk.kill(), 8192, log.durable_position()).unwrap();
     assert_eq!(contents(&again), entries);
 
@@ -117,7 +154,10 @@ fn reset_needs_no_disk_space_but_is_not_durable_without_it() {
     let more = fill(&mut log, 2, 5, 100);
     sync(&mut log);
     let again = open(&disk.durable(), 8192, log.durable_position()).unwrap();
-    assert_eq!((again.start(), contents(&again)), ((id(2, 500), Offset(900)), more));
+    assert_eq!(
+        (again.start(), contents(&again)),
+        ((id(2, 500), Offset(900)), more)
+    );
     assert_eq!(segment_files(&disk).len(), 1);
 }
 
@@ -128,11 +168,17 @@ fn truncating_all_entries_on_a_full_disk_keeps_the_log_start() {
     sync(&mut log);
     disk.set_capacity(Some(disk.used_bytes()));
     log.truncate(Index(1)).unwrap();
-    assert_eq!((log.last(), log.next_offset(), contents(&log).len()), (id(0, 0), Offset(0), 0));
+    assert_eq!(
+        (log.last(), log.next_offset(), contents(&log).len()),
+        (id(0, 0), Offset(0), 0)
+    );
     disk.set_capacity(None);
     let entries = fill(&mut log, 2, 5, 100);
     sync(&mut log);
-    assert_eq!(contents(&open(&disk.durable(), 8192, log.durable_position()).unwrap()), entries);
+    assert_eq!(
+        contents(&open(&disk.durable(), 8192, log.durable_position()).unwrap()),
+        entries
+    );
 }
 
 #[test]
@@ -153,7 +199,10 @@ fn partial_write_is_void_after_the_next_write() {
     sync(&mut log);
     assert_eq!(contents(&log), entries);
     for floor in [log.durable_position(), raftline_proto::ids::Position::ZERO] {
-        assert_eq!(contents(&open(&disk.kill(), 1 << 20, floor).unwrap()), entries);
+        assert_eq!(
+            contents(&open(&disk.kill(), 1 << 20, floor).unwrap()),
+            entries
+        );
     }
 }
 
@@ -181,10 +230,16 @@ fn failed_preallocation_on_a_full_disk_is_harmless() {
 #[test]
 fn next_file_is_preallocated_before_a_time_based_roll() {
     let (disk, mut log) = fresh(1 << 20);
-    log.configure(LogOptions { segment_bytes: 1 << 20, segment_ms: 0 });
+    log.configure(LogOptions {
+        segment_bytes: 1 << 20,
+        segment_ms: 0,
+    });
     Writer::of(&log).no_op(&mut log, 1);
     log.write().unwrap();
-    assert!(log.allocation_wanted().is_none(), "a log that may never need another file has one");
+    assert!(
+        log.allocation_wanted().is_none(),
+        "a log that may never need another file has one"
+    );
     let record = |log: &mut Log<SimDisk>, time| {
         Writer::of(log).batch(log, 1, Codec::None, &[time]);
         log.write().unwrap();
@@ -207,7 +262,9 @@ fn next_file_is_preallocated_before_retention_seals_a_segment() {
     let (disk, mut log) = fresh(1 << 20);
     Writer::of(&log).batch(&mut log, 1, Codec::None, &[7]);
     log.write().unwrap();
-    let allocation = log.allocation_wanted().expect("its record will be too old one day");
+    let allocation = log
+        .allocation_wanted()
+        .expect("its record will be too old one day");
     let result = allocation.run();
     log.allocated(allocation, result);
     let files = disk.files();
@@ -236,7 +293,10 @@ fn preallocated_file_is_discarded_if_a_later_segment_exists() {
     ticket.run().unwrap();
     // The replaced files have not been removed yet.
     let again = open(&disk.durable(), 8192, log.durable_position()).unwrap();
-    assert_eq!((again.start(), contents(&again)), ((id(3, 600), Offset(1000)), entries));
+    assert_eq!(
+        (again.start(), contents(&again)),
+        ((id(3, 600), Offset(1000)), entries)
+    );
 }
 
 #[test]
@@ -250,7 +310,10 @@ fn late_filler_does_not_overwrite_entries() {
     log.allocated(allocation, result);
     assert_eq!(contents(&log), entries);
     sync(&mut log);
-    assert_eq!(contents(&open(&disk.durable(), 1 << 20, log.durable_position()).unwrap()), entries);
+    assert_eq!(
+        contents(&open(&disk.durable(), 1 << 20, log.durable_position()).unwrap()),
+        entries
+    );
 }
 
 #[test]
@@ -275,7 +338,12 @@ fn restored_segment_with_a_failed_header_write_truncates_nothing() {
     header[56..64].copy_from_slice(&position.to_le_bytes());
     let crc = crc32fast::hash(&header[4..]);
     header[..4].copy_from_slice(&crc.to_le_bytes());
-    let file = disk.create(&dir().join("0000000000000002.segment")).unwrap();
+    let file = disk
+        .create(&dir().join("0000000000000002.segment"))
+        .unwrap();
     file.write_at(&[IoSlice::new(&header)], 0).unwrap();
-    assert_eq!(contents(&open(&disk, 1000, log.durable_position()).unwrap()), entries);
+    assert_eq!(
+        contents(&open(&disk, 1000, log.durable_position()).unwrap()),
+        entries
+    );
 }

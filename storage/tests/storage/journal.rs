@@ -22,9 +22,18 @@ fn a_round_of_many_logs_is_one_write_and_one_sync() {
     let before = rig.disk.counters();
     assert_eq!(rig.sync(), LOGS);
     let after = rig.disk.counters();
-    assert_eq!((after.writes - before.writes, after.file_syncs - before.file_syncs), (1, 1));
+    assert_eq!(
+        (
+            after.writes - before.writes,
+            after.file_syncs - before.file_syncs
+        ),
+        (1, 1)
+    );
     let cut = rig.disk.durable();
-    assert!(Log::inspect(cut.clone(), &dir(0), GroupId(0), rig.floors[0]).is_err(), "its segment lacks it");
+    assert!(
+        Log::inspect(cut.clone(), &dir(0), GroupId(0), rig.floors[0]).is_err(),
+        "its segment lacks it"
+    );
     rig.restart(cut);
 }
 
@@ -35,7 +44,9 @@ fn small_journaled_log_preallocates_little_disk_space() {
     assert_eq!(rig.sync(), LOGS);
     let before = rig.disk.used_bytes();
     for log in &mut rig.logs {
-        let allocation = log.allocation_wanted().expect("the file of its next segment");
+        let allocation = log
+            .allocation_wanted()
+            .expect("the file of its next segment");
         let result = allocation.run();
         log.allocated(allocation, result);
         assert!(log.allocation_wanted().is_none());
@@ -52,7 +63,9 @@ fn logs_that_overflow_the_journal_do_not_zero_fill() {
         // No checkpoint runs, so both laps soon fill up.
         let journaled = rig.sync();
         for log in &mut rig.logs {
-            let Some(allocation) = log.allocation_wanted() else { continue };
+            let Some(allocation) = log.allocation_wanted() else {
+                continue;
+            };
             assert!(!allocation.can_wait(), "the allocation must not zero-fill");
             grown_without_it += usize::from(journaled == 0);
             let result = allocation.run();
@@ -65,7 +78,15 @@ fn logs_that_overflow_the_journal_do_not_zero_fill() {
 #[test]
 fn replay_of_hundreds_of_logs_survives_the_next_power_cut() {
     let count = 300;
-    let mut rig = Rig::of(count, LapLimits { bytes: 1 << 20, files: 1000, ..LIMITS }, SEGMENT_BYTES);
+    let mut rig = Rig::of(
+        count,
+        LapLimits {
+            bytes: 1 << 20,
+            files: 1000,
+            ..LIMITS
+        },
+        SEGMENT_BYTES,
+    );
     rig.work().unwrap();
     rig.append_to_all(100);
     assert_eq!(rig.sync(), count);
@@ -106,7 +127,10 @@ fn lap_ends_by_age_size_or_file_count_and_releases_its_files() {
     rig.append_to_all(100);
     rig.sync();
     rig.logs.iter_mut().for_each(Log::close_idle);
-    assert_eq!((rig.disk.descriptors(), rig.journal.deadline()), (1 + LOGS, Some(rig.now + LIMITS.age)));
+    assert_eq!(
+        (rig.disk.descriptors(), rig.journal.deadline()),
+        (1 + LOGS, Some(rig.now + LIMITS.age))
+    );
     rig.now = rig.now + LIMITS.age;
     rig.work().unwrap();
     assert_eq!((rig.disk.descriptors(), rig.journal.deadline()), (1, None));
@@ -114,7 +138,11 @@ fn lap_ends_by_age_size_or_file_count_and_releases_its_files() {
         rig.append_to_all(1500);
         rig.sync()
     };
-    assert_eq!([(); 3].map(|()| round(&mut rig)), [LOGS, LOGS, 0], "both halves wait for their checkpoints");
+    assert_eq!(
+        [(); 3].map(|()| round(&mut rig)),
+        [LOGS, LOGS, 0],
+        "both halves wait for their checkpoints"
+    );
     rig.work().unwrap();
     rig.journal.limits.files = 3;
     assert_eq!(round(&mut rig), 3);
@@ -132,9 +160,19 @@ fn records_of_an_old_lap_are_never_replayed() {
         }
     }
     // The old lap's records start exactly where the new lap's end.
-    assert_eq!(replay(&rig.disk.durable(), data(), shard(), OWNER).unwrap().records, LOGS);
+    assert_eq!(
+        replay(&rig.disk.durable(), data(), shard(), OWNER)
+            .unwrap()
+            .records,
+        LOGS
+    );
     let again = rig.restart(rig.disk.durable());
-    assert_eq!(replay(&again.disk.durable(), data(), shard(), OWNER).unwrap().records, 0);
+    assert_eq!(
+        replay(&again.disk.durable(), data(), shard(), OWNER)
+            .unwrap()
+            .records,
+        0
+    );
 }
 
 #[test]
@@ -171,7 +209,11 @@ fn corrupt_record_below_the_floor_affects_only_its_own_log() {
         flip(&cut, RECORDS_AT + at);
         let (replayed, damaged) = rig.damaged(&cut);
         let nth = usize::try_from(at / record).unwrap();
-        assert_eq!((damaged, replayed.was_damaged), (vec![nth % LOGS], nth < LOGS), "byte {at}");
+        assert_eq!(
+            (damaged, replayed.was_damaged),
+            (vec![nth % LOGS], nth < LOGS),
+            "byte {at}"
+        );
         let is_in_last_lap_number = nth == 2 * LOGS - 1 && (8..16).contains(&(at % record));
         assert_eq!(replayed.is_torn, !is_in_last_lap_number, "byte {at}");
     }
@@ -194,7 +236,12 @@ fn corrupt_journal_loses_nothing_that_is_in_the_page_cache() {
         let (rig, _) = two_rounds();
         let killed = rig.disk.kill();
         flip(&killed, at);
-        assert_eq!(Overlay::of(killed.clone(), data(), Some(OWNER)).unwrap().damaged(), [file()]);
+        assert_eq!(
+            Overlay::of(killed.clone(), data(), Some(OWNER))
+                .unwrap()
+                .damaged(),
+            [file()]
+        );
         let (replayed, damaged) = rig.damaged(&killed);
         assert_eq!((replayed.was_damaged, damaged), (true, vec![]), "byte {at}");
         let mut next = rig.restart(killed);
@@ -232,7 +279,12 @@ fn the_journal_of_another_directory_is_refused() {
     let (rig, _) = two_rounds();
     let (cut, other) = (rig.disk.durable(), Incarnation(8));
     let error = replay(&cut, data(), shard(), other).unwrap_err();
-    assert!(error.to_string().contains("belongs to another data directory"), "{error}");
+    assert!(
+        error
+            .to_string()
+            .contains("belongs to another data directory"),
+        "{error}"
+    );
     assert!(Overlay::of(cut.clone(), data(), Some(other)).is_err());
     rig.restart(cut);
 }
@@ -245,13 +297,20 @@ fn old_journal_changes_no_valid_entry_and_the_current_one_repairs_corrupt_ones()
     (0..LOGS).for_each(|log| assert!(rig.append(log, 2, 50)));
     rig.sync();
     let garbled = rig.disk.durable();
-    garbled.damage(&dir(0).join(file_name(1)), 64 + 58, &[0xff; 78]).unwrap();
+    garbled
+        .damage(&dir(0).join(file_name(1)), 64 + 58, &[0xff; 78])
+        .unwrap();
     rig.restart(garbled);
     rig.checkpoint();
     let cut = rig.disk.durable();
-    cut.damage(&file(), 0, &old.disk.read(&file()).unwrap()).unwrap();
-    let seen =
-        Log::inspect(Overlay::of(cut.kill(), data(), None).unwrap(), &dir(0), GroupId(0), rig.floors[0]);
+    cut.damage(&file(), 0, &old.disk.read(&file()).unwrap())
+        .unwrap();
+    let seen = Log::inspect(
+        Overlay::of(cut.kill(), data(), None).unwrap(),
+        &dir(0),
+        GroupId(0),
+        rig.floors[0],
+    );
     assert!(contents(&seen.unwrap()) == rig.durable[0] && rig.restart(cut).durable == rig.durable);
 }
 
@@ -260,7 +319,13 @@ fn remaining_records_of_a_shortened_journal_are_replayed() {
     let (rig, record) = two_rounds();
     let cut = rig.disk.durable();
     assert!(
-        cut.corrupt_live(&file(), LiveCorruption::Shortened { len: RECORDS_AT + 4096 }).unwrap()
+        cut.corrupt_live(
+            &file(),
+            LiveCorruption::Shortened {
+                len: RECORDS_AT + 4096
+            }
+        )
+        .unwrap()
             && 2 * LOGS as u64 * record < 4096
     );
     let (replayed, damaged) = rig.damaged(&cut);
@@ -274,19 +339,30 @@ fn the_journal_of_a_newer_version_is_refused_and_kept() {
     header[8] = 2;
     let crc = crc32fast::hash(&header[4..]);
     header[..4].copy_from_slice(&crc.to_le_bytes());
-    rig.disk.open(&file()).unwrap().write_at(&[IoSlice::new(&header)], 0).unwrap();
+    rig.disk
+        .open(&file())
+        .unwrap()
+        .write_at(&[IoSlice::new(&header)], 0)
+        .unwrap();
     let before = rig.disk.read(&file()).unwrap();
     let error = replay(&rig.disk, data(), shard(), OWNER).unwrap_err();
-    assert!(error.to_string().contains("run a newer Raftline"), "{error}");
+    assert!(
+        error.to_string().contains("run a newer Raftline"),
+        "{error}"
+    );
     assert!(rig.disk.read(&file()).unwrap() == before);
 }
 
 #[test]
 fn logs_stay_durable_when_journal_writes_fail() {
     let mut rig = Rig::without_journal(SEGMENT_BYTES);
-    rig.disk.set_capacity(Some(rig.disk.used_bytes() + 10 * LIMITS.bytes));
+    rig.disk
+        .set_capacity(Some(rig.disk.used_bytes() + 10 * LIMITS.bytes));
     rig.work().unwrap();
-    assert!(rig.disk.list(shard()).unwrap().is_empty(), "no journal on a nearly full disk");
+    assert!(
+        rig.disk.list(shard()).unwrap().is_empty(),
+        "no journal on a nearly full disk"
+    );
     rig.disk.set_capacity(None);
     rig.now = rig.now + LIMITS.age;
     for journaled in [0, LOGS] {
@@ -300,7 +376,10 @@ fn logs_stay_durable_when_journal_writes_fail() {
     rig.restart(rig.disk.durable());
     rig.append_to_all(10);
     assert_eq!(rig.sync(), LOGS);
-    assert!(!rig.damaged(&rig.disk.durable()).0.was_damaged, "nothing is written behind the hole");
+    assert!(
+        !rig.damaged(&rig.disk.durable()).0.was_damaged,
+        "nothing is written behind the hole"
+    );
     rig.disk.fail_next_write(0);
     rig.checkpoint();
     assert!(!rig.journal.release(GroupId(0)), "its header is as it was");
@@ -328,8 +407,9 @@ fn live(rig: &mut Rig, rng: &mut Random, term: &mut u64) -> io::Result<usize> {
             _ => {}
         }
         job = job.or_else(|| rig.journal.next_job());
-        (0..rng.random_range(0..8))
-            .for_each(|_| _ = rig.append(rng.random_range(0..LOGS), *term, rng.random_range(1..900)));
+        (0..rng.random_range(0..8)).for_each(|_| {
+            _ = rig.append(rng.random_range(0..LOGS), *term, rng.random_range(1..900))
+        });
         let round = rig.begin_round();
         rig.append(rng.random_range(0..LOGS), *term, 30);
         if let Some(job) = job.take_if(|_| rng.random()) {
@@ -341,7 +421,11 @@ fn live(rig: &mut Rig, rng: &mut Random, term: &mut u64) -> io::Result<usize> {
 }
 
 fn end(disk: &SimDisk, rng: &mut Random) -> SimDisk {
-    let next = if rng.random() { disk.kill() } else { disk.crash(rng.random()) };
+    let next = if rng.random() {
+        disk.kill()
+    } else {
+        disk.crash(rng.random())
+    };
     next.set_capacity(None);
     next
 }
@@ -352,9 +436,18 @@ fn crashes_lose_no_durable_entry_and_the_overlay_matches_replay() {
     for seed in 0..600 {
         println!("seed {seed}");
         let mut rng = random(seed);
-        let limits = LapLimits { large_bytes: LIMITS.bytes << (seed % 3), ..LIMITS };
-        let (mut rig, mut term) =
-            (Rig::of(LOGS, limits, [3000, 20_000, SEGMENT_BYTES][rng.random_range(0..3)]), 1);
+        let limits = LapLimits {
+            large_bytes: LIMITS.bytes << (seed % 3),
+            ..LIMITS
+        };
+        let (mut rig, mut term) = (
+            Rig::of(
+                LOGS,
+                limits,
+                [3000, 20_000, SEGMENT_BYTES][rng.random_range(0..3)],
+            ),
+            1,
+        );
         rig.work().unwrap();
         rig.tails = (seed % 2 == 1).then(|| tails::limits(1000 << rng.random_range(0..8), 300));
         for _ in 0..5 {
@@ -370,7 +463,12 @@ fn crashes_lose_no_durable_entry_and_the_overlay_matches_replay() {
             assert!(overlay.damaged().is_empty());
             rig = rig.restart(disk);
             for (log, found) in rig.durable.iter().enumerate() {
-                let seen = Log::inspect(overlay.clone(), &dir(log), GroupId(log as u64), rig.floors[log]);
+                let seen = Log::inspect(
+                    overlay.clone(),
+                    &dir(log),
+                    GroupId(log as u64),
+                    rig.floors[log],
+                );
                 assert!(contents(&seen.unwrap()) == *found, "log {log}");
             }
         }

@@ -47,7 +47,10 @@ pub struct Raw {
 
 impl Raw {
     pub fn new() -> Self {
-        Self { term: 1, ..Self::default() }
+        Self {
+            term: 1,
+            ..Self::default()
+        }
     }
 
     /// Adds up to `count` random entries: mostly small batches in all codecs, with few distinct keys.
@@ -56,7 +59,11 @@ impl Raw {
             match rng.random_range(0..40) {
                 0 => self.term += 1,
                 1 => self.push(EntryKind::NoOp, 0, Bytes::new()),
-                2 => self.push(EntryKind::Membership, 0, Bytes::from_static(b"a membership")),
+                2 => self.push(
+                    EntryKind::Membership,
+                    0,
+                    Bytes::from_static(b"a membership"),
+                ),
                 3 => self.push(EntryKind::Command, 0, Bytes::from_static(b"a command")),
                 4 => self.push_unreadable(rng.random()),
                 5 => {
@@ -70,7 +77,14 @@ impl Raw {
     }
 
     fn push_batch(&mut self, rng: &mut Random) {
-        let codecs = [Codec::None, Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
+        let codecs = [
+            Codec::None,
+            Codec::None,
+            Codec::Gzip,
+            Codec::Snappy,
+            Codec::Lz4,
+            Codec::Zstd,
+        ];
         let mut builder = Builder::new(codecs[rng.random_range(0..codecs.len())]);
         let count = rng.random_range(1..8);
         for _ in 0..count {
@@ -84,12 +98,18 @@ impl Raw {
                 .then(|| vec![b'v'; rng.random_range(0..60)])
                 .map(|value| [&value[..], &self.entries.len().to_le_bytes()].concat());
             let time = Timestamp(rng.random_range(0..10_000));
-            builder.push(time, key.as_deref(), value.as_deref(), &[]).unwrap();
+            builder
+                .push(time, key.as_deref(), value.as_deref(), &[])
+                .unwrap();
         }
         if rng.random_range(0..3) > 0 {
             let id = rng.random_range(0..5);
             let sequence = self.sequences.entry(id).or_default();
-            builder.set_producer(ProducerBatch { id: ProducerId(id), epoch: 0, base_sequence: *sequence });
+            builder.set_producer(ProducerBatch {
+                id: ProducerId(id),
+                epoch: 0,
+                base_sequence: *sequence,
+            });
             *sequence += count;
         }
         self.push_stamped(&builder.build(), count);
@@ -99,7 +119,9 @@ impl Raw {
     fn push_unreadable(&mut self, at_all: bool) {
         let mut builder = Builder::new(Codec::None);
         for key in [b"key 1", b"key 2"] {
-            builder.push(Timestamp(3), Some(key), Some(b"value"), &[]).unwrap();
+            builder
+                .push(Timestamp(3), Some(key), Some(b"value"), &[])
+                .unwrap();
         }
         let mut batch = builder.build().to_vec();
         if at_all {
@@ -158,11 +180,15 @@ impl Raw {
     /// Returns the offset after the last record at or below the entry `index`.
     pub fn offset_after(&self, index: Index) -> Offset {
         let nth = usize::try_from(index.0).unwrap();
-        nth.checked_sub(1).map_or(Offset::ZERO, |nth| self.entries[nth].0.next_offset())
+        nth.checked_sub(1)
+            .map_or(Offset::ZERO, |nth| self.entries[nth].0.next_offset())
     }
 
     pub fn seen(&self) -> Vec<Seen> {
-        self.entries.iter().map(|(header, payload)| see(header, payload)).collect()
+        self.entries
+            .iter()
+            .map(|(header, payload)| see(header, payload))
+            .collect()
     }
 
     /// Returns the entries that compaction should produce.
@@ -198,9 +224,13 @@ impl Raw {
                     gone
                 }
                 (_, EntryKind::NoOp | EntryKind::Command | EntryKind::Gap) => true,
-                (_, EntryKind::Data | EntryKind::Membership | EntryKind::Metadata | EntryKind::Snapshot) => {
-                    false
-                }
+                (
+                    _,
+                    EntryKind::Data
+                    | EntryKind::Membership
+                    | EntryKind::Metadata
+                    | EntryKind::Snapshot,
+                ) => false,
             };
             if gone {
                 entry = Seen {
@@ -218,16 +248,24 @@ impl Raw {
 }
 
 pub fn see(header: &EntryHeader, payload: &Bytes) -> Seen {
-    let view = (header.kind == EntryKind::Data).then(|| BatchView::open(payload).ok()).flatten();
+    let view = (header.kind == EntryKind::Data)
+        .then(|| BatchView::open(payload).ok())
+        .flatten();
     let records = view.as_ref().and_then(records_in);
-    let producer = BatchHeader::decode(payload).ok().and_then(|batch| batch.producer);
+    let producer = BatchHeader::decode(payload)
+        .ok()
+        .and_then(|batch| batch.producer);
     Seen {
         id: header.id,
         kind: header.kind,
         base_offset: header.base_offset,
         record_count: header.record_count,
         producer: producer.filter(|_| header.kind == EntryKind::Data),
-        payload: if records.is_some() { Bytes::new() } else { payload.clone() },
+        payload: if records.is_some() {
+            Bytes::new()
+        } else {
+            payload.clone()
+        },
         records,
     }
 }
@@ -245,7 +283,9 @@ fn records_in(view: &BatchView) -> Option<Vec<Record>> {
 /// Returns a log's entries in decoded form.
 pub fn seen<D: Disk>(log: &Log<D>) -> Vec<Seen> {
     let entries = log.replay(Index::ZERO).map(Result::unwrap);
-    entries.map(|(header, payload)| see(&header, &payload)).collect()
+    entries
+        .map(|(header, payload)| see(&header, &payload))
+        .collect()
 }
 
 /// Returns all batches from the one that holds `from`, reading `bytes_max` at a time.
@@ -253,8 +293,13 @@ pub fn batches_from<D: Disk>(log: &Log<D>, from: Offset, bytes_max: u64) -> Vec<
     let mut batches = Vec::new();
     let mut from = from;
     loop {
-        let read = log.read_batches(from, log.next_offset(), bytes_max).unwrap().batches;
-        let Some(last) = read.last() else { return batches };
+        let read = log
+            .read_batches(from, log.next_offset(), bytes_max)
+            .unwrap()
+            .batches;
+        let Some(last) = read.last() else {
+            return batches;
+        };
         assert!(last.len() >= HEADER_BYTES);
         from = BatchHeader::decode(last).unwrap().next_offset();
         batches.extend(read);
@@ -263,13 +308,19 @@ pub fn batches_from<D: Disk>(log: &Log<D>, from: Offset, bytes_max: u64) -> Vec<
 
 /// Returns whether the batch has no records and is in Kafka's format for an emptied batch.
 pub fn is_empty(batch: &[u8]) -> bool {
-    BatchHeader::decode(batch).is_ok_and(|header| header.record_count == 0 && emptied(&header) == batch)
+    BatchHeader::decode(batch)
+        .is_ok_and(|header| header.record_count == 0 && emptied(&header) == batch)
 }
 
 /// Runs and installs a compaction, and asserts that it reached `rule`.
 pub fn compact<D: Disk>(log: &mut Log<D>, rule: CompactionRule) {
-    let Some(job) = log.compaction(rule).unwrap() else { return };
+    let Some(job) = log.compaction(rule).unwrap() else {
+        return;
+    };
     let done = job.run().unwrap();
     let facts = log.install_all(done).unwrap();
-    assert_eq!((facts.clean_through, facts.tombstones_before), (rule.through, rule.tombstones_before));
+    assert_eq!(
+        (facts.clean_through, facts.tombstones_before),
+        (rule.through, rule.tombstones_before)
+    );
 }

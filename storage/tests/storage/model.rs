@@ -1,6 +1,8 @@
 //! Runs random operations on a log and compares it with a simple list of entries.
 
-use crate::common::{Entry, Random, Writer, contents, fresh, id, membership_after, open, random, sync};
+use crate::common::{
+    Entry, Random, Writer, contents, fresh, id, membership_after, open, random, sync,
+};
 use bytes::Bytes;
 use raftline_proto::entry::{EntryHeader, EntryKind, HEADER_BYTES};
 use raftline_proto::ids::{EntryId, Index, Offset, Position};
@@ -28,18 +30,26 @@ impl Model {
         if log.start().0.index > self.start.0.index {
             assert_eq!(log.start().0.index.next(), self.to_begin_with);
             self.start = log.start();
-            let gone = self.entries.iter().filter(|(header, _)| header.id.index <= self.start.0.index);
+            let gone = self
+                .entries
+                .iter()
+                .filter(|(header, _)| header.id.index <= self.start.0.index);
             self.start_membership = membership_after(self.start_membership.as_ref(), gone);
-            self.entries.retain(|(header, _)| header.id.index > self.start.0.index);
+            self.entries
+                .retain(|(header, _)| header.id.index > self.start.0.index);
         }
     }
 
     fn last(&self) -> EntryId {
-        self.entries.last().map_or(self.start.0, |(header, _)| header.id)
+        self.entries
+            .last()
+            .map_or(self.start.0, |(header, _)| header.id)
     }
 
     fn next_offset(&self) -> Offset {
-        self.entries.last().map_or(self.start.1, |(header, _)| header.next_offset())
+        self.entries
+            .last()
+            .map_or(self.start.1, |(header, _)| header.next_offset())
     }
 
     fn term_starts(&self) -> Vec<EntryId> {
@@ -140,7 +150,10 @@ fn append(rng: &mut Random, log: &mut Log<SimDisk>, model: &mut Model) {
 
 fn truncate(rng: &mut Random, log: &mut Log<SimDisk>, model: &mut Model) {
     // Compacted entries are committed, so they are never truncated.
-    let committed = log.compaction_extent().clean_through.max(model.to_begin_with);
+    let committed = log
+        .compaction_extent()
+        .clean_through
+        .max(model.to_begin_with);
     let from = model.index(rng).max(committed.next());
     log.truncate(from).unwrap();
     model.entries.retain(|(header, _)| header.id.index < from);
@@ -151,16 +164,25 @@ fn retain(rng: &mut Random, log: &mut Log<SimDisk>, model: &mut Model) {
     let up_to = model.index(rng);
     let bytes_max = rng.random_range(0..log.bytes() + 1);
     let before = log.start();
-    let Some(outlived) = log.expired_prefix(None, Some(bytes_max), up_to) else { return };
+    let Some(outlived) = log.expired_prefix(None, Some(bytes_max), up_to) else {
+        return;
+    };
     let stays = |header: &EntryHeader| header.base_offset >= outlived.below;
-    let left_bytes: u64 =
-        model.entries.iter().filter(|entry| stays(&entry.0)).map(|entry| entry.0.entry_bytes()).sum();
+    let left_bytes: u64 = model
+        .entries
+        .iter()
+        .filter(|entry| stays(&entry.0))
+        .map(|entry| entry.0.entry_bytes())
+        .sum();
     assert!(
         left_bytes + log.segment_count() as u64 * HEAD_BYTES_MAX >= bytes_max,
         "retention removes too much"
     );
     let first_left = log.first_retained(outlived.below, up_to);
-    assert!(first_left.is_none_or(|first| first <= up_to), "an entry at or above {up_to} would be trimmed");
+    assert!(
+        first_left.is_none_or(|first| first <= up_to),
+        "an entry at or above {up_to} would be trimmed"
+    );
     if log.trim(outlived.below, up_to).unwrap() {
         assert_eq!(log.start(), before, "not before it is durable");
         // A new trim starts only if no earlier one is pending.
@@ -177,17 +199,34 @@ fn retain(rng: &mut Random, log: &mut Log<SimDisk>, model: &mut Model) {
 fn compact(rng: &mut Random, log: &mut Log<SimDisk>, model: &mut Model) {
     sync(log);
     let through = model.index(rng).min(model.last().index);
-    let rule = CompactionRule { through, tombstones_before: Offset(0), memory_bytes_max: 0 };
-    let Some(job) = log.compaction(rule).unwrap() else { return };
+    let rule = CompactionRule {
+        through,
+        tombstones_before: Offset(0),
+        memory_bytes_max: 0,
+    };
+    let Some(job) = log.compaction(rule).unwrap() else {
+        return;
+    };
     let done = job.run().unwrap();
     if rng.random() {
         append(rng, log, model);
     }
     let facts = log.install_all(done).unwrap();
     assert_eq!(facts.clean_through, through);
-    for entry in model.entries.iter_mut().filter(|(header, _)| header.id.index <= through) {
+    for entry in model
+        .entries
+        .iter_mut()
+        .filter(|(header, _)| header.id.index <= through)
+    {
         if let EntryKind::NoOp | EntryKind::Command = entry.0.kind {
-            *entry = (EntryHeader { kind: EntryKind::Gap, payload_bytes: 0, ..entry.0 }, Bytes::new());
+            *entry = (
+                EntryHeader {
+                    kind: EntryKind::Gap,
+                    payload_bytes: 0,
+                    ..entry.0
+                },
+                Bytes::new(),
+            );
         }
     }
 }
@@ -195,7 +234,9 @@ fn compact(rng: &mut Random, log: &mut Log<SimDisk>, model: &mut Model) {
 fn reset(rng: &mut Random, log: &mut Log<SimDisk>, model: &mut Model) {
     let previous = id(model.term, model.last().index.0 + rng.random_range(0..100));
     let offset = model.next_offset() + rng.random_range(0..1000);
-    let membership = rng.random::<bool>().then(|| format!("the voters at {previous}").into());
+    let membership = rng
+        .random::<bool>()
+        .then(|| format!("the voters at {previous}").into());
     log.reset(previous, offset, membership.clone()).unwrap();
     *model = Model {
         start: (previous, offset),
@@ -227,7 +268,11 @@ fn check_entries(rng: &mut Random, log: &Log<SimDisk>, model: &Model) {
     let read = log.read_entries(from, up_to, bytes_max).unwrap();
     let mut expected = Vec::new();
     let mut next = from;
-    for (header, payload) in model.entries.iter().filter(|(header, _)| header.id.index >= from) {
+    for (header, payload) in model
+        .entries
+        .iter()
+        .filter(|(header, _)| header.id.index >= from)
+    {
         let bytes = header.entry_bytes();
         let fits = expected.is_empty() || expected.len() as u64 + bytes <= bytes_max;
         if header.id.index >= up_to || !fits {
@@ -239,7 +284,11 @@ fn check_entries(rng: &mut Random, log: &Log<SimDisk>, model: &Model) {
     }
     assert_eq!(read.parts.concat(), expected);
     assert_eq!((read.up_to, read.bytes), (next, expected.len() as u64));
-    if let Some((header, _)) = model.entries.iter().find(|(header, _)| header.id.index == from) {
+    if let Some((header, _)) = model
+        .entries
+        .iter()
+        .find(|(header, _)| header.id.index == from)
+    {
         assert!(log.holds(header.id));
     }
 }
@@ -248,14 +297,18 @@ fn check_batches(rng: &mut Random, log: &Log<SimDisk>, model: &Model) {
     let range = model.start.1.0..model.next_offset().0 + 2;
     let (from, up_to) = (rng.random_range(range.clone()), rng.random_range(range));
     let bytes_max = rng.random_range(0..5000);
-    let read = log.read_batches(Offset(from), Offset(up_to), bytes_max).unwrap();
+    let read = log
+        .read_batches(Offset(from), Offset(up_to), bytes_max)
+        .unwrap();
     let mut expected = Vec::new();
     let mut bytes = 0;
     for (header, payload) in &model.entries {
         if header.kind != EntryKind::Data || header.next_offset() <= Offset(from) {
             continue;
         }
-        if header.next_offset() > Offset(up_to) || (bytes > 0 && bytes + payload.len() as u64 > bytes_max) {
+        if header.next_offset() > Offset(up_to)
+            || (bytes > 0 && bytes + payload.len() as u64 > bytes_max)
+        {
             break;
         }
         bytes += payload.len() as u64;
@@ -276,19 +329,34 @@ fn check_time(rng: &mut Random, log: &Log<SimDisk>, model: &Model) {
     });
     let expected = expected.filter(|(header, _)| header.next_offset() <= Offset(up_to));
     let offset = found.map(|(offset, _)| offset);
-    assert_eq!(offset, expected.map(|(header, _)| header.base_offset), "time {time} up to {up_to}");
+    assert_eq!(
+        offset,
+        expected.map(|(header, _)| header.base_offset),
+        "time {time} up to {up_to}"
+    );
     check_newest(log, model, up_to);
 }
 
 fn check_newest(log: &Log<SimDisk>, model: &Model, up_to: u64) {
-    let below = model.entries.iter().filter(|(header, _)| header.next_offset() <= Offset(up_to));
+    let below = model
+        .entries
+        .iter()
+        .filter(|(header, _)| header.next_offset() <= Offset(up_to));
     let time = |(header, payload): &(EntryHeader, Bytes)| {
         let is_batch = header.kind == EntryKind::Data && payload.len() >= HEADER_BYTES + 13;
-        is_batch.then(|| (i64::from_be_bytes(payload[35..43].try_into().unwrap()), header.base_offset))
+        is_batch.then(|| {
+            (
+                i64::from_be_bytes(payload[35..43].try_into().unwrap()),
+                header.base_offset,
+            )
+        })
     };
     let times: Vec<_> = below.filter_map(time).collect();
     let newest = times.iter().map(|(time, _)| *time).max();
-    let first = times.iter().find(|(time, _)| Some(*time) == newest).map(|(_, offset)| *offset);
+    let first = times
+        .iter()
+        .find(|(time, _)| Some(*time) == newest)
+        .map(|(_, offset)| *offset);
     let found = log.newest(Offset(up_to)).unwrap().map(|(offset, _)| offset);
     assert_eq!(found, first, "newest up to {up_to}");
 }

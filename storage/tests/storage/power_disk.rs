@@ -22,7 +22,10 @@ pub struct PowerFile {
 
 impl PowerDisk {
     pub fn new(disk: SimDisk) -> Self {
-        Self { disk, left: Arc::new(AtomicU64::new(u64::MAX)) }
+        Self {
+            disk,
+            left: Arc::new(AtomicU64::new(u64::MAX)),
+        }
     }
 
     /// Lets only `operations` more mutating operations succeed.
@@ -36,19 +39,30 @@ impl PowerDisk {
     }
 
     fn file(&self, file: Arc<SimFile>) -> Arc<PowerFile> {
-        Arc::new(PowerFile { file, left: Arc::clone(&self.left) })
+        Arc::new(PowerFile {
+            file,
+            left: Arc::clone(&self.left),
+        })
     }
 }
 
 /// Uses up one operation, or fails if none is left.
 fn spend(left: &AtomicU64) -> io::Result<()> {
-    let spent = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
-    spent.map(drop).map_err(|_| io::Error::other("the power is off"))
+    let spent = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
+        left.checked_sub(1)
+    });
+    spent
+        .map(drop)
+        .map_err(|_| io::Error::other("the power is off"))
 }
 
 /// Fails if the power is off. Reads do not use up operations.
 fn powered(left: &AtomicU64) -> io::Result<()> {
-    if left.load(Ordering::Relaxed) > 0 { Ok(()) } else { Err(io::Error::other("the power is off")) }
+    if left.load(Ordering::Relaxed) > 0 {
+        Ok(())
+    } else {
+        Err(io::Error::other("the power is off"))
+    }
 }
 
 impl Disk for PowerDisk {
@@ -63,11 +77,15 @@ impl Disk for PowerDisk {
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<PowerFile>> {
-        spend(&self.left).and_then(|()| self.disk.create(path)).map(|file| self.file(file))
+        spend(&self.left)
+            .and_then(|()| self.disk.create(path))
+            .map(|file| self.file(file))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<PowerFile>> {
-        powered(&self.left).and_then(|()| self.disk.open(path)).map(|file| self.file(file))
+        powered(&self.left)
+            .and_then(|()| self.disk.open(path))
+            .map(|file| self.file(file))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

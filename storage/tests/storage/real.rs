@@ -8,7 +8,14 @@ use std::path::{Path, PathBuf};
 
 fn open(root: &Path, segment_bytes: u64) -> Log<RealDisk> {
     let disk = RealDisk::new(root).unwrap();
-    Log::open(disk, &root.join("groups/7"), GROUP, options(segment_bytes), Position::ZERO).unwrap()
+    Log::open(
+        disk,
+        &root.join("groups/7"),
+        GROUP,
+        options(segment_bytes),
+        Position::ZERO,
+    )
+    .unwrap()
 }
 
 /// Counts this process's open descriptors below `root`.
@@ -16,14 +23,20 @@ fn held(root: &Path) -> usize {
     let fds = std::fs::read_dir("/proc/self/fd").unwrap();
     let open = fds.filter_map(|fd| std::fs::read_link(fd.unwrap().path()).ok());
     let root = root.to_str().unwrap();
-    open.filter(|path| path.to_string_lossy().contains(root)).count()
+    open.filter(|path| path.to_string_lossy().contains(root))
+        .count()
 }
 
 fn segment_sizes(root: &Path) -> Vec<u64> {
-    let mut files: Vec<PathBuf> =
-        std::fs::read_dir(root.join("groups/7")).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let mut files: Vec<PathBuf> = std::fs::read_dir(root.join("groups/7"))
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .collect();
     files.sort();
-    files.iter().map(|file| file.metadata().unwrap().len()).collect()
+    files
+        .iter()
+        .map(|file| file.metadata().unwrap().len())
+        .collect()
 }
 
 #[test]
@@ -50,8 +63,10 @@ fn only_followers_evict_the_page_cache_and_keep_the_tail() {
     let roots = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let [mut leader, mut follower] = roots.each_ref().map(|root| open(root.path(), 64 << 20));
     let unread_mib = |log: &mut Log<RealDisk>| {
-        let (ticket, mut round) =
-            (log.begin_sync().unwrap(), SyncSet::new(RealDisk::new(roots[0].path()).unwrap()));
+        let (ticket, mut round) = (
+            log.begin_sync().unwrap(),
+            SyncSet::new(RealDisk::new(roots[0].path()).unwrap()),
+        );
         round.add(&ticket);
         round.run().unwrap();
         log.durable_through(ticket.through());
@@ -59,10 +74,15 @@ fn only_followers_evict_the_page_cache_and_keep_the_tail() {
     };
     for expected in [None, None, None, None, None, Some(1), None, Some(2), None] {
         let (header, _) = fill(&mut leader, 1, 1, 512 << 10).remove(0);
-        let read = leader.read_for_peer(header.id.index, header.id.index.next(), u64::MAX).unwrap();
+        let read = leader
+            .read_for_peer(header.id.index, header.id.index.next(), u64::MAX)
+            .unwrap();
         follower.append_encoded(&[header], read.parts.concat().into());
         follower.write().unwrap();
-        assert_eq!((unread_mib(&mut leader), unread_mib(&mut follower)), (None, expected));
+        assert_eq!(
+            (unread_mib(&mut leader), unread_mib(&mut follower)),
+            (None, expected)
+        );
     }
     assert_eq!(contents(&follower), contents(&leader));
     fill(&mut follower, 2, 4, 512 << 10);
@@ -93,7 +113,11 @@ fn slices_stay_valid_after_truncation_and_closing_the_log() {
     log.truncate(Index(1)).unwrap();
     fill(&mut log, 2, 100, 1000);
     sync(&mut log);
-    assert_eq!(segment_sizes(root.path()).len(), 1, "the old segment is gone");
+    assert_eq!(
+        segment_sizes(root.path()).len(),
+        1,
+        "the old segment is gone"
+    );
     log.close_idle();
     drop(log);
     assert_eq!(slices, entries);
@@ -109,15 +133,26 @@ fn reading_a_shortened_file_is_an_error() {
     sync(&mut log);
     assert_eq!(contents(&log), entries);
     let file = root.path().join("groups/7/0000000000000001.segment");
-    std::fs::OpenOptions::new().write(true).open(&file).unwrap().set_len(4096).unwrap();
+    std::fs::OpenOptions::new()
+        .write(true)
+        .open(&file)
+        .unwrap()
+        .set_len(4096)
+        .unwrap();
     let error = log.read_entries(Index(50), Index(60), 1).unwrap_err();
     assert!(matches!(error, ReadError::Unreadable { .. }), "{error}");
-    assert!(error.is_damage() && error.to_string().contains("has only 4096 bytes"), "{error}");
+    assert!(
+        error.is_damage() && error.to_string().contains("has only 4096 bytes"),
+        "{error}"
+    );
     assert!(log.replay(Index(1)).any(|next| next.is_err()));
     std::fs::remove_file(&file).unwrap();
     log.close_idle();
     let error = log.read_entries(Index(1), Index(2), 1).unwrap_err();
-    assert!(error.is_damage() && error.to_string().contains("0000000000000001.segment"), "{error}");
+    assert!(
+        error.is_damage() && error.to_string().contains("0000000000000001.segment"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -130,7 +165,11 @@ fn cached_reads_are_not_copied_and_copies_are_counted_until_dropped() {
     sync(&mut log);
     let read = log.read_entries(Index(1), Index(101), u64::MAX).unwrap();
     assert!(read.bytes > 100_000);
-    assert_eq!(disk.bytes_held(), 0, "it has just been written: it is in the page cache");
+    assert_eq!(
+        disk.bytes_held(),
+        0,
+        "it has just been written: it is in the page cache"
+    );
     // Reserved space that was never touched is not in the page cache.
     let file = disk.create(&root.path().join("cold")).unwrap();
     file.reserve(0, 1 << 20).unwrap();
@@ -158,7 +197,10 @@ fn preallocation_runs_concurrently_with_writes() {
             };
             fillers.push(std::thread::Builder::new().spawn(run).unwrap());
         }
-        if fillers.last().is_some_and(std::thread::JoinHandle::is_finished) {
+        if fillers
+            .last()
+            .is_some_and(std::thread::JoinHandle::is_finished)
+        {
             let (allocation, result) = fillers.pop().unwrap().join().unwrap();
             log.allocated(allocation, result);
         }
@@ -185,13 +227,24 @@ fn errors_name_the_file() {
         disk.sync_dir(&path).err().unwrap(),
         RealDisk::new(&path).err().unwrap(),
     ] {
-        assert!(error.to_string().contains(path.to_str().unwrap()), "{error}");
+        assert!(
+            error.to_string().contains(path.to_str().unwrap()),
+            "{error}"
+        );
         assert_eq!(error.kind(), std::io::ErrorKind::NotFound);
     }
     let file = disk.create(&path).unwrap();
     file.write_at(&[IoSlice::new(b"four")], 0).unwrap();
-    assert!(disk.create(&path).is_err_and(|error| error.kind() == std::io::ErrorKind::AlreadyExists));
-    assert!(file.read(0, 5).unwrap_err().to_string().contains("only 4 bytes, but at least 5 were written"));
+    assert!(
+        disk.create(&path)
+            .is_err_and(|error| error.kind() == std::io::ErrorKind::AlreadyExists)
+    );
+    assert!(
+        file.read(0, 5)
+            .unwrap_err()
+            .to_string()
+            .contains("only 4 bytes, but at least 5 were written")
+    );
     assert!(disk.free_bytes(root.path()).unwrap() > 0);
 }
 
@@ -200,8 +253,9 @@ fn vectored_write_of_many_parts_is_complete() {
     let root = tempfile::tempdir().unwrap();
     let disk = RealDisk::new(root.path()).unwrap();
     let file = disk.create(&root.path().join("file")).unwrap();
-    let parts: Vec<Vec<u8>> =
-        (0..5000_u32).map(|nth| nth.to_le_bytes()[..nth as usize % 5].to_vec()).collect();
+    let parts: Vec<Vec<u8>> = (0..5000_u32)
+        .map(|nth| nth.to_le_bytes()[..nth as usize % 5].to_vec())
+        .collect();
     let slices: Vec<IoSlice<'_>> = parts.iter().map(|part| IoSlice::new(part)).collect();
     file.write_at(&slices, 3).unwrap();
     let expected = parts.concat();

@@ -40,13 +40,22 @@ fn at_of(index: u64) -> u64 {
 
 /// Returns all segment files with their contents.
 fn everything(disk: &SimDisk) -> Vec<(std::path::PathBuf, Vec<u8>)> {
-    segment_files(disk).into_iter().map(|file| (file.clone(), disk.read(&file).unwrap())).collect()
+    segment_files(disk)
+        .into_iter()
+        .map(|file| (file.clone(), disk.read(&file).unwrap()))
+        .collect()
 }
 
 fn open_error(disk: &SimDisk, floor: Position) -> OpenError {
     let before = everything(disk);
-    let Err(error) = open(disk, 1 << 20, floor) else { panic!("opened") };
-    assert_eq!(everything(disk), before, "a log that was not opened must not change");
+    let Err(error) = open(disk, 1 << 20, floor) else {
+        panic!("opened")
+    };
+    assert_eq!(
+        everything(disk),
+        before,
+        "a log that was not opened must not change"
+    );
     error
 }
 
@@ -62,10 +71,16 @@ fn invalid_entry_above_the_floor_is_truncated_for_good() {
     let garbage = [0xa5; 60];
     let length = u32::MAX.to_le_bytes();
     // Corrupt entry 13's header, payload, magic and size in turn. The last case zeroes it and all later entries.
-    for (at, bytes) in [(0, &torn[..]), (70, &garbage), (4, &garbage[..2]), (36, &length), (0, &[0; 8 * 148])]
-    {
+    for (at, bytes) in [
+        (0, &torn[..]),
+        (70, &garbage),
+        (4, &garbage[..2]),
+        (36, &length),
+        (0, &[0; 8 * 148]),
+    ] {
         let (disk, mut entries, floor) = half_durable();
-        disk.damage(&segment_files(&disk)[0], at_of(13) + at, bytes).unwrap();
+        disk.damage(&segment_files(&disk)[0], at_of(13) + at, bytes)
+            .unwrap();
         let mut log = open(&disk, 1 << 20, floor).unwrap();
         entries.truncate(12);
         assert_eq!(contents(&log), entries);
@@ -77,7 +92,10 @@ fn invalid_entry_above_the_floor_is_truncated_for_good() {
         entries.extend(fill(&mut log, 2, 1, 100));
         sync(&mut log);
         for floor in [log.durable_position(), Position::ZERO] {
-            assert_eq!(contents(&open(&disk.kill(), 1 << 20, floor).unwrap()), entries);
+            assert_eq!(
+                contents(&open(&disk.kill(), 1 << 20, floor).unwrap()),
+                entries
+            );
         }
     }
 }
@@ -85,7 +103,12 @@ fn invalid_entry_above_the_floor_is_truncated_for_good() {
 #[test]
 fn garbage_after_the_last_entry_is_truncated() {
     let (disk, mut entries, floor) = half_durable();
-    disk.damage(&segment_files(&disk)[0], at_of(21), b"left over from something else").unwrap();
+    disk.damage(
+        &segment_files(&disk)[0],
+        at_of(21),
+        b"left over from something else",
+    )
+    .unwrap();
     let mut log = open(&disk, 1 << 20, floor).unwrap();
     assert_eq!(contents(&log), entries);
     assert_eq!(log.recovery().bytes_cut, 29);
@@ -101,10 +124,24 @@ fn every_flipped_byte_below_the_floor_is_reported_without_truncation() {
         let disk = disk.kill();
         flip(&disk, 0, at);
         match open_error(&disk, floor) {
-            OpenError::Corrupt { file, at: found, position, floor: told, .. } => {
+            OpenError::Corrupt {
+                file,
+                at: found,
+                position,
+                floor: told,
+                ..
+            } => {
                 assert_eq!(file, segment_files(&disk)[0]);
-                let entry = if at < SEGMENT_HEADER { 0 } else { at_of(1 + (at - SEGMENT_HEADER) / ENTRY) };
-                assert_eq!((found, position, told), (entry, Position(entry), floor), "byte {at}");
+                let entry = if at < SEGMENT_HEADER {
+                    0
+                } else {
+                    at_of(1 + (at - SEGMENT_HEADER) / ENTRY)
+                };
+                assert_eq!(
+                    (found, position, told),
+                    (entry, Position(entry), floor),
+                    "byte {at}"
+                );
             }
             error => panic!("byte {at}: {error}"),
         }
@@ -143,7 +180,9 @@ fn a_missing_segment_is_reported() {
         let file = segment_files(&disk).remove(missing);
         disk.remove(&file).unwrap();
         let error = open_error(&disk, floor);
-        let OpenError::Corrupt { reason, .. } = &error else { panic!("{error}") };
+        let OpenError::Corrupt { reason, .. } = &error else {
+            panic!("{error}")
+        };
         if missing == 3 {
             assert_eq!(*reason, Damage::Missing);
         } else {
@@ -153,7 +192,13 @@ fn a_missing_segment_is_reported() {
     }
     let (disk, _, floor) = all_durable();
     disk.remove_dir_all(&dir()).unwrap();
-    assert!(matches!(open_error(&disk, floor), OpenError::Corrupt { reason: Damage::Missing, .. }));
+    assert!(matches!(
+        open_error(&disk, floor),
+        OpenError::Corrupt {
+            reason: Damage::Missing,
+            ..
+        }
+    ));
 }
 
 #[test]
@@ -162,7 +207,14 @@ fn corrupt_segment_header_is_reported() {
         let (disk, _, floor) = all_durable();
         flip(&disk, nth, at);
         let error = open_error(&disk, floor);
-        let OpenError::Corrupt { file, reason: Damage::Header(_), .. } = &error else { panic!("{error}") };
+        let OpenError::Corrupt {
+            file,
+            reason: Damage::Header(_),
+            ..
+        } = &error
+        else {
+            panic!("{error}")
+        };
         assert_eq!(*file, segment_files(&disk)[nth]);
     }
 }
@@ -176,11 +228,16 @@ fn unsynced_segment_may_be_lost_entirely() {
     fill(&mut log, 1, 10, 100);
     for nth in [1, 2] {
         let disk = disk.kill();
-        disk.damage(&segment_files(&disk)[nth], 0, &[0; 64]).unwrap();
+        disk.damage(&segment_files(&disk)[nth], 0, &[0; 64])
+            .unwrap();
         let log = open(&disk, 1 << 20, floor).unwrap();
         assert_eq!(contents(&log)[..5], entries);
         assert_eq!(log.last(), id(1, 5 * nth as u64));
-        assert_eq!(segment_files(&disk).len(), nth, "the lost segments are removed");
+        assert_eq!(
+            segment_files(&disk).len(),
+            nth,
+            "the lost segments are removed"
+        );
     }
 }
 
@@ -189,28 +246,69 @@ fn misplaced_entries_are_detected() {
     let (disk, _, floor) = half_durable();
     let file = segment_files(&disk).remove(0);
     let bytes = disk.read(&file).unwrap();
-    let range =
-        |index: u64| usize::try_from(at_of(index)).unwrap()..usize::try_from(at_of(index + 1)).unwrap();
+    let range = |index: u64| {
+        usize::try_from(at_of(index)).unwrap()..usize::try_from(at_of(index + 1)).unwrap()
+    };
     // A valid entry is written over a different one.
     disk.damage(&file, at_of(5), &bytes[range(3)]).unwrap();
-    let OpenError::Corrupt { at, reason, .. } = open_error(&disk, floor) else { panic!("opened") };
-    assert_eq!((at, reason), (at_of(5), Damage::Index { expected: Index(5), found: Index(3) }));
+    let OpenError::Corrupt { at, reason, .. } = open_error(&disk, floor) else {
+        panic!("opened")
+    };
+    assert_eq!(
+        (at, reason),
+        (
+            at_of(5),
+            Damage::Index {
+                expected: Index(5),
+                found: Index(3)
+            }
+        )
+    );
 
     // A valid entry of another group.
     let (disk, _, floor) = half_durable();
     let (mut header, payload) = half_durable().1[4].clone();
     header.group = GroupId(8);
-    disk.damage(&file, at_of(5), &[&header.encode(&[&payload])[..], &payload].concat()).unwrap();
-    let OpenError::Corrupt { reason, .. } = open_error(&disk, floor) else { panic!("opened") };
-    assert_eq!(reason, Damage::Group { expected: GROUP, found: GroupId(8) });
+    disk.damage(
+        &file,
+        at_of(5),
+        &[&header.encode(&[&payload])[..], &payload].concat(),
+    )
+    .unwrap();
+    let OpenError::Corrupt { reason, .. } = open_error(&disk, floor) else {
+        panic!("opened")
+    };
+    assert_eq!(
+        reason,
+        Damage::Group {
+            expected: GROUP,
+            found: GroupId(8)
+        }
+    );
 }
 
 #[test]
 fn another_groups_directory_is_refused() {
     let (disk, _, floor) = half_durable();
-    let Err(error) = Log::open(disk, &dir(), GroupId(8), options(1 << 20), floor) else { panic!("opened") };
-    assert!(matches!(error, OpenError::WrongGroup { expected: GroupId(8), found: GROUP, .. }), "{error}");
-    assert!(error.to_string().contains("the directory of Raft group 8 holds the log of Raft group 7"));
+    let Err(error) = Log::open(disk, &dir(), GroupId(8), options(1 << 20), floor) else {
+        panic!("opened")
+    };
+    assert!(
+        matches!(
+            error,
+            OpenError::WrongGroup {
+                expected: GroupId(8),
+                found: GROUP,
+                ..
+            }
+        ),
+        "{error}"
+    );
+    assert!(
+        error
+            .to_string()
+            .contains("the directory of Raft group 8 holds the log of Raft group 7")
+    );
 }
 
 #[test]
@@ -220,7 +318,12 @@ fn segment_with_another_segments_file_name_is_refused() {
     disk.remove(&files[1]).unwrap();
     disk.rename(&files[2], &files[1]).unwrap();
     let error = open_error(&disk, floor);
-    assert!(error.to_string().contains("the header of segment 3 in the file of segment 2"), "{error}");
+    assert!(
+        error
+            .to_string()
+            .contains("the header of segment 3 in the file of segment 2"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -235,8 +338,21 @@ fn newer_segment_and_entry_versions_are_refused() {
     disk.damage(&file, 0, &head).unwrap();
     for floor in [Position::ZERO, floor] {
         let error = open_error(&disk, floor);
-        assert!(matches!(error, OpenError::NewerVersion { found: 5, known: 4, .. }), "{error}");
-        assert!(error.to_string().contains("run a newer Raftline"), "{error}");
+        assert!(
+            matches!(
+                error,
+                OpenError::NewerVersion {
+                    found: 5,
+                    known: 4,
+                    ..
+                }
+            ),
+            "{error}"
+        );
+        assert!(
+            error.to_string().contains("run a newer Raftline"),
+            "{error}"
+        );
     }
     // An entry of a newer version above the floor is not a torn tail, unless its checksum is wrong.
     for good in [true, false] {
@@ -251,9 +367,22 @@ fn newer_segment_and_entry_versions_are_refused() {
         disk.damage(&file, at_of(15), &entry).unwrap();
         if good {
             let error = open_error(&disk, floor);
-            assert!(matches!(error, OpenError::NewerVersion { what: "entry", found: 2, .. }), "{error}");
+            assert!(
+                matches!(
+                    error,
+                    OpenError::NewerVersion {
+                        what: "entry",
+                        found: 2,
+                        ..
+                    }
+                ),
+                "{error}"
+            );
         } else {
-            assert_eq!(contents(&open(&disk, 1 << 20, floor).unwrap()), entries[..14]);
+            assert_eq!(
+                contents(&open(&disk, 1 << 20, floor).unwrap()),
+                entries[..14]
+            );
         }
     }
 }
@@ -270,9 +399,16 @@ fn reset_starts_the_log_at_any_index_and_offset() {
     );
     let entries = fill(&mut log, 8, 3, 100);
     assert_eq!(sync(&mut log), id(8, 1003));
-    assert_eq!(segment_files(&disk).len(), 1, "the old segment goes once the new one is durable");
+    assert_eq!(
+        segment_files(&disk).len(),
+        1,
+        "the old segment goes once the new one is durable"
+    );
     let log = open(&disk.durable(), 1 << 20, log.durable_position()).unwrap();
-    assert_eq!((log.start(), contents(&log)), ((id(7, 1000), Offset(5000)), entries));
+    assert_eq!(
+        (log.start(), contents(&log)),
+        ((id(7, 1000), Offset(5000)), entries)
+    );
     assert_eq!(log.term_starts(), [id(8, 1001)]);
 }
 
@@ -286,26 +422,44 @@ fn truncation_across_segments_leaves_one_log() {
         assert_eq!(contents(&log), entries);
         entries.extend(fill(&mut log, 2, 7, 100));
         let before_sync = open(&disk.durable(), 1 << 20, floor).unwrap();
-        assert_eq!(before_sync.last(), id(1, 20), "without a sync the old log stands");
+        assert_eq!(
+            before_sync.last(),
+            id(1, 20),
+            "without a sync the old log stands"
+        );
         sync(&mut log);
         let log = open(&disk.durable(), 1 << 20, log.durable_position()).unwrap();
         assert_eq!(contents(&log), entries, "from {from}");
-        assert!(log.recovery().segments.iter().filter(|segment| segment.live).count() >= 2);
+        assert!(
+            log.recovery()
+                .segments
+                .iter()
+                .filter(|segment| segment.live)
+                .count()
+                >= 2
+        );
     }
 }
 
 #[test]
 fn inspect_changes_nothing_on_disk() {
     let (disk, entries, floor) = half_durable();
-    disk.damage(&segment_files(&disk)[0], at_of(13), &[0; 60]).unwrap();
+    disk.damage(&segment_files(&disk)[0], at_of(13), &[0; 60])
+        .unwrap();
     let before = everything(&disk);
     let counters = disk.counters();
     let log = Log::inspect(disk.clone(), &dir(), GROUP, floor).unwrap();
     assert_eq!(contents(&log), entries[..12]);
     assert!(log.holds(id(1, 12)) && !log.holds(id(1, 13)) && !log.holds(id(2, 12)));
-    assert_eq!(log.recovery().segments[0].stop, Damage::Entry(EntryError::Empty));
+    assert_eq!(
+        log.recovery().segments[0].stop,
+        Damage::Entry(EntryError::Empty)
+    );
     assert_eq!(everything(&disk), before);
-    assert_eq!((disk.counters().writes, disk.counters().file_syncs), (counters.writes, counters.file_syncs));
+    assert_eq!(
+        (disk.counters().writes, disk.counters().file_syncs),
+        (counters.writes, counters.file_syncs)
+    );
 }
 
 #[test]
@@ -314,7 +468,10 @@ fn open_syncs_the_entries_of_a_killed_process() {
     let log = open(&disk, 1 << 20, floor).unwrap();
     assert_eq!(log.durable(), id(1, 20));
     assert_eq!(log.recovery().bytes_settled, 10 * ENTRY);
-    assert_eq!(contents(&open(&disk.durable(), 1 << 20, log.durable_position()).unwrap()), entries);
+    assert_eq!(
+        contents(&open(&disk.durable(), 1 << 20, log.durable_position()).unwrap()),
+        entries
+    );
 }
 
 #[test]
@@ -327,7 +484,10 @@ fn open_rewrites_entries_lost_by_a_failed_sync() {
     let disk = disk.kill();
     let log = open(&disk, 1 << 20, Position::ZERO).unwrap();
     assert_eq!(contents(&log), entries);
-    assert_eq!(contents(&open(&disk.durable(), 1 << 20, log.durable_position()).unwrap()), entries);
+    assert_eq!(
+        contents(&open(&disk.durable(), 1 << 20, log.durable_position()).unwrap()),
+        entries
+    );
 }
 
 #[test]
@@ -393,6 +553,11 @@ fn entry_that_extends_past_the_end_of_the_file_is_discarded() {
     let payload = Bytes::from(vec![1; 5000]);
     let head = header.encode(&[&payload]);
     let file = segment_files(&disk).remove(0);
-    disk.damage(&file, at_of(2), &[&head[..], &payload[..HEADER_BYTES]].concat()).unwrap();
+    disk.damage(
+        &file,
+        at_of(2),
+        &[&head[..], &payload[..HEADER_BYTES]].concat(),
+    )
+    .unwrap();
     assert_eq!(contents(&open(&disk, 4096, floor).unwrap()), [first]);
 }

@@ -15,7 +15,14 @@ fn replica(term: u64, entry_bytes: usize) -> (SimDisk, Log<SimDisk>) {
 }
 
 fn fetch(peer: &Log<SimDisk>, range: EntryRange, bytes_max: u64) -> Vec<u8> {
-    peer.read_entries(range.previous.index.next(), range.last.index.next(), bytes_max).unwrap().parts.concat()
+    peer.read_entries(
+        range.previous.index.next(),
+        range.last.index.next(),
+        bytes_max,
+    )
+    .unwrap()
+    .parts
+    .concat()
 }
 
 /// Returns a closed replica with corruption at offset `at` of its second segment, and its repair.
@@ -23,7 +30,9 @@ fn flipped(at: u64) -> (SimDisk, Position, Repair<SimDisk>) {
     let (disk, log) = replica(1, 100);
     let (disk, floor) = (disk.kill(), log.durable_position());
     disk.damage(&segment_files(&disk)[1], at, b"rot").unwrap();
-    let repair = Repair::locate(disk.clone(), &dir(), GROUP, floor, None).unwrap().unwrap();
+    let repair = Repair::locate(disk.clone(), &dir(), GROUP, floor, None)
+        .unwrap()
+        .unwrap();
     (disk, floor, repair)
 }
 
@@ -35,7 +44,10 @@ fn any_corruption_in_the_middle_of_a_log_is_repaired_durably() {
         let (disk, floor) = (disk.kill(), log.durable_position());
         for _ in 0..rng.random_range(1..=3) {
             let files = segment_files(&disk);
-            let (file, at) = (&files[rng.random_range(1..files.len() - 1)], rng.random_range(0..2800));
+            let (file, at) = (
+                &files[rng.random_range(1..files.len() - 1)],
+                rng.random_range(0..2800),
+            );
             match rng.random_range(0..4) {
                 0 => disk.remove(file).unwrap(),
                 1 => drop(disk.corrupt_live(file, LiveCorruption::Shortened { len: at })),
@@ -43,7 +55,9 @@ fn any_corruption_in_the_middle_of_a_log_is_repaired_durably() {
                 _ => drop(disk.corrupt_live(file, LiveCorruption::Flip { at, bit: 3 })),
             }
         }
-        while let Some(mut repair) = Repair::locate(disk.clone(), &dir(), GROUP, floor, None).unwrap() {
+        while let Some(mut repair) =
+            Repair::locate(disk.clone(), &dir(), GROUP, floor, None).unwrap()
+        {
             let mut lacks = repair.missing();
             while let Patched::Missing(less) = repair.patch(&fetch(&peer, lacks, 500)).unwrap() {
                 assert_ne!(std::mem::replace(&mut lacks, less), less, "seed {seed}");
@@ -62,9 +76,13 @@ fn any_corruption_in_the_middle_of_a_log_is_repaired_durably() {
 fn only_the_original_entries_fill_a_hole() {
     let (disk, floor, mut repair) = flipped(1000);
     let lacks = repair.missing();
-    assert_eq!(lacks.last.index.since(lacks.previous.index), 2, "the damaged one, and the next");
-    let [mut garbled, other_term, shorter] =
-        [(1, 100), (2, 100), (1, 68)].map(|(term, bytes)| fetch(&replica(term, bytes).1, lacks, 9999));
+    assert_eq!(
+        lacks.last.index.since(lacks.previous.index),
+        2,
+        "the damaged one, and the next"
+    );
+    let [mut garbled, other_term, shorter] = [(1, 100), (2, 100), (1, 68)]
+        .map(|(term, bytes)| fetch(&replica(term, bytes).1, lacks, 9999));
     garbled[70] ^= 1;
     for wrong in [garbled, other_term, shorter] {
         assert_eq!(repair.patch(&wrong).unwrap(), Patched::Missing(lacks));
@@ -75,8 +93,13 @@ fn only_the_original_entries_fill_a_hole() {
 #[test]
 fn replica_that_is_corrupt_elsewhere_can_supply_the_entries() {
     let ((disk, floor, mut repair), (other, ..)) = (flipped(2000), flipped(500));
-    assert_eq!(salvage(&disk, &dir(), repair.missing(), 9999).unwrap(), None);
-    let entries = salvage(&other, &dir(), repair.missing(), 9999).unwrap().unwrap();
+    assert_eq!(
+        salvage(&disk, &dir(), repair.missing(), 9999).unwrap(),
+        None
+    );
+    let entries = salvage(&other, &dir(), repair.missing(), 9999)
+        .unwrap()
+        .unwrap();
     assert_eq!(repair.patch(&entries).unwrap(), Patched::Complete);
     assert_eq!(contents(&open(&disk, 3000, floor).unwrap()).len(), 120);
 }
@@ -85,16 +108,29 @@ fn replica_that_is_corrupt_elsewhere_can_supply_the_entries() {
 fn a_discarded_log_opens_empty_under_its_old_floor() {
     let (disk, floor, _) = flipped(1000);
     discard(&disk, &dir(), GROUP, floor).unwrap();
-    assert_eq!(open(&disk.durable(), 3000, floor).unwrap().last(), EntryId::ZERO);
+    assert_eq!(
+        open(&disk.durable(), 3000, floor).unwrap().last(),
+        EntryId::ZERO
+    );
 }
 
 #[test]
 fn truncation_fails_on_a_corrupt_record_count() {
     let (disk, mut log) = replica(1, 100);
     assert!(
-        disk.corrupt_live(&segment_files(&disk)[0], LiveCorruption::Flip { at: 64 + 32, bit: 3 }).unwrap()
+        disk.corrupt_live(
+            &segment_files(&disk)[0],
+            LiveCorruption::Flip {
+                at: 64 + 32,
+                bit: 3
+            }
+        )
+        .unwrap()
     );
-    assert_eq!(log.truncate(Index(2)).unwrap_err().source.kind(), std::io::ErrorKind::InvalidData);
+    assert_eq!(
+        log.truncate(Index(2)).unwrap_err().source.kind(),
+        std::io::ErrorKind::InvalidData
+    );
 }
 
 /// Regression test for simulator seed 1004178.

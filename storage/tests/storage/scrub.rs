@@ -15,7 +15,9 @@ fn pass(disk: &SimDisk, log: &Log<SimDisk>, bytes_max: u64) -> (u64, bool) {
         read += seen.bytes;
         if let Some(suspect) = seen.suspect {
             assert_eq!(suspect.group, GROUP);
-            found |= log.examine(suspect.sequence, suspect.at).is_err_and(|error| error.is_damage());
+            found |= log
+                .examine(suspect.sequence, suspect.at)
+                .is_err_and(|error| error.is_damage());
         }
         if seen.is_end {
             return (read, found);
@@ -34,7 +36,11 @@ fn intact_log_passes_after_truncation_and_trimming() {
     retain(&mut log, None, Some(0), Index(20)).unwrap();
     for bytes_max in [1, 700, 1 << 20] {
         let (read, found) = pass(&disk, &log, bytes_max);
-        assert!(read >= log.bytes() && !found, "{read} of {}, {found}", log.bytes());
+        assert!(
+            read >= log.bytes() && !found,
+            "{read} of {}, {found}",
+            log.bytes()
+        );
     }
 }
 
@@ -49,10 +55,18 @@ fn any_kind_of_corruption_is_found_at_any_location() {
         sync(&mut log);
         let files = segment_files(&disk);
         let file = &files[rng.random_range(0..files.len())];
-        let used = disk.read(file).unwrap().iter().rposition(|byte| *byte != 0).unwrap() as u64;
+        let used = disk
+            .read(file)
+            .unwrap()
+            .iter()
+            .rposition(|byte| *byte != 0)
+            .unwrap() as u64;
         let at = rng.random_range(0..used);
         let rot = match seed % 3 {
-            0 => LiveCorruption::Flip { at, bit: rng.random_range(0..8) },
+            0 => LiveCorruption::Flip {
+                at,
+                bit: rng.random_range(0..8),
+            },
             1 => LiveCorruption::Lost { at },
             _ => LiveCorruption::Shortened { len: at },
         };
@@ -60,7 +74,10 @@ fn any_kind_of_corruption_is_found_at_any_location() {
         assert!(disk.corrupt_live(file, rot).unwrap());
         let again = log.replay(Index(0)).collect::<Result<Vec<_>, _>>();
         let is_hurt = again.is_err() || at < 64;
-        assert!(is_hurt || again.is_ok_and(|again| again == before), "seed {seed}");
+        assert!(
+            is_hurt || again.is_ok_and(|again| again == before),
+            "seed {seed}"
+        );
         let (_, found) = pass(&disk, &log, 600);
         assert_eq!(found, is_hurt, "seed {seed}: {rot:?} of {}", file.display());
     }
@@ -71,7 +88,9 @@ fn missing_empty_and_deleted_group_directories_are_skipped() {
     let disk = SimDisk::new();
     let mut scrub = Scrub::new(disk.clone(), "/data/groups".into());
     assert!(scrub.step(100).unwrap().is_end, "there is nothing yet");
-    disk.create_dir_all(std::path::Path::new("/data/groups/7")).unwrap();
-    disk.create_dir_all(std::path::Path::new("/data/groups/8.deleted")).unwrap();
+    disk.create_dir_all(std::path::Path::new("/data/groups/7"))
+        .unwrap();
+    disk.create_dir_all(std::path::Path::new("/data/groups/8.deleted"))
+        .unwrap();
     assert!(scrub.step(100).unwrap().is_end);
 }

@@ -14,7 +14,11 @@ fn source() -> (Log<SimDisk>, EntryRange, Vec<SealedSegment>) {
     log.truncate(Index(16)).unwrap();
     fill(&mut log, 2, 40, 900);
     sync(&mut log);
-    assert_eq!(log.sealed_segments(Index(3)), None, "no segment is committed");
+    assert_eq!(
+        log.sealed_segments(Index(3)),
+        None,
+        "no segment is committed"
+    );
     let (range, segments) = log.sealed_segments(Index(40)).unwrap();
     assert_eq!((range.last.index, segments.len()), (Index(35), 4));
     (log, range, segments)
@@ -35,7 +39,11 @@ fn ship(log: &Log<SimDisk>, segment: SealedSegment, disk: &SimDisk) -> usize {
     let (mut at, mut chunks) = (0, 0);
     while at < segment.bytes {
         at = staging(disk)
-            .store(segment, at, &log.defer_chunk(segment, at, 1000).unwrap().run().unwrap())
+            .store(
+                segment,
+                at,
+                &log.defer_chunk(segment, at, 1000).unwrap().run().unwrap(),
+            )
             .unwrap();
         chunks += 1;
     }
@@ -46,18 +54,32 @@ fn ship(log: &Log<SimDisk>, segment: SealedSegment, disk: &SimDisk) -> usize {
 fn installed_segments_survive_a_power_cut() {
     let ((log, range, segments), disk) = (source(), empty());
     for segment in segments.iter().rev() {
-        assert!(staging(&disk).install(range, &manifest(&segments), Position::ZERO).is_err());
+        assert!(
+            staging(&disk)
+                .install(range, &manifest(&segments), Position::ZERO)
+                .is_err()
+        );
         ship(&log, *segment, &disk);
     }
     for wrong in [&segments[1..], &segments[..3], &[segments[0], segments[3]]] {
-        assert!(staging(&disk).install(range, &manifest(wrong), Position::ZERO).is_err());
+        assert!(
+            staging(&disk)
+                .install(range, &manifest(wrong), Position::ZERO)
+                .is_err()
+        );
     }
     let before = open(&disk, SEGMENT_BYTES, Position::ZERO).unwrap();
     assert!(before.recovery().has_staged && contents(&before).is_empty());
-    let floor = staging(&disk).install(range, &manifest(&segments), Position::ZERO).unwrap();
+    let floor = staging(&disk)
+        .install(range, &manifest(&segments), Position::ZERO)
+        .unwrap();
     let mut copy = open(&disk.durable(), SEGMENT_BYTES, floor).unwrap();
     assert_eq!(contents(&copy), contents(&log)[..35]);
-    assert_eq!(copy.next_summary(), Some(Index(1)), "it is opened by its footers");
+    assert_eq!(
+        copy.next_summary(),
+        Some(Index(1)),
+        "it is opened by its footers"
+    );
     assert!(!copy.recovery().torn && !copy.recovery().has_staged);
     fill(&mut copy, 3, 1, 900);
     assert_eq!(sync(&mut copy).index, Index(36));
@@ -68,25 +90,50 @@ fn shipment_resumes_after_a_kill() {
     let ((log, _, segments), disk) = (source(), empty());
     assert_eq!(ship(&log, segments[0], &disk), 10);
     staging(&disk)
-        .store(segments[2], 0, &log.defer_chunk(segments[2], 0, 8000).unwrap().run().unwrap())
+        .store(
+            segments[2],
+            0,
+            &log.defer_chunk(segments[2], 0, 8000)
+                .unwrap()
+                .run()
+                .unwrap(),
+        )
         .unwrap();
     let disk = disk.kill();
-    assert_eq!([segments[0], segments[2]].map(|segment| ship(&log, segment, &disk)), [1, 3]);
+    assert_eq!(
+        [segments[0], segments[2]].map(|segment| ship(&log, segment, &disk)),
+        [1, 3]
+    );
     staging(&disk).discard(Index(1));
-    assert_eq!([segments[0], segments[2]].map(|segment| ship(&log, segment, &disk)), [10, 1]);
+    assert_eq!(
+        [segments[0], segments[2]].map(|segment| ship(&log, segment, &disk)),
+        [10, 1]
+    );
     for name in raftline_storage::Disk::list(&disk, &dir()).unwrap() {
         disk.damage(&dir().join(name), 500, b"rot").unwrap();
     }
-    assert_eq!(ship(&log, segments[0], &disk), 10, "a corrupt staged file is shipped again");
+    assert_eq!(
+        ship(&log, segments[0], &disk),
+        10,
+        "a corrupt staged file is shipped again"
+    );
 }
 
 #[test]
 fn a_segment_with_any_byte_changed_is_not_kept() {
     let ((log, _, segments), disk) = (source(), empty());
-    let sound = log.defer_chunk(segments[1], 0, u64::MAX).unwrap().run().unwrap();
+    let sound = log
+        .defer_chunk(segments[1], 0, u64::MAX)
+        .unwrap()
+        .run()
+        .unwrap();
     for at in 0..sound.len() {
         let mut bytes = sound.to_vec();
         bytes[at] ^= 4;
-        assert_eq!(staging(&disk).store(segments[1], 0, &bytes).unwrap(), 0, "byte {at}");
+        assert_eq!(
+            staging(&disk).store(segments[1], 0, &bytes).unwrap(),
+            0,
+            "byte {at}"
+        );
     }
 }

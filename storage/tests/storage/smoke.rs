@@ -8,7 +8,10 @@ use std::path::Path;
 
 fn write_read_reopen<D: Disk>(disk: D, dir: &Path) {
     let mut log = Log::open(disk.clone(), dir, GROUP, options(4096), Position::ZERO).unwrap();
-    assert_eq!((log.last(), log.next_offset(), log.begin_sync().is_none()), (id(0, 0), Offset(0), true));
+    assert_eq!(
+        (log.last(), log.next_offset(), log.begin_sync().is_none()),
+        (id(0, 0), Offset(0), true)
+    );
     let mut writer = Writer::of(&log);
     let mut expected = vec![writer.no_op(&mut log, 1)];
     for _ in 0..50 {
@@ -26,16 +29,27 @@ fn write_read_reopen<D: Disk>(disk: D, dir: &Path) {
     assert_eq!(read.bytes, 47 * 248);
     let read = log.read_batches(Offset(10), log.next_offset(), 1).unwrap();
     assert_eq!(read.batches.len(), 1);
-    let read = log.read_batches(Offset(0), log.next_offset(), u64::MAX).unwrap();
-    let batches: Vec<_> = expected[1..].iter().map(|(_, payload)| payload.clone()).collect();
+    let read = log
+        .read_batches(Offset(0), log.next_offset(), u64::MAX)
+        .unwrap();
+    let batches: Vec<_> = expected[1..]
+        .iter()
+        .map(|(_, payload)| payload.clone())
+        .collect();
     assert_eq!(read.batches, batches);
-    assert_eq!(log.offset_at(Timestamp(20), log.next_offset()).unwrap(), Some((Offset(0), Timestamp(20))));
+    assert_eq!(
+        log.offset_at(Timestamp(20), log.next_offset()).unwrap(),
+        Some((Offset(0), Timestamp(20)))
+    );
 
     let floor = log.durable_position();
     drop(log);
     let log = Log::open(disk, dir, GROUP, options(4096), floor).unwrap();
     assert_eq!(contents(&log), expected);
-    assert_eq!((log.recovery().bytes_cut, log.recovery().bytes_settled), (0, 0));
+    assert_eq!(
+        (log.recovery().bytes_cut, log.recovery().bytes_settled),
+        (0, 0)
+    );
 }
 
 #[test]
@@ -46,7 +60,10 @@ fn a_log_is_written_read_and_reopened_on_the_simulated_disk() {
 #[test]
 fn a_log_is_written_read_and_reopened_on_the_real_disk() {
     let temporary = tempfile::tempdir().unwrap();
-    write_read_reopen(RealDisk::new(temporary.path()).unwrap(), &temporary.path().join("groups/7"));
+    write_read_reopen(
+        RealDisk::new(temporary.path()).unwrap(),
+        &temporary.path().join("groups/7"),
+    );
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Tests that a log with two snapshots survives any corruption up to the last one.
 
-use crate::common::{Entry, GROUP, Writer, contents, dir, fill, fresh, id, open, segment_files, sync};
+use crate::common::{
+    Entry, GROUP, Writer, contents, dir, fill, fresh, id, open, segment_files, sync,
+};
 use raftline_proto::entry::EntryKind;
 use raftline_proto::ids::{Index, Position};
 use raftline_storage::{Disk, Log, OpenError, SimDisk, SnapshotRepair, repair_with_snapshot};
@@ -30,10 +32,12 @@ fn mended(
     let mut all = Vec::new();
     loop {
         match open(disk, 1 << 20, floor) {
-            Err(error) => match repair_with_snapshot(disk, &dir(), GROUP, Index(committed)).unwrap() {
-                Some(mended) => all.push(mended),
-                None => return Err(error),
-            },
+            Err(error) => {
+                match repair_with_snapshot(disk, &dir(), GROUP, Index(committed)).unwrap() {
+                    Some(mended) => all.push(mended),
+                    None => return Err(error),
+                }
+            }
             Ok(log) => return Ok((all, log)),
         }
     }
@@ -44,11 +48,25 @@ fn left(entries: &[Entry], from: usize, gone: std::ops::Range<usize>) -> Vec<Ent
     let gap = |nth: usize, (header, payload): &Entry| {
         let mut header = *header;
         let is_gone = gone.contains(&nth);
-        (header.kind, header.payload_bytes) =
-            if is_gone { (EntryKind::Gap, 0) } else { (header.kind, header.payload_bytes) };
-        (header, if is_gone { bytes::Bytes::new() } else { payload.clone() })
+        (header.kind, header.payload_bytes) = if is_gone {
+            (EntryKind::Gap, 0)
+        } else {
+            (header.kind, header.payload_bytes)
+        };
+        (
+            header,
+            if is_gone {
+                bytes::Bytes::new()
+            } else {
+                payload.clone()
+            },
+        )
     };
-    (0..).zip(entries).skip(from).map(|(nth, entry)| gap(nth, entry)).collect()
+    (0..)
+        .zip(entries)
+        .skip(from)
+        .map(|(nth, entry)| gap(nth, entry))
+        .collect()
 }
 
 #[test]
@@ -79,7 +97,12 @@ fn any_corrupt_byte_in_or_before_a_snapshot_is_repaired() {
                 2 => (before(3), left(&entries, 9, 0..0)),
                 _ => (without(3), left(&entries, 0, 9..12)),
             };
-            assert_eq!((told, contents(&log)), (expected, is_left), "byte {at} of {}", file.display());
+            assert_eq!(
+                (told, contents(&log)),
+                (expected, is_left),
+                "byte {at} of {}",
+                file.display()
+            );
             assert_eq!(log.last(), id(2, 15));
             // The repaired log accepts appends and is unchanged after a restart.
             Writer::of(&log).no_op(&mut log, 3);
@@ -110,7 +133,10 @@ fn repair_needs_an_intact_committed_snapshot() {
     let (told, log) = mended(&disk.kill(), floor, 15).unwrap();
     assert_eq!(
         (told, contents(&log)),
-        (vec![SnapshotRepair::Before(files[3].clone())], left(&entries, 9, 0..0))
+        (
+            vec![SnapshotRepair::Before(files[3].clone())],
+            left(&entries, 9, 0..0)
+        )
     );
     // A snapshot that is not known to be committed may have been replaced.
     assert!(mended(&disk.kill(), floor, 11).is_err());
@@ -124,7 +150,13 @@ fn snapshot_with_a_missing_file_is_replaced_by_gaps() {
     let file = segment_files(&disk).remove(3);
     disk.remove(&file).unwrap();
     let (told, log) = mended(&disk, floor, 15).unwrap();
-    assert_eq!((told, contents(&log)), (vec![SnapshotRepair::Snapshot(file)], left(&entries, 0, 9..12)));
+    assert_eq!(
+        (told, contents(&log)),
+        (
+            vec![SnapshotRepair::Snapshot(file)],
+            left(&entries, 0, 9..12)
+        )
+    );
 }
 
 /// Truncated entries stay in their file. They must not reappear if the segment that superseded them is lost.
@@ -149,7 +181,10 @@ fn repair_does_not_restore_truncated_entries() {
             false => disk.remove(&files[1]).unwrap(),
         }
         assert!(mended(&disk, floor, 5).is_err());
-        assert_eq!(mended(&disk, floor, 7).unwrap().0, [SnapshotRepair::Before(files[2].clone())]);
+        assert_eq!(
+            mended(&disk, floor, 7).unwrap().0,
+            [SnapshotRepair::Before(files[2].clone())]
+        );
     }
 }
 
@@ -164,6 +199,7 @@ fn truncated_snapshot_cannot_start_the_log() {
     fill(&mut log, 2, 3, 40);
     sync(&mut log);
     let disk = disk.kill();
-    disk.damage(&segment_files(&disk)[0], 70, &[0xee; 9]).unwrap();
+    disk.damage(&segment_files(&disk)[0], 70, &[0xee; 9])
+        .unwrap();
     assert!(mended(&disk, log.durable_position(), 6).is_err());
 }

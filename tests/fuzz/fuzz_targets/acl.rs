@@ -12,13 +12,26 @@ fuzz_target!(|asked: (&str, IpAddr, Vec<(bool, &str, Option<&str>)>)| {
     let ((name, address, acls), mut access) = (asked, Access::default());
     for (is_prefixed, pattern, host) in acls {
         let codes = [2, 3 + i32::from(is_prefixed), 3, 3];
-        let Ok(acl) = Acl::from_parts(codes, [pattern, "User:a", host.unwrap_or("*")]) else { continue };
+        let Ok(acl) = Acl::from_parts(codes, [pattern, "User:a", host.unwrap_or("*")]) else {
+            continue;
+        };
         let change = AccessRecord::AclCreated(acl);
         access.apply(&change);
         let records = vec![MetadataRecord::Access(change)];
-        assert_eq!(encode_metadata(&records).and_then(|bytes| decode_metadata(&bytes)), Ok(records));
+        assert_eq!(
+            encode_metadata(&records).and_then(|bytes| decode_metadata(&bytes)),
+            Ok(records)
+        );
     }
-    let ruling = access.acls.evaluate("User:a", Some(address), Operation::Read, Resource::topic(name));
-    let applies = access.acls.iter().any(|acl| acl.pattern.covers(name) && acl.hosts.contain(Some(address)));
+    let ruling = access.acls.evaluate(
+        "User:a",
+        Some(address),
+        Operation::Read,
+        Resource::topic(name),
+    );
+    let applies = access
+        .acls
+        .iter()
+        .any(|acl| acl.pattern.covers(name) && acl.hosts.contain(Some(address)));
     assert_eq!(matches!(ruling, Ruling::By(_)), applies);
 });

@@ -18,11 +18,19 @@ fuzz_target!(|bytes: &[u8]| {
     }
     let bytes = Bytes::from(bytes);
     let valid = batch::validate(&bytes);
-    let is_accepted = valid.is_ok() && batch::scan(&bytes, 64 << 20, &mut |_, _| Ok(())).result.is_ok();
-    let Ok(view) = BatchView::open(&bytes) else { return assert!(!is_accepted) };
+    let is_accepted = valid.is_ok()
+        && batch::scan(&bytes, 64 << 20, &mut |_, _| Ok(()))
+            .result
+            .is_ok();
+    let Ok(view) = BatchView::open(&bytes) else {
+        return assert!(!is_accepted);
+    };
     let records: Result<Vec<_>, _> = view.records().collect();
     let Ok(records) = records else {
-        assert!(!is_accepted, "the broker accepts a batch that readers cannot parse");
+        assert!(
+            !is_accepted,
+            "the broker accepts a batch that readers cannot parse"
+        );
         return;
     };
     assert_eq!(records.len(), view.header().record_count as usize);
@@ -37,7 +45,10 @@ fuzz_target!(|bytes: &[u8]| {
 /// Checks that a compacted batch is still readable.
 fn shrink(view: &BatchView) {
     let keep = |record: &batch::Record<'_>| record.offset.0 % 2 == 0;
-    let kept = view.records().filter(|record| record.as_ref().is_ok_and(keep)).count();
+    let kept = view
+        .records()
+        .filter(|record| record.as_ref().is_ok_and(keep))
+        .count();
     match rewritten(view, keep).expect("read before") {
         Left::Everything => {}
         Left::Nothing => assert_eq!(kept, 0),
@@ -45,7 +56,10 @@ fn shrink(view: &BatchView) {
             let left = BatchView::open(&batch).expect("a batch that was rewritten is valid");
             assert!(left.records().all(|record| record.is_ok()));
             assert_eq!(
-                (left.header().record_count as usize, left.header().next_offset()),
+                (
+                    left.header().record_count as usize,
+                    left.header().next_offset()
+                ),
                 (kept, view.header().next_offset())
             );
         }
@@ -61,17 +75,31 @@ fn rebuild(header: &BatchHeader, view: &BatchView) {
         let record = record.expect("read before");
         let headers: Vec<Header<'_>> = record.headers.collect();
         assert_eq!(headers.len(), record.headers.len());
-        if builder.push(record.timestamp, record.key, record.value, &headers).is_err() {
+        if builder
+            .push(record.timestamp, record.key, record.value, &headers)
+            .is_err()
+        {
             // The builder rejects timestamp differences that overflow 64 bits, and batches that are too large.
             return;
         }
     }
     let rebuilt = builder.build();
-    assert_eq!(batch::validate(&rebuilt).expect("a built batch is valid").record_count, header.record_count);
+    assert_eq!(
+        batch::validate(&rebuilt)
+            .expect("a built batch is valid")
+            .record_count,
+        header.record_count
+    );
     let again = BatchView::open(&rebuilt).expect("a built batch is valid");
     for (one, other) in view.records().zip(again.records()) {
-        let (one, other) = (one.expect("read before"), other.expect("a built batch is valid"));
-        assert_eq!((one.key, one.value, one.timestamp), (other.key, other.value, other.timestamp));
+        let (one, other) = (
+            one.expect("read before"),
+            other.expect("a built batch is valid"),
+        );
+        assert_eq!(
+            (one.key, one.value, one.timestamp),
+            (other.key, other.value, other.timestamp)
+        );
         assert!(one.headers.eq(other.headers));
     }
 }

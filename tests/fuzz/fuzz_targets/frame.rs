@@ -10,7 +10,10 @@ use raftline_proto::{batch, entry};
 
 fuzz_target!(|bytes: &[u8]| {
     let bytes = Bytes::copy_from_slice(bytes);
-    if let Ok(PeerFrame { frame: Some(peer_frame::Frame::Batch(batch)) }) = PeerFrame::decode(bytes.clone()) {
+    if let Ok(PeerFrame {
+        frame: Some(peer_frame::Frame::Batch(batch)),
+    }) = PeerFrame::decode(bytes.clone())
+    {
         for message in batch.messages {
             if let Some(group_message::Message::Append(append)) = message.message {
                 let _ = entry::decode_run(&append.entries);

@@ -13,19 +13,33 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 static ISSUER: LazyLock<TokenIssuer> = LazyLock::new(|| TokenIssuer::new("k"));
-static KEYS: LazyLock<KeySet> = LazyLock::new(|| KeySet::parse(ISSUER.jwks().as_bytes()).expect("a JWKS"));
+static KEYS: LazyLock<KeySet> =
+    LazyLock::new(|| KeySet::parse(ISSUER.jwks().as_bytes()).expect("a JWKS"));
 
 fuzz_target!(|text: &str| {
     let (issuer, audiences, user_claim) = ("i".into(), vec!["a".into()], "sub".into());
     let (audience_claim, clock_skew) = ("aud".into(), Duration::from_secs(30));
-    let rules = TokenRules { issuer, audiences, audience_claim, clock_skew, user_claim };
-    let is_taken =
-        |keys: &KeySet, token: &str| keys.verify(&Secret::new(token), &rules, Timestamp(1000)).is_ok();
-    let token = ISSUER.sign(&format!(r#"{{"iss":"i","aud":"a","sub":"s","exp":{text}}}"#));
+    let rules = TokenRules {
+        issuer,
+        audiences,
+        audience_claim,
+        clock_skew,
+        user_claim,
+    };
+    let is_taken = |keys: &KeySet, token: &str| {
+        keys.verify(&Secret::new(token), &rules, Timestamp(1000))
+            .is_ok()
+    };
+    let token = ISSUER.sign(&format!(
+        r#"{{"iss":"i","aud":"a","sub":"s","exp":{text}}}"#
+    ));
     is_taken(&KEYS, &token);
     let claims = token.split('.').nth(1).expect("three parts");
     for header in [text, &format!(r#"{{"alg":"EdDSA",{text}}}"#)] {
-        assert!(!is_taken(&KEYS, &format!("{}.{claims}.AAAA", URL_SAFE_NO_PAD.encode(header))));
+        assert!(!is_taken(
+            &KEYS,
+            &format!("{}.{claims}.AAAA", URL_SAFE_NO_PAD.encode(header))
+        ));
     }
     assert!(!is_taken(&KEYS, text));
     if let Ok(keys) = KeySet::parse(

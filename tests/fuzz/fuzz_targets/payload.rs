@@ -7,7 +7,10 @@ use raftline_proto::payload;
 
 fuzz_target!(|bytes: &[u8]| {
     if let Ok(membership) = payload::decode_membership(bytes) {
-        assert_eq!(payload::encode_membership(&membership).as_deref(), Ok(bytes));
+        assert_eq!(
+            payload::encode_membership(&membership).as_deref(),
+            Ok(bytes)
+        );
     }
     if let Ok(records) = payload::decode_metadata(bytes) {
         assert_eq!(payload::encode_metadata(&records).as_deref(), Ok(bytes));

@@ -22,8 +22,12 @@ const SERVED: ServedApis = ServedApis::new(&[
 
 fuzz_target!(|bytes: &[u8]| {
     connection(bytes);
-    let Some((&[choice, version], body)) = bytes.split_first_chunk() else { return };
-    let api = Api::all().nth(usize::from(choice) % Api::all().count()).expect("within the table");
+    let Some((&[choice, version], body)) = bytes.split_first_chunk() else {
+        return;
+    };
+    let api = Api::all()
+        .nth(usize::from(choice) % Api::all().count())
+        .expect("within the table");
     let versions = api.last_version() - api.first_version() + 1;
     let version = api.first_version() + i16::from(version) % versions;
     decode(api, version, Bytes::copy_from_slice(body));
@@ -44,9 +48,17 @@ fn connection(bytes: &[u8]) {
 /// Checks that a request body decodes if and only if it passes the precheck, which validates its sizes.
 fn decode(api: Api, version: i16, body: Bytes) {
     let cost = messages::cost(api, version, &body);
-    let header = Header { api, version, correlation_id: 0, client_id: None };
+    let header = Header {
+        api,
+        version,
+        correlation_id: 0,
+        client_id: None,
+    };
     let decoded = Body::decode(&Request { header, body });
-    assert!(!matches!(decoded, Err(DecodeError::Refused { .. })), "{decoded:?}");
+    assert!(
+        !matches!(decoded, Err(DecodeError::Refused { .. })),
+        "{decoded:?}"
+    );
     if messages::shape(api).is_some() {
         assert_eq!(cost.is_ok(), decoded.is_ok());
     }

@@ -9,7 +9,12 @@ fuzz_target!(|input: &[u8]| {
     let whole = CommandScanner::default().scan(input);
     let mut scanner = CommandScanner::default();
     let mut results = (0..=input.len()).map(|end| scanner.scan(&input[..end]));
-    assert_eq!(results.find(|result| *result != Ok(None)).unwrap_or(Ok(None)), whole);
+    assert_eq!(
+        results
+            .find(|result| *result != Ok(None))
+            .unwrap_or(Ok(None)),
+        whole
+    );
     if let Ok(Some(frame)) = &whole {
         let encoded = frame.converted.as_deref().unwrap_or(&input[..frame.bytes]);
         assert_eq!(split_command(encoded, &mut Vec::new()), Some(&[][..]));

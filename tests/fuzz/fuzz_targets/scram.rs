@@ -15,5 +15,7 @@ fuzz_target!(|messages: (&[u8], &[u8])| {
             assert!(server.finish(&[b"c=biws,r=12,p=", last].concat()).is_err());
         }
     }
-    let _ = ScramClient::begin(Sha256, "a", "1".into()).0.prove(last, &Secret::new("b"));
+    let _ = ScramClient::begin(Sha256, "a", "1".into())
+        .0
+        .prove(last, &Secret::new("b"));
 });

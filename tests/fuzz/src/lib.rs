@@ -13,11 +13,16 @@ pub fn compare(language: Language, text: &str) {
         _ => (parts, &[][..]),
     };
     let names: Vec<String> = (0..others.len()).map(|nth| format!("other{nth}")).collect();
-    let others: Vec<Reference<'_>> =
-        names.iter().zip(others).map(|(name, text)| Reference { name, text }).collect();
+    let others: Vec<Reference<'_>> = names
+        .iter()
+        .zip(others)
+        .map(|(name, text)| Reference { name, text })
+        .collect();
     let mut parsed = Vec::new();
     for version in versions {
-        let Ok(schema) = parse(language, version, &others) else { continue };
+        let Ok(schema) = parse(language, version, &others) else {
+            continue;
+        };
         // The comparison may fail with `TooComplex`, which is not a bug.
         if let Ok(incompatibilities) = schema.incompatibilities(&schema) {
             assert!(

@@ -76,7 +76,9 @@ impl Summary {
         mine.messages += theirs.messages;
         mine.closed_by_disk += theirs.closed_by_disk;
         // The result must not depend on the order in which seeds finish.
-        self.hash = self.hash.wrapping_add(mix(outcome.seed ^ outcome.hash.rotate_left(32)));
+        self.hash = self
+            .hash
+            .wrapping_add(mix(outcome.seed ^ outcome.hash.rotate_left(32)));
     }
 
     /// Returns the number of seeds run so far.
@@ -96,7 +98,10 @@ impl Summary {
     #[must_use]
     pub fn failure_reason(&self) -> Option<String> {
         if let Some((seed, text)) = self.bad.iter().min() {
-            return Some(format!("seed {seed}: {text}\nreplay: {}", replay_command(*seed)));
+            return Some(format!(
+                "seed {seed}: {text}\nreplay: {}",
+                replay_command(*seed)
+            ));
         }
         if self.void.len() as u64 * 4 > self.seeds() {
             return Some(format!(
@@ -155,8 +160,10 @@ impl fmt::Display for Summary {
         writeln!(formatter, "trace hash of all: {:016x}", self.hash)?;
         writeln!(formatter, "marks:")?;
         self.marks.counts().try_for_each(|(mark, count)| {
-            let first =
-                self.first_seeds.get(&mark).map_or(String::new(), |seed| format!("  first in seed {seed}"));
+            let first = self
+                .first_seeds
+                .get(&mark)
+                .map_or(String::new(), |seed| format!("  first in seed {seed}"));
             writeln!(formatter, "  {:<28} {count:>9}{first}", format!("{mark:?}"))
         })
     }

@@ -126,7 +126,10 @@ impl Checks {
         self.facts += 1;
         for check in &mut self.checks {
             if let Err(text) = check.observe(fact, &self.ledger) {
-                return Err(Violation { check: check.name(), text });
+                return Err(Violation {
+                    check: check.name(),
+                    text,
+                });
             }
         }
         self.ledger.observe(fact);

@@ -72,7 +72,9 @@ fn shrunk_plan(seed: u64) -> Plan {
         Verdict::Good | Verdict::Void => None,
     };
     let plan = Plan::draw(seed);
-    let Some(property) = broken(&plan) else { return plan };
+    let Some(property) = broken(&plan) else {
+        return plan;
+    };
     let least = shrink(plan, |plan| broken(plan) == Some(property));
     println!("{least:#?}");
     least
@@ -94,7 +96,10 @@ fn print_trace(plan: Plan, lines: usize) -> ExitCode {
         outcome.counts
     );
     match &outcome.verdict {
-        Verdict::Good => println!("good: every property held; whole again after {:?}", outcome.recovery),
+        Verdict::Good => println!(
+            "good: every property held; whole again after {:?}",
+            outcome.recovery
+        ),
         Verdict::Void => println!("void: every property held, but too little happened"),
         Verdict::Bad(violation) => println!("BAD: {violation}"),
     }
@@ -105,8 +110,14 @@ fn print_trace(plan: Plan, lines: usize) -> ExitCode {
 }
 
 fn run_campaign(sim: &SimArgs) -> ExitCode {
-    let threads = sim.threads.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, NonZero::get));
-    let on_bad = if sim.all { OnBad::Continue } else { OnBad::Stop };
+    let threads = sim
+        .threads
+        .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, NonZero::get));
+    let on_bad = if sim.all {
+        OnBad::Continue
+    } else {
+        OnBad::Stop
+    };
     let begun = wall_clock();
     let shown = std::sync::Mutex::new(begun);
     let seeds = sim.seeds;
@@ -123,10 +134,17 @@ fn run_campaign(sim: &SimArgs) -> ExitCode {
     });
     print!("{summary}");
     let spent = begun.elapsed().as_secs_f64();
-    println!("took {spent:.1} s, {:.1} seeds per second", f64_of(summary.seeds()) / spent);
+    println!(
+        "took {spent:.1} s, {:.1} seeds per second",
+        f64_of(summary.seeds()) / spent
+    );
     // A filtered set of seeds need not reach every mark.
-    let is_filtered = sim.with.is_some() || sim.moving || sim.transactions || sim.redis || sim.shares;
-    match summary.failure_reason().filter(|_| !is_filtered || !summary.bad.is_empty()) {
+    let is_filtered =
+        sim.with.is_some() || sim.moving || sim.transactions || sim.redis || sim.shares;
+    match summary
+        .failure_reason()
+        .filter(|_| !is_filtered || !summary.bad.is_empty())
+    {
         Some(complaint) => {
             println!("RED: {complaint}");
             ExitCode::FAILURE
@@ -166,12 +184,18 @@ fn progress(
 fn name_seed_on_panic(seed: u64) {
     let earlier = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
-        eprintln!("seed {seed} panics; replay: {}", campaign::replay_command(seed));
+        eprintln!(
+            "seed {seed} panics; replay: {}",
+            campaign::replay_command(seed)
+        );
         earlier(info);
     }));
 }
 
-#[allow(clippy::disallowed_methods, reason = "progress of a long campaign is told in real time")]
+#[allow(
+    clippy::disallowed_methods,
+    reason = "progress of a long campaign is told in real time"
+)]
 fn wall_clock() -> Instant {
     Instant::now()
 }

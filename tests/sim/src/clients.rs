@@ -159,7 +159,10 @@ impl ClientEnv<'_> {
 
     /// Returns the time of the next retry, after a short random delay.
     pub fn backoff(&mut self) -> Monotonic {
-        self.now + self.rng.span(Duration::from_millis(5), Duration::from_millis(40))
+        self.now
+            + self
+                .rng
+                .span(Duration::from_millis(5), Duration::from_millis(40))
     }
 }
 

@@ -12,7 +12,9 @@ use raftline_coordinators::consumer_groups::record::GroupRecord;
 use raftline_machines::machine::EncodedRecord;
 use raftline_proto::command::TrimReason;
 use raftline_proto::entry::{EntryHeader, EntryKind, ProducerBatch};
-use raftline_proto::ids::{EntryId, GroupId, HardState, Index, Membership, NodeId, Offset, ProducerId, Term};
+use raftline_proto::ids::{
+    EntryId, GroupId, HardState, Index, Membership, NodeId, Offset, ProducerId, Term,
+};
 use raftline_proto::producers::SEQUENCE_MAX;
 use raftline_proto::time::Monotonic;
 use raftline_proto::transactions::BatchRole;
@@ -99,7 +101,11 @@ impl Digest {
 /// maximum, so that runs exercise the wraparound to 0.
 #[must_use]
 pub fn first_sequence(id: ProducerId) -> u32 {
-    if id.0.is_multiple_of(2) { SEQUENCE_MAX - 20 } else { 0 }
+    if id.0.is_multiple_of(2) {
+        SEQUENCE_MAX - 20
+    } else {
+        0
+    }
 }
 
 /// One replica's durable state, read from the simulated disk as a power cut would leave it.
@@ -232,7 +238,10 @@ pub enum Fact<'a> {
         commit: Index,
     },
     /// A node applied metadata log entries, and published the resulting metadata.
-    Published { life: Life, image: &'a Arc<MetadataImage> },
+    Published {
+        life: Life,
+        image: &'a Arc<MetadataImage>,
+    },
     /// A replica was deleted or its files were lost. Its node's disk no longer has to hold the entries that it
     /// acknowledged.
     Left { node: NodeId, group: GroupId },
@@ -318,7 +327,11 @@ pub enum Fact<'a> {
     /// The cluster has recovered and is idle, and the coordinator has completed all transactions.
     Settled,
     /// The last stable offset that a replica reports at the end of the run.
-    FinalStable { life: Life, group: GroupId, last_stable_offset: Offset },
+    FinalStable {
+        life: Life,
+        group: GroupId,
+        last_stable_offset: Offset,
+    },
     /// An offset query arrived at a node.
     OffsetQueried {
         /// A unique id of the query.
@@ -374,7 +387,11 @@ pub enum Fact<'a> {
     },
     /// The simulator corrupted the last entry of a replica's log during a power cut. All other replicas have that
     /// entry.
-    TailCorrupted { node: NodeId, group: GroupId, last: Index },
+    TailCorrupted {
+        node: NodeId,
+        group: GroupId,
+        last: Index,
+    },
     /// A log could not be opened, or failed later, and no injected fault explains it.
     Failed {
         life: Life,
@@ -383,11 +400,19 @@ pub enum Fact<'a> {
         reason: &'a str,
     },
     /// A node reported a broken invariant.
-    Alarmed { life: Life, group: GroupId, alarm: &'a str },
+    Alarmed {
+        life: Life,
+        group: GroupId,
+        alarm: &'a str,
+    },
     /// A request for a consumer group's committed offsets arrived.
     GroupFetchAsked { request: RequestId, group: &'a str },
     /// A request for a consumer group's committed offsets was answered with these partitions and offsets.
-    GroupFetched { life: Life, request: RequestId, offsets: &'a [(i32, i64)] },
+    GroupFetched {
+        life: Life,
+        request: RequestId,
+        offsets: &'a [(i32, i64)],
+    },
     /// A member's offset commit arrived.
     GroupCommitAsked {
         request: RequestId,
@@ -420,9 +445,16 @@ pub enum Fact<'a> {
     /// The share group's queue or a consumer did something.
     Share(shares::ShareFact<'a>),
     /// A transaction reached a replica of a Redis table.
-    RedisAsked { request: RequestId, intent: RedisIntent },
+    RedisAsked {
+        request: RequestId,
+        intent: RedisIntent,
+    },
     /// A replica of a Redis table answered a request.
-    RedisAnswered { life: Life, request: RequestId, answer: &'a RegionAnswer },
+    RedisAnswered {
+        life: Life,
+        request: RequestId,
+        answer: &'a RegionAnswer,
+    },
     /// The size of a bounded queue or resource was measured.
     QueueLevel {
         life: Life,
@@ -536,7 +568,11 @@ pub enum Fact<'a> {
         left: u64,
     },
     /// The start offset that a replica reports at the end of the run.
-    FinalStart { life: Life, group: GroupId, start_offset: Offset },
+    FinalStart {
+        life: Life,
+        group: GroupId,
+        start_offset: Offset,
+    },
     /// The cluster failed to recover or to become idle, or a client got an impossible response.
     NotLive {
         /// A description of the failure.

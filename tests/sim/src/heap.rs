@@ -29,7 +29,12 @@ impl<T> EventHeap<T> {
     /// Creates an empty event queue at time zero. `ties` orders the events that are due at the same time.
     #[must_use]
     pub fn new(ties: Random) -> Self {
-        Self { heap: BinaryHeap::new(), scheduled: 0, now: Monotonic::ZERO, ties }
+        Self {
+            heap: BinaryHeap::new(),
+            scheduled: 0,
+            now: Monotonic::ZERO,
+            ties,
+        }
     }
 
     /// Returns the virtual time, which is the time of the last event popped.
@@ -41,7 +46,12 @@ impl<T> EventHeap<T> {
     /// Schedules `what` at `at`, or now if `at` is in the past.
     pub fn push(&mut self, at: Monotonic, what: T) {
         self.scheduled += 1;
-        let due = Due { at: at.max(self.now), tie: self.ties.any(), sequence: self.scheduled, what };
+        let due = Due {
+            at: at.max(self.now),
+            tie: self.ties.any(),
+            sequence: self.scheduled,
+            what,
+        };
         self.heap.push(due);
     }
 
@@ -58,7 +68,10 @@ impl<T> EventHeap<T> {
     /// Reschedules all events that match `is_due` to the current time.
     pub fn bring_forward(&mut self, is_due: impl Fn(&T) -> bool) {
         let mut planned = std::mem::take(&mut self.heap).into_vec();
-        planned.iter_mut().filter(|due| is_due(&due.what)).for_each(|due| due.at = self.now);
+        planned
+            .iter_mut()
+            .filter(|due| is_due(&due.what))
+            .for_each(|due| due.at = self.now);
         self.heap = planned.into();
     }
 
@@ -118,7 +131,11 @@ mod tests {
         assert_eq!(drain(1, &[(30, 3), (10, 1), (20, 2)]), [1, 2, 3]);
         let tied: Vec<(u64, u32)> = (0..16).map(|what| (5, what)).collect();
         assert_eq!(drain(1, &tied), drain(1, &tied));
-        assert_ne!(drain(1, &tied), drain(2, &tied), "another seed, another order");
+        assert_ne!(
+            drain(1, &tied),
+            drain(2, &tied),
+            "another seed, another order"
+        );
     }
 
     #[test]

@@ -50,7 +50,9 @@ impl Ledger {
     /// Returns the offset after the last committed record.
     #[must_use]
     pub fn next_offset(&self, group: GroupId) -> Offset {
-        self.entries(group).last().map_or(Offset::ZERO, |entry| entry.digest.header.next_offset())
+        self.entries(group)
+            .last()
+            .map_or(Offset::ZERO, |entry| entry.digest.header.next_offset())
     }
 
     /// Returns the data entry whose first record has `base_offset`.
@@ -81,7 +83,9 @@ impl Ledger {
     pub fn is_compacted_before(&self, group: GroupId, offset: Offset) -> bool {
         let through = self.rule(group).through;
         through > Index::ZERO
-            && self.get(group, through).is_some_and(|entry| entry.digest.header.next_offset() >= offset)
+            && self
+                .get(group, through)
+                .is_some_and(|entry| entry.digest.header.next_offset() >= offset)
     }
 
     /// Returns the parameters of the latest compaction command that a Raft group has committed.
@@ -93,7 +97,9 @@ impl Ledger {
     /// Returns the transactions in a Raft group's committed log.
     #[must_use]
     pub fn transactions(&self, group: GroupId) -> &PartitionTransactions {
-        self.transactions.get(&group).unwrap_or(PartitionTransactions::NONE)
+        self.transactions
+            .get(&group)
+            .unwrap_or(PartitionTransactions::NONE)
     }
 
     /// Returns the last stable offset of a replica that holds all committed records from `start` on.
@@ -110,7 +116,13 @@ impl Ledger {
         if let Fact::Batch { content, records } = fact {
             self.batches.insert(*content, records.to_vec());
         }
-        if let Fact::FirstCommitted { group, term, entries, .. } = fact {
+        if let Fact::FirstCommitted {
+            group,
+            term,
+            entries,
+            ..
+        } = fact
+        {
             for agreed in entries.iter().filter_map(|entry| entry.rule) {
                 let rule = self.rules.entry(*group).or_default();
                 rule.through = rule.through.max(agreed.through);
@@ -119,7 +131,10 @@ impl Ledger {
             let transactions = self.transactions.entry(*group).or_default();
             entries.iter().for_each(|entry| transactions.add(entry));
             let known = self.groups.entry(*group).or_default();
-            known.extend(entries.iter().map(|digest| LedgerEntry { digest: *digest, committed_in: *term }));
+            known.extend(entries.iter().map(|digest| LedgerEntry {
+                digest: *digest,
+                committed_in: *term,
+            }));
         }
     }
 }

@@ -382,7 +382,9 @@ impl Marks {
     /// Returns the situations that never occurred.
     #[must_use]
     pub fn missed(&self) -> Vec<Mark> {
-        ALL.into_iter().filter(|mark| self.count(*mark) == 0).collect()
+        ALL.into_iter()
+            .filter(|mark| self.count(*mark) == 0)
+            .collect()
     }
 }
 

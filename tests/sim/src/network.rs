@@ -124,8 +124,13 @@ impl Network {
     /// Creates a disconnected link for every ordered pair of `nodes`.
     #[must_use]
     pub fn new(nodes: &[NodeId], rules: Rules, rng: Random) -> Self {
-        let pairs = nodes.iter().flat_map(|from| nodes.iter().map(move |to| (*from, *to)));
-        let links = pairs.filter(|(from, to)| from != to).map(|pair| (pair, Link::default())).collect();
+        let pairs = nodes
+            .iter()
+            .flat_map(|from| nodes.iter().map(move |to| (*from, *to)));
+        let links = pairs
+            .filter(|(from, to)| from != to)
+            .map(|pair| (pair, Link::default()))
+            .collect();
         Self { rules, links, rng }
     }
 
@@ -148,7 +153,11 @@ impl Network {
         bytes: u64,
     ) -> Delivery {
         let rules = self.rules;
-        let Some(link) = self.links.get_mut(&(from, to)).filter(|link| link.connected) else {
+        let Some(link) = self
+            .links
+            .get_mut(&(from, to))
+            .filter(|link| link.connected)
+        else {
             return Delivery::Busy;
         };
         let lane = class as usize;
@@ -159,7 +168,11 @@ impl Network {
             return Delivery::Lost;
         }
         let spike = self.rng.hit(rules.spike);
-        let longest = if spike { rules.spike_max } else { rules.delay_max };
+        let longest = if spike {
+            rules.spike_max
+        } else {
+            rules.delay_max
+        };
         let mut arrival = now + self.rng.span(rules.delay_min, longest);
         let overtakes = self.rng.hit(rules.reorder);
         if !overtakes {
@@ -173,7 +186,13 @@ impl Network {
         link.in_flight[lane] += bytes * at.len() as u64;
         Delivery::Arrives {
             at,
-            flight: Transit { from, to, class, bytes, generation: link.generation },
+            flight: Transit {
+                from,
+                to,
+                class,
+                bytes,
+                generation: link.generation,
+            },
             overtakes,
         }
     }
@@ -194,13 +213,20 @@ impl Network {
         if link.connected && link.generation == flight.generation {
             return Arrival::Good;
         }
-        if self.rng.hit(self.rules.stale) { Arrival::Stale } else { Arrival::Dropped }
+        if self.rng.hit(self.rules.stale) {
+            Arrival::Stale
+        } else {
+            Arrival::Dropped
+        }
     }
 
     /// Returns the reconnection count of the connection from `from` to `to`, or `None` if the connection is down.
     #[must_use]
     pub fn connection(&self, from: NodeId, to: NodeId) -> Option<u64> {
-        self.links.get(&(from, to)).filter(|link| link.connected).map(|link| link.generation)
+        self.links
+            .get(&(from, to))
+            .filter(|link| link.connected)
+            .map(|link| link.generation)
     }
 
     /// Tries to connect, which requires both directions to work. Returns whether a new connection was established.
@@ -211,7 +237,12 @@ impl Network {
         }
         match self.links.get_mut(&(from, to)) {
             Some(link) if !link.connected => {
-                *link = Link { connected: true, generation: link.generation + 1, cuts: 0, ..Link::default() };
+                *link = Link {
+                    connected: true,
+                    generation: link.generation + 1,
+                    cuts: 0,
+                    ..Link::default()
+                };
                 true
             }
             Some(_) | None => false,
@@ -232,7 +263,9 @@ impl Network {
     /// Returns whether a network partition blocks traffic from `from` to `to`.
     #[must_use]
     pub fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
-        self.links.get(&(from, to)).is_some_and(|link| link.cuts > 0)
+        self.links
+            .get(&(from, to))
+            .is_some_and(|link| link.cuts > 0)
     }
 
     /// Blocks traffic from the first to the second node of each pair. If a pair is blocked several times, it must be
@@ -270,7 +303,11 @@ impl Network {
     /// Returns the largest number of bytes in flight on any stream.
     #[must_use]
     pub fn max_bytes_in_flight(&self) -> u64 {
-        self.links.values().flat_map(|link| link.in_flight).max().unwrap_or(0)
+        self.links
+            .values()
+            .flat_map(|link| link.in_flight)
+            .max()
+            .unwrap_or(0)
     }
 }
 
@@ -317,7 +354,10 @@ mod tests {
             assert!(at[0] > last);
             last = at[0];
         }
-        assert_eq!(network.send(Monotonic::ZERO, A, B, StreamClass::Bulk, 100), Delivery::Busy);
+        assert_eq!(
+            network.send(Monotonic::ZERO, A, B, StreamClass::Bulk, 100),
+            Delivery::Busy
+        );
         assert!(matches!(
             network.send(Monotonic::ZERO, A, B, StreamClass::Control, 100),
             Delivery::Arrives { .. }
@@ -330,10 +370,16 @@ mod tests {
         let mut network = network(rules());
         let (_, flight) = arrivals(network.send(Monotonic::ZERO, A, B, StreamClass::Control, 1));
         assert!(network.hang_up(A, B));
-        assert_eq!(network.send(Monotonic::ZERO, A, B, StreamClass::Control, 1), Delivery::Busy);
+        assert_eq!(
+            network.send(Monotonic::ZERO, A, B, StreamClass::Control, 1),
+            Delivery::Busy
+        );
         assert!(network.dial(A, B));
         assert_eq!(network.arrive(flight), Arrival::Dropped);
-        network.set_rules(Rules { stale: Odds::percent(100), ..rules() });
+        network.set_rules(Rules {
+            stale: Odds::percent(100),
+            ..rules()
+        });
         assert_eq!(network.arrive(flight), Arrival::Stale);
     }
 
@@ -353,9 +399,23 @@ mod tests {
 
     #[test]
     fn loss_and_duplication_follow_the_rules() {
-        let mut lossy = network(Rules { loss: Odds::percent(100), ..rules() });
-        assert_eq!(lossy.send(Monotonic::ZERO, A, B, StreamClass::Control, 1), Delivery::Lost);
-        let mut twice = network(Rules { duplicate: Odds::percent(100), ..rules() });
-        assert_eq!(arrivals(twice.send(Monotonic::ZERO, A, B, StreamClass::Control, 1)).0.len(), 2);
+        let mut lossy = network(Rules {
+            loss: Odds::percent(100),
+            ..rules()
+        });
+        assert_eq!(
+            lossy.send(Monotonic::ZERO, A, B, StreamClass::Control, 1),
+            Delivery::Lost
+        );
+        let mut twice = network(Rules {
+            duplicate: Odds::percent(100),
+            ..rules()
+        });
+        assert_eq!(
+            arrivals(twice.send(Monotonic::ZERO, A, B, StreamClass::Control, 1))
+                .0
+                .len(),
+            2
+        );
     }
 }

@@ -247,19 +247,30 @@ impl Node {
     ) -> Result<Vec<Vec<Effect<Payload>>>, String> {
         let dir = Self::data_dir();
         make_dirs(&self.disk, &dir).map_err(|error| format!("the data directory: {error}"))?;
-        let life = Life { node: self.id, start: self.starts };
+        let life = Life {
+            node: self.id,
+            start: self.starts,
+        };
         self.starts += 1;
         self.clock_rate = 100 + seed % 2 * u64::from(plan.timings.clock_drift_percent.unwrap_or(0));
         self.identity.starts += 1;
-        shard_dirs::check_promised(&self.disk, &dir, &self.identity.promised, CopyPolicy::Refused)
+        shard_dirs::check_promised(
+            &self.disk,
+            &dir,
+            &self.identity.promised,
+            CopyPolicy::Refused,
+        )
+        .map_err(|error| error.to_string())?;
+        shard_dirs::check(&self.disk, &dir, plan.shards as usize)
             .map_err(|error| error.to_string())?;
-        shard_dirs::check(&self.disk, &dir, plan.shards as usize).map_err(|error| error.to_string())?;
         let mut promised = Vec::new();
         let (mut pulse, mut shards) = (None, Vec::new());
         let mut effects = Vec::new();
         // The smallest budgets and tails overflow, and the largest never do. Zero disables lazy writes.
         let tails = TailLimits {
-            budget: TailBudget::new([0, 4 << 10, 1 << 20, 1 << 20][usize::try_from(seed % 4).unwrap_or(0)]),
+            budget: TailBudget::new(
+                [0, 4 << 10, 1 << 20, 1 << 20][usize::try_from(seed % 4).unwrap_or(0)],
+            ),
             log_bytes_max: 512 << (plan.seed % 7),
             direct_bytes_min: 64 << (plan.seed % 4),
         };
@@ -270,9 +281,16 @@ impl Node {
                 .with_files_max(plan.files_open_max)
                 .with_state_rewrite_from(STATE_RECORDS)
                 .with_footers_from(0)
-                .with_laps_of(LAP_BYTES << (plan.seed % 5), Duration::from_millis(LAP_MILLIS << (seed % 5)))
+                .with_laps_of(
+                    LAP_BYTES << (plan.seed % 5),
+                    Duration::from_millis(LAP_MILLIS << (seed % 5)),
+                )
                 .with_tails(tails.clone())
-                .with_shipping_from(if plan.seed.is_multiple_of(3) { u64::MAX } else { 1 });
+                .with_shipping_from(if plan.seed.is_multiple_of(3) {
+                    u64::MAX
+                } else {
+                    1
+                });
             promised.push(executor.state_generation());
             let config = ShardConfig {
                 shard: number,
@@ -291,7 +309,9 @@ impl Node {
                 defaults: TopicDefaults::default(),
             };
             pulse.get_or_insert_with(|| new_monitor(&config, self.clocks_since(now, now)));
-            let found = executor.groups_found().map_err(|error| format!("the logs' directory: {error}"))?;
+            let found = executor
+                .groups_found()
+                .map_err(|error| format!("the logs' directory: {error}"))?;
             let mut shard = Shard::new(config);
             let is_own = |group: &GroupId| group.0 % u64::from(plan.shards) == u64::from(number);
             shard.found(found.into_iter().filter(is_own), executor.followed());
@@ -316,7 +336,9 @@ impl Node {
             machines,
         };
         self.identity.promised = promised;
-        self.identity.recorded_at_start.get_or_insert(process.recorded());
+        self.identity
+            .recorded_at_start
+            .get_or_insert(process.recorded());
         self.process = Some(process);
         Ok(effects)
     }
@@ -332,14 +354,25 @@ impl Node {
     #[must_use]
     pub fn start_record(&self) -> Option<StartStamp> {
         let process = self.process.as_ref()?;
-        let recorded = self.identity.recorded_at_start.unwrap_or_else(|| process.recorded());
-        Some(StartStamp { number: self.identity.starts, boot: process.boot, recorded })
+        let recorded = self
+            .identity
+            .recorded_at_start
+            .unwrap_or_else(|| process.recorded());
+        Some(StartStamp {
+            number: self.identity.starts,
+            boot: process.boot,
+            recorded,
+        })
     }
 
     /// Saves in the identity file how many Raft term and vote changes `peer` has reported. If the peer later reports
     /// fewer, its disk was rolled back.
     pub fn save_peer_record(&mut self, peer: NodeId) {
-        let heard = self.process.as_ref().and_then(|process| process.heard.get(&peer)).copied();
+        let heard = self
+            .process
+            .as_ref()
+            .and_then(|process| process.heard.get(&peer))
+            .copied();
         if let Some(start) = self.identity.peers.get_mut(&peer) {
             start.recorded = start.recorded.max(heard.unwrap_or(0));
         }
@@ -348,20 +381,31 @@ impl Node {
     /// Returns the monotonic and wall clocks of the running process at virtual time `now`.
     #[must_use]
     pub fn clocks(&self, now: Monotonic) -> Now {
-        self.clocks_since(self.process.as_ref().map_or(Monotonic::ZERO, |process| process.born), now)
+        self.clocks_since(
+            self.process
+                .as_ref()
+                .map_or(Monotonic::ZERO, |process| process.born),
+            now,
+        )
     }
 
     /// Returns the monotonic and wall clocks, at virtual time `now`, of a process that started at `born`.
     fn clocks_since(&self, born: Monotonic, now: Monotonic) -> Now {
         let millis = i64::try_from(now.0 / 1000).expect("virtual time is short");
         let wall = Timestamp(WALL_START + millis + self.wall_skew);
-        Now { monotonic: Monotonic(now.0.saturating_sub(born.0) * self.clock_rate / 100), wall }
+        Now {
+            monotonic: Monotonic(now.0.saturating_sub(born.0) * self.clock_rate / 100),
+            wall,
+        }
     }
 
     /// Converts a reading of the process's monotonic clock to virtual time.
     #[must_use]
     pub fn virtual_time(&self, local: Monotonic) -> Monotonic {
-        let born = self.process.as_ref().map_or(Monotonic::ZERO, |process| process.born);
+        let born = self
+            .process
+            .as_ref()
+            .map_or(Monotonic::ZERO, |process| process.born);
         born + Duration::from_micros((local.0 * 100).div_ceil(self.clock_rate))
     }
 
@@ -373,7 +417,11 @@ impl Node {
 
     /// Returns a shard of the process `life`, or `None` if that process has died.
     pub fn unit(&mut self, life: Life, shard: usize) -> Option<&mut ShardRunner> {
-        self.process.as_mut().filter(|process| process.life == life)?.shards.get_mut(shard)
+        self.process
+            .as_mut()
+            .filter(|process| process.life == life)?
+            .shards
+            .get_mut(shard)
     }
 }
 
@@ -382,7 +430,10 @@ impl Process {
     /// written to disk.
     #[must_use]
     pub fn recorded(&self) -> u64 {
-        self.shards.iter().map(|unit| unit.executor.recorded()).sum()
+        self.shards
+            .iter()
+            .map(|unit| unit.executor.recorded())
+            .sum()
     }
 }
 

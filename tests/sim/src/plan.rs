@@ -210,18 +210,35 @@ impl Upkeep {
     /// Returns a topic's `retention.bytes` and `retention.ms`, each `None` if it is not set.
     #[must_use]
     pub fn retention(&self, topic: TopicId) -> (Option<u64>, Option<i64>) {
-        let nth = usize::try_from(topic.0).ok().and_then(|id| id.checked_sub(1));
-        let configs = nth.and_then(|nth| self.configs.get(nth)).map_or(&[][..], |configs| &configs[..]);
-        let value = |name| configs.iter().find(|(known, _)| *known == name).map(|(_, value)| value);
+        let nth = usize::try_from(topic.0)
+            .ok()
+            .and_then(|id| id.checked_sub(1));
+        let configs = nth
+            .and_then(|nth| self.configs.get(nth))
+            .map_or(&[][..], |configs| &configs[..]);
+        let value = |name| {
+            configs
+                .iter()
+                .find(|(known, _)| *known == name)
+                .map(|(_, value)| value)
+        };
         let bytes = value("retention.bytes").map(|bytes| bytes.parse().expect("a number of bytes"));
-        (bytes, value("retention.ms").map(|ms| ms.parse().expect("a number of milliseconds")))
+        (
+            bytes,
+            value("retention.ms").map(|ms| ms.parse().expect("a number of milliseconds")),
+        )
     }
 
     /// Returns the largest `retention.ms` of any topic, or `None` if no topic sets it.
     #[must_use]
     pub fn retention_ms_max(&self) -> Option<u64> {
-        let ages = self.configs.iter().flatten().filter(|(name, _)| *name == "retention.ms");
-        ages.map(|(_, ms)| ms.parse().expect("a number of milliseconds")).max()
+        let ages = self
+            .configs
+            .iter()
+            .flatten()
+            .filter(|(name, _)| *name == "retention.ms");
+        ages.map(|(_, ms)| ms.parse().expect("a number of milliseconds"))
+            .max()
     }
 }
 
@@ -230,15 +247,26 @@ impl Plan {
     #[must_use]
     pub fn draw(seed: u64) -> Self {
         let mut rng = Random::from_seed(seed);
-        let family = if rng.hit(Odds::percent(60)) { Family::Adversarial } else { Family::Plain };
-        let nodes = *rng.pick(&[3, 3, 3, 3, 3, 3, 3, 5, 5, 1]).expect("not empty");
+        let family = if rng.hit(Odds::percent(60)) {
+            Family::Adversarial
+        } else {
+            Family::Plain
+        };
+        let nodes = *rng
+            .pick(&[3, 3, 3, 3, 3, 3, 3, 5, 5, 1])
+            .expect("not empty");
         let mut plan = match family {
             Family::Plain => Self::plain(seed, nodes),
             Family::Adversarial => Self::adversarial(seed, nodes),
         };
-        plan.shards =
-            if rng.hit(Odds::percent(25)) { u32::try_from(rng.between(2, 4)).expect("few") } else { 1 };
-        plan.topics = (0..rng.between(1, 2)).map(|_| if rng.coin() { 1 } else { 2 }).collect();
+        plan.shards = if rng.hit(Odds::percent(25)) {
+            u32::try_from(rng.between(2, 4)).expect("few")
+        } else {
+            1
+        };
+        plan.topics = (0..rng.between(1, 2))
+            .map(|_| if rng.coin() { 1 } else { 2 })
+            .collect();
         plan.load.window = rng.between(1, 5);
         plan.load.plain = u32::from(rng.coin());
         plan.draw_size(&mut Random::from_seed(seed ^ 0x512e));
@@ -256,7 +284,8 @@ impl Plan {
         plan.draw_topic_changes(&mut Random::from_seed(seed ^ 0x3edd));
         plan.draw_schema_changes(&mut Random::from_seed(seed ^ 0x5c4e));
         plan.draw_consumer_groups(&mut Random::from_seed(seed ^ 0x6209));
-        plan.snapshot_after = usize::try_from(Random::from_seed(seed ^ 0x5a9a).between(1, 40)).expect("few");
+        plan.snapshot_after =
+            usize::try_from(Random::from_seed(seed ^ 0x5a9a).between(1, 40)).expect("few");
         plan.draw_length(&mut Random::from_seed(seed ^ 0x1096));
         plan.draw_reassignments(&mut Random::from_seed(seed ^ 0x304e));
         plan.draw_preferred_leaders(&mut Random::from_seed(seed ^ 0x9efe));
@@ -358,7 +387,11 @@ impl Plan {
                 ..Timings::default()
             },
             segment_bytes: 4096,
-            network: Rules { delay_max: millis(8), spike_max: millis(250), ..plain.network },
+            network: Rules {
+                delay_max: millis(8),
+                spike_max: millis(250),
+                ..plain.network
+            },
             disks: Disks {
                 sync_max: millis(25),
                 stall: Odds::percent(1),
@@ -399,7 +432,8 @@ impl Plan {
             self.upkeep.configs.push(configs);
         }
         if rng.hit(Odds::percent(30)) {
-            self.upkeep.erasures = Some(rng.span(Duration::from_millis(200), Duration::from_millis(1500)));
+            self.upkeep.erasures =
+                Some(rng.span(Duration::from_millis(200), Duration::from_millis(1500)));
             self.timings.retention_interval =
                 rng.span(Duration::from_millis(100), Duration::from_millis(500));
         }
@@ -408,7 +442,12 @@ impl Plan {
     /// Gives some uncompacted topics a `retention.bytes` of a few segments.
     fn draw_retention(&mut self, rng: &mut Random) {
         let segment_bytes = self.segment_bytes;
-        for configs in self.upkeep.configs.iter_mut().filter(|configs| configs.is_empty()) {
+        for configs in self
+            .upkeep
+            .configs
+            .iter_mut()
+            .filter(|configs| configs.is_empty())
+        {
             if rng.hit(Odds::percent(30)) {
                 let bytes = segment_bytes * rng.between(1, 4);
                 configs.push(("retention.bytes", bytes.to_string()));
@@ -421,8 +460,14 @@ impl Plan {
     /// Gives some uncompacted topics a `retention.ms` of a few seconds. To match, such runs make brokers pause
     /// retention when their clock is off by more than 300 ms.
     fn draw_age(&mut self, rng: &mut Random) {
-        let compacts = |configs: &[(&str, String)]| configs.iter().any(|(name, _)| *name == "cleanup.policy");
-        for configs in self.upkeep.configs.iter_mut().filter(|configs| !compacts(configs)) {
+        let compacts =
+            |configs: &[(&str, String)]| configs.iter().any(|(name, _)| *name == "cleanup.policy");
+        for configs in self
+            .upkeep
+            .configs
+            .iter_mut()
+            .filter(|configs| !compacts(configs))
+        {
             if rng.hit(Odds::percent(25)) {
                 configs.push(("retention.ms", rng.between(1000, 3000).to_string()));
             }
@@ -430,7 +475,8 @@ impl Plan {
         if self.upkeep.retention_ms_max().is_some() {
             self.timings.clock_off_max = Duration::from_millis(300);
             // A node without peers checks its clock only every ten heartbeat intervals.
-            self.timings.clock_settle = Duration::from_millis(500).max(self.timings.heartbeat_interval * 15);
+            self.timings.clock_settle =
+                Duration::from_millis(500).max(self.timings.heartbeat_interval * 15);
             self.timings.retention_interval = self
                 .timings
                 .retention_interval
@@ -448,13 +494,17 @@ impl Plan {
             Family::Adversarial => (20, 200),
         };
         let pause = rng.span(Duration::from_millis(least), Duration::from_millis(most));
-        self.upkeep.meddling = Some(Meddling { pause, deletes: rng.coin() });
+        self.upkeep.meddling = Some(Meddling {
+            pause,
+            deletes: rng.coin(),
+        });
     }
 
     /// In some runs, adds clients that register schemas.
     fn draw_schema_changes(&mut self, rng: &mut Random) {
         if rng.hit(Odds::percent(20)) {
-            self.upkeep.registering = Some(rng.span(Duration::from_millis(20), Duration::from_millis(400)));
+            self.upkeep.registering =
+                Some(rng.span(Duration::from_millis(20), Duration::from_millis(400)));
         }
     }
 
@@ -472,7 +522,8 @@ impl Plan {
             }
         }
         if rng.coin() {
-            self.load.straggler = Odds::per_mille(u32::try_from(rng.between(1, 40)).expect("small"));
+            self.load.straggler =
+                Odds::per_mille(u32::try_from(rng.between(1, 40)).expect("small"));
         }
         if rng.hit(Odds::percent(15)) {
             network.stream_bytes_max = 2 << 10;
@@ -494,8 +545,15 @@ impl Plan {
         }
         self.nodes = *rng.pick(&[5, 7]).expect("not empty");
         self.shards = u32::try_from(rng.between(2, 4)).expect("few");
-        self.topics = (0..2).map(|_| u32::try_from(rng.between(4, 12)).expect("few partitions")).collect();
-        self.load = Load { idempotent: 1, plain: 0, pause: self.load.pause * 5, ..self.load };
+        self.topics = (0..2)
+            .map(|_| u32::try_from(rng.between(4, 12)).expect("few partitions"))
+            .collect();
+        self.load = Load {
+            idempotent: 1,
+            plain: 0,
+            pause: self.load.pause * 5,
+            ..self.load
+        };
     }
 
     /// In a few runs, replaces the plan with one that lasts minutes and has few faults, to expose unbounded growth.
@@ -512,11 +570,23 @@ impl Plan {
         plan.load.window = rng.between(1, 5);
         for _ in &plan.topics {
             let bytes = plan.segment_bytes * rng.between(1, 4);
-            plan.upkeep.configs.push(vec![("retention.bytes", bytes.to_string())]);
+            plan.upkeep
+                .configs
+                .push(vec![("retention.bytes", bytes.to_string())]);
         }
-        let mut kinds = [Fault::Kill, Fault::Partition, Fault::Transfer, Fault::Reset, Fault::Pause];
+        let mut kinds = [
+            Fault::Kill,
+            Fault::Partition,
+            Fault::Transfer,
+            Fault::Reset,
+            Fault::Pause,
+        ];
         rng.shuffle(&mut kinds);
-        plan.faults = kinds.into_iter().take(2).map(|kind| (kind, Duration::from_secs(25))).collect();
+        plan.faults = kinds
+            .into_iter()
+            .take(2)
+            .map(|kind| (kind, Duration::from_secs(25)))
+            .collect();
         *self = plan;
     }
 
@@ -546,7 +616,8 @@ impl Plan {
         // With more kinds, each is rarer, since a cluster that is always down acknowledges nothing.
         let crowd = u32::try_from(kinds.len()).expect("few kinds").max(3) / 3;
         for fault in kinds {
-            self.faults.push((fault, rng.span(scale / 2, scale * 3) * crowd));
+            self.faults
+                .push((fault, rng.span(scale / 2, scale * 3) * crowd));
         }
     }
 }
@@ -577,16 +648,24 @@ mod tests {
     #[test]
     fn seeds_cover_the_common_faults_and_both_families() {
         let plans: Vec<Plan> = (0..200).map(Plan::draw).collect();
-        for fault in
-            FAULTS.into_iter().chain([Fault::Rot, Fault::WrongDisk, Fault::LostDisk, Fault::FewDescriptors])
-        {
+        for fault in FAULTS.into_iter().chain([
+            Fault::Rot,
+            Fault::WrongDisk,
+            Fault::LostDisk,
+            Fault::FewDescriptors,
+        ]) {
             assert!(
-                plans.iter().any(|plan| plan.faults.iter().any(|(drawn, _)| *drawn == fault)),
+                plans
+                    .iter()
+                    .any(|plan| plan.faults.iter().any(|(drawn, _)| *drawn == fault)),
                 "{fault:?}"
             );
         }
         for family in [Family::Plain, Family::Adversarial] {
-            assert!(plans.iter().filter(|plan| plan.family == family).count() > 40, "{family:?}");
+            assert!(
+                plans.iter().filter(|plan| plan.family == family).count() > 40,
+                "{family:?}"
+            );
         }
     }
 }

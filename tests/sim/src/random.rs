@@ -64,7 +64,8 @@ impl Random {
 
     /// Returns a duration in `first..=last`, in whole microseconds.
     pub fn span(&mut self, first: Duration, last: Duration) -> Duration {
-        let micros = |span: Duration| u64::try_from(span.as_micros()).expect("virtual spans are short");
+        let micros =
+            |span: Duration| u64::try_from(span.as_micros()).expect("virtual spans are short");
         Duration::from_micros(self.between(micros(first), micros(last).max(micros(first))))
     }
 

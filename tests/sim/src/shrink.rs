@@ -54,10 +54,14 @@ mod tests {
     #[test]
     fn shrinking_keeps_only_what_the_failure_needs() {
         let fails = |plan: &Plan| plan.has(Fault::Pause) && plan.grouping.is_some();
-        let plan =
-            (0..1000).map(Plan::draw).find(|plan| fails(plan) && plan.nodes > 3 && plan.faults.len() > 3);
+        let plan = (0..1000)
+            .map(Plan::draw)
+            .find(|plan| fails(plan) && plan.nodes > 3 && plan.faults.len() > 3);
         let least = shrink(plan.expect("there is such a seed"), fails);
         assert!(fails(&least));
-        assert_eq!((least.faults.len(), least.nodes, least.topics.len()), (1, 3, 1));
+        assert_eq!(
+            (least.faults.len(), least.nodes, least.topics.len()),
+            (1, 3, 1)
+        );
     }
 }

@@ -19,7 +19,10 @@ pub struct Trace {
 #[derive(Debug)]
 enum Lines {
     Off,
-    Last { lines: VecDeque<String>, bound: usize },
+    Last {
+        lines: VecDeque<String>,
+        bound: usize,
+    },
 }
 
 /// The node and Raft group that a traced event concerns.
@@ -32,18 +35,27 @@ pub struct Place {
 
 impl Place {
     /// The value for a traced event that concerns no particular node or Raft group.
-    pub const WORLD: Self = Self { node: None, group: None };
+    pub const WORLD: Self = Self {
+        node: None,
+        group: None,
+    };
 
     /// Returns the value for a traced event that concerns a whole node.
     #[must_use]
     pub const fn on(node: NodeId) -> Self {
-        Self { node: Some(node), group: None }
+        Self {
+            node: Some(node),
+            group: None,
+        }
     }
 
     /// Returns the value for a traced event that concerns one replica.
     #[must_use]
     pub const fn at(node: NodeId, group: GroupId) -> Self {
-        Self { node: Some(node), group: Some(group) }
+        Self {
+            node: Some(node),
+            group: Some(group),
+        }
     }
 }
 
@@ -51,13 +63,23 @@ impl Trace {
     /// Creates a trace that keeps only a hash and no text, which is enough when many seeds are run.
     #[must_use]
     pub fn hash_only() -> Self {
-        Self { hash: 0xcbf2_9ce4_8422_2325, events: 0, lines: Lines::Off }
+        Self {
+            hash: 0xcbf2_9ce4_8422_2325,
+            events: 0,
+            lines: Lines::Off,
+        }
     }
 
     /// Creates a trace that also keeps its last `bound` lines.
     #[must_use]
     pub fn with_lines(bound: usize) -> Self {
-        Self { lines: Lines::Last { lines: VecDeque::new(), bound }, ..Self::hash_only() }
+        Self {
+            lines: Lines::Last {
+                lines: VecDeque::new(),
+                bound,
+            },
+            ..Self::hash_only()
+        }
     }
 
     /// Records an event. `what` and `digest` enter the trace's hash. `detail` builds the event's text, and is called
@@ -73,7 +95,9 @@ impl Trace {
         self.events += 1;
         let node = place.node.map_or(0, |node| u64::from(node.0) + 1);
         let group = place.group.map_or(0, |group| group.0 + 1);
-        let name = what.bytes().fold(0_u64, |hash, byte| hash.wrapping_mul(31).wrapping_add(u64::from(byte)));
+        let name = what.bytes().fold(0_u64, |hash, byte| {
+            hash.wrapping_mul(31).wrapping_add(u64::from(byte))
+        });
         for part in [at.0, node, group, name, digest] {
             self.hash = mix(self.hash ^ part);
         }
@@ -118,11 +142,18 @@ pub fn mix(value: u64) -> u64 {
 /// Formats an event in fixed columns: seconds, node, group, name and detail.
 fn line(at: Monotonic, place: Place, what: &str, detail: &str) -> String {
     let mut line = String::with_capacity(64 + detail.len());
-    let node = place.node.map_or_else(|| "-".to_owned(), |node| format!("n{node}"));
-    let group = place.group.map_or_else(|| "-".to_owned(), |group| format!("g{group}"));
+    let node = place
+        .node
+        .map_or_else(|| "-".to_owned(), |node| format!("n{node}"));
+    let group = place
+        .group
+        .map_or_else(|| "-".to_owned(), |group| format!("g{group}"));
     let (seconds, micros) = (at.0 / 1_000_000, at.0 % 1_000_000);
-    write!(line, "{seconds:>4}.{micros:06} {node:<4} {group:<4} {what:<14} {detail}")
-        .expect("writing to a string cannot fail");
+    write!(
+        line,
+        "{seconds:>4}.{micros:06} {node:<4} {group:<4} {what:<14} {detail}"
+    )
+    .expect("writing to a string cannot fail");
     line
 }
 
@@ -133,16 +164,24 @@ mod tests {
     fn story(lines: usize, digests: &[u64]) -> Trace {
         let mut trace = Trace::with_lines(lines);
         for &digest in digests {
-            trace.event(Monotonic(1_500_000), Place::at(NodeId(1), GroupId(2)), "send", digest, || {
-                format!("digest {digest}")
-            });
+            trace.event(
+                Monotonic(1_500_000),
+                Place::at(NodeId(1), GroupId(2)),
+                "send",
+                digest,
+                || format!("digest {digest}"),
+            );
         }
         trace
     }
 
     #[test]
     fn the_hash_depends_on_events_and_their_order_but_not_on_kept_lines() {
-        assert_eq!(story(9, &[1, 2]).hash(), story(0, &[1, 2]).hash(), "keeping lines changes nothing");
+        assert_eq!(
+            story(9, &[1, 2]).hash(),
+            story(0, &[1, 2]).hash(),
+            "keeping lines changes nothing"
+        );
         assert_ne!(story(9, &[1, 2]).hash(), story(9, &[2, 1]).hash());
         assert_ne!(story(9, &[1, 2]).hash(), story(9, &[1, 2, 3]).hash());
     }

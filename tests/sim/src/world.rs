@@ -156,40 +156,96 @@ pub(super) enum Step {
     /// rescheduled.
     Wake(Life, usize, Monotonic),
     /// One fsync completes, out of a batch of fsyncs that a shard started together.
-    SyncPart { life: Life, shard: usize, round: u64, part: usize, early: bool },
+    SyncPart {
+        life: Life,
+        shard: usize,
+        round: u64,
+        part: usize,
+        early: bool,
+    },
     /// A background thread preallocates a file.
-    Allocate { life: Life, shard: usize, group: GroupId, allocation: Box<Allocation<SimDisk>> },
+    Allocate {
+        life: Life,
+        shard: usize,
+        group: GroupId,
+        allocation: Box<Allocation<SimDisk>>,
+    },
     /// A background thread renames or removes files.
-    Files { life: Life, shard: usize, work: Box<FileWork<SimDisk>> },
+    Files {
+        life: Life,
+        shard: usize,
+        work: Box<FileWork<SimDisk>>,
+    },
     /// A background thread frees deleted files, unless its process has died.
     Free(Life, Trash<SimDisk>),
     /// A background thread performs a read.
-    Read { life: Life, shard: usize, job: ReadJob<SimDisk> },
+    Read {
+        life: Life,
+        shard: usize,
+        job: ReadJob<SimDisk>,
+    },
     /// A compaction job runs, or its output files replace the log's segments.
-    Compact { life: Life, shard: usize, work: Box<CompactionWork> },
+    Compact {
+        life: Life,
+        shard: usize,
+        work: Box<CompactionWork>,
+    },
     /// A node's heartbeat timer fires. The event carries its scheduled time, so that it can be ignored if the timer has
     /// been rescheduled.
     HeartbeatTick(Life, Monotonic),
     /// A heartbeat or connection event reaches a node's heartbeat monitor, after waiting while the process was paused.
     HeartbeatInput(Life, Box<HeartbeatInput>),
     /// A peer message arrives.
-    Arrive { flight: Transit, boot: BootId, message: Box<PeerMessage>, nth: usize },
+    Arrive {
+        flight: Transit,
+        boot: BootId,
+        message: Box<PeerMessage>,
+        nth: usize,
+    },
     /// A node tries to connect to another.
     Dial(NodeId, NodeId),
     /// A node notices that its connection broke.
-    Broken { from: NodeId, to: NodeId, generation: u64 },
+    Broken {
+        from: NodeId,
+        to: NodeId,
+        generation: u64,
+    },
     /// A client's request arrives.
-    Request { client: usize, call: Box<Call>, straggles: bool },
+    Request {
+        client: usize,
+        call: Box<Call>,
+        straggles: bool,
+    },
     /// A response reaches a client.
-    Response { client: usize, tag: u64, reply: Option<Box<Response>> },
+    Response {
+        client: usize,
+        tag: u64,
+        reply: Option<Box<Response>>,
+    },
     /// An input reaches a state machine.
-    MachineInput { life: Life, group: GroupId, number: u64, input: MachineInput },
+    MachineInput {
+        life: Life,
+        group: GroupId,
+        number: u64,
+        input: MachineInput,
+    },
     /// A step of a transactional write or a marker reaches a node.
-    Hop { to: NodeId, hop: Box<transaction_relay::Hop>, straggles: bool },
+    Hop {
+        to: NodeId,
+        hop: Box<transaction_relay::Hop>,
+        straggles: bool,
+    },
     /// An input reaches a share group's queue.
-    QueueInput { life: Life, number: u64, input: Box<shares::QueueInput> },
+    QueueInput {
+        life: Life,
+        number: u64,
+        input: Box<shares::QueueInput>,
+    },
     /// A queue's call reaches a node.
-    QueueHop { to: NodeId, hop: Box<share_relay::QueueHop> },
+    QueueHop {
+        to: NodeId,
+        hop: Box<share_relay::QueueHop>,
+    },
     /// A client's timer fires.
     Client { client: usize, at: Monotonic },
     /// The fault at this index in the plan's list of faults is injected.
@@ -239,14 +295,22 @@ impl World {
         let ids: Vec<NodeId> = (1..=plan.nodes).map(NodeId).collect();
         let network = Network::new(&ids, plan.network, rng.fork());
         let heap = EventHeap::new(rng.fork());
-        let nodes = ids.iter().map(|id| (*id, disks::new_node(*id, &mut rng))).collect();
+        let nodes = ids
+            .iter()
+            .map(|id| (*id, disks::new_node(*id, &mut rng)))
+            .collect();
         let users = ClientPool::new(&plan, rng.fork());
         let mut world = Self {
             heap,
             network,
             nodes,
             users,
-            judge: Judge { checks: Checks::default(), trace, marks: Marks::default(), violation: None },
+            judge: Judge {
+                checks: Checks::default(),
+                trace,
+                marks: Marks::default(),
+                violation: None,
+            },
             counts: Counts::default(),
             views: Views::new(),
             durable: DurableLogs::default(),
@@ -273,14 +337,20 @@ impl World {
             let at = Monotonic::ZERO + world.rng.span(Duration::ZERO, Duration::from_millis(50));
             world.heap.push(at, Step::Start(id));
         }
-        if world.plan.faults.iter().any(|(fault, _)| *fault == Fault::Rot) {
+        if world
+            .plan
+            .faults
+            .iter()
+            .any(|(fault, _)| *fault == Fault::Rot)
+        {
             for id in world.ids() {
                 let at = Monotonic::ZERO + world.rng.span(Duration::ZERO, Duration::from_secs(1));
                 world.heap.push(at, Step::Scrub(id));
             }
         }
         for fault in 0..world.plan.faults.len() {
-            let at = Monotonic::ZERO + world.plan.grace + world.rng.around(world.plan.faults[fault].1);
+            let at =
+                Monotonic::ZERO + world.plan.grace + world.rng.around(world.plan.faults[fault].1);
             world.heap.push(at, Step::Fault(fault));
         }
         world.start_users();
@@ -307,10 +377,19 @@ impl World {
         match step {
             Step::Turn(life, shard) => self.turn(life, shard),
             Step::Wake(life, shard, at) => self.on_wake(life, shard, at),
-            Step::SyncPart { life, shard, round, part, early } => {
-                self.sync_part(life, shard, round, part, early)
-            }
-            Step::Allocate { life, shard, group, allocation } => {
+            Step::SyncPart {
+                life,
+                shard,
+                round,
+                part,
+                early,
+            } => self.sync_part(life, shard, round, part, early),
+            Step::Allocate {
+                life,
+                shard,
+                group,
+                allocation,
+            } => {
                 self.with_descriptor_limit(life.node, |world| {
                     world.allocate(life, shard, group, *allocation)
                 });
@@ -318,26 +397,50 @@ impl World {
             Step::Free(life, trash) => self.free(life, trash),
             Step::Read { life, shard, job } => self.read_in_background(life, shard, job),
             Step::Files { life, shard, work } => {
-                self.with_descriptor_limit(life.node, |world| world.work_on_files(life, shard, *work));
+                self.with_descriptor_limit(life.node, |world| {
+                    world.work_on_files(life, shard, *work)
+                });
             }
             Step::Compact { life, shard, work } => {
                 self.with_descriptor_limit(life.node, |world| world.compact(life, shard, *work));
             }
             Step::HeartbeatTick(life, at) => self.tick_heartbeat(life, at),
             Step::HeartbeatInput(life, news) => self.deliver_to_monitor(life, *news),
-            Step::Arrive { flight, boot, message, nth } => self.arrive(flight, boot, *message, nth),
+            Step::Arrive {
+                flight,
+                boot,
+                message,
+                nth,
+            } => self.arrive(flight, boot, *message, nth),
             Step::Dial(from, to) => self.dial(from, to),
-            Step::Broken { from, to, generation } => self.on_disconnected(from, to, generation),
+            Step::Broken {
+                from,
+                to,
+                generation,
+            } => self.on_disconnected(from, to, generation),
             // Drop long-delayed requests once the faults have stopped, so that the cluster can become idle.
-            Step::Request { straggles: true, .. } | Step::Hop { straggles: true, .. }
-                if self.faults_ended_at.is_some() => {}
+            Step::Request {
+                straggles: true, ..
+            }
+            | Step::Hop {
+                straggles: true, ..
+            } if self.faults_ended_at.is_some() => {}
             Step::Hop { to, hop, .. } => self.on_hop(to, hop),
             Step::Request { client, call, .. } => self.request(client, *call),
-            Step::Response { client, tag, reply } => self.response(client, tag, reply.map(|reply| *reply)),
-            Step::MachineInput { life, group, number, input } => {
-                self.deliver_to_machine(life, group, number, input)
+            Step::Response { client, tag, reply } => {
+                self.response(client, tag, reply.map(|reply| *reply))
             }
-            Step::QueueInput { life, number, input } => self.deliver_to_queue(life, number, *input),
+            Step::MachineInput {
+                life,
+                group,
+                number,
+                input,
+            } => self.deliver_to_machine(life, group, number, input),
+            Step::QueueInput {
+                life,
+                number,
+                input,
+            } => self.deliver_to_queue(life, number, *input),
             Step::QueueHop { to, hop } => self.on_queue_hop(to, hop),
             Step::Client { client, at } => self.wake_client(client, at),
             Step::Fault(fault) => self.inject_fault(fault),
@@ -370,8 +473,16 @@ impl World {
         (until > now).then(|| until.min(now + Duration::from_millis(50)))
     }
 
-    fn trace(&mut self, place: Place, what: &'static str, digest: u64, detail: impl FnOnce() -> String) {
-        self.judge.trace.event(self.heap.now(), place, what, digest, detail);
+    fn trace(
+        &mut self,
+        place: Place,
+        what: &'static str,
+        digest: u64,
+        detail: impl FnOnce() -> String,
+    ) {
+        self.judge
+            .trace
+            .event(self.heap.now(), place, what, digest, detail);
     }
 
     fn mark(&mut self, mark: Mark) {
@@ -386,25 +497,38 @@ impl World {
         self.swap_disk(id);
         let now = self.heap.now();
         let (boot, seed) = (BootId(self.rng.any()), self.rng.any());
-        let Some(node) = self.nodes.get_mut(&id).filter(|node| node.process.is_none() && !node.is_barred)
+        let Some(node) = self
+            .nodes
+            .get_mut(&id)
+            .filter(|node| node.process.is_none() && !node.is_barred)
         else {
             return;
         };
         let started = node.start(now, boot, &self.plan, seed);
         let start = node.starts;
         self.counts.starts += 1;
-        self.trace(Place::on(id), "start", u64::from(start), || format!("start {start}, boot {boot}"));
+        self.trace(Place::on(id), "start", u64::from(start), || {
+            format!("start {start}, boot {boot}")
+        });
         self.durable.forget(id);
         match started {
             Ok(effects) => {
-                let life = Life { node: id, start: start - 1 };
+                let life = Life {
+                    node: id,
+                    start: start - 1,
+                };
                 for (shard, effects) in effects.into_iter().enumerate() {
                     self.perform(life, shard, effects);
                 }
                 self.schedule_heartbeat(life);
             }
             // Exiting on a full or failing disk is correct, so restart the node later.
-            Err(reason) if self.nodes.get(&id).is_some_and(|node| node.is_full || node.sync_fails) => {
+            Err(reason)
+                if self
+                    .nodes
+                    .get(&id)
+                    .is_some_and(|node| node.is_full || node.sync_fails) =>
+            {
                 self.trace(Place::on(id), "no start", u64::from(start), || reason);
                 self.with_node(id, |node| {
                     node.sync_fails = false;
@@ -415,8 +539,15 @@ impl World {
             }
             Err(reason) if self.refuses_wrong_disk(id, &reason) => return,
             Err(reason) => {
-                let life = Life { node: id, start: start - 1 };
-                self.judge.fact(&Fact::Failed { life, group: GroupId::COORDINATOR, reason: &reason });
+                let life = Life {
+                    node: id,
+                    start: start - 1,
+                };
+                self.judge.fact(&Fact::Failed {
+                    life,
+                    group: GroupId::COORDINATOR,
+                    reason: &reason,
+                });
             }
         }
         self.connect_after_start(id);

@@ -41,12 +41,14 @@ impl HostileTarget {
     /// # Errors
     /// Fails if no broker has written its address there, or the certificates cannot be loaded.
     pub fn find(folder: &Path, security: ListenerSecurity) -> anyhow::Result<Self> {
-        let address = std::fs::read_to_string(folder.join("node-1/kafka.addr"))?.trim().parse()?;
+        let address = std::fs::read_to_string(folder.join("node-1/kafka.addr"))?
+            .trim()
+            .parse()?;
         let [authority, certificate, key] =
             ["ca.pem", "node-1.pem", "node-1.key"].map(|file| folder.join(file));
-        let tls = security
-            .needs_tls()
-            .then(|| raftline_security::tls::client_config(Some(&authority), Some((&certificate, &key))));
+        let tls = security.needs_tls().then(|| {
+            raftline_security::tls::client_config(Some(&authority), Some((&certificate, &key)))
+        });
         Ok(Self {
             folder: folder.to_owned(),
             address,
@@ -68,12 +70,20 @@ impl HostileTarget {
     /// use other loopback source addresses. With TLS, a few connections write unencrypted bytes.
     pub(super) fn connect_misbehaving(&self, rng: &mut Random) -> io::Result<TargetConnection> {
         let logs_in = !self.has_sasl || rng.one_in(2);
-        let mut connection = if logs_in { self.connect()? } else { self.dial(rng.bytes::<1>()[0] | 0xf0)? };
+        let mut connection = if logs_in {
+            self.connect()?
+        } else {
+            self.dial(rng.bytes::<1>()[0] | 0xf0)?
+        };
         if !logs_in && rng.one_in(2) {
             let (mechanism, messages) = LOGINS[rng.below(LOGINS.len())];
             connection.round_trip(&handshake(mechanism))?;
             for message in messages.iter().map(|message| message.as_bytes()) {
-                let message = if rng.one_in(4) { message.into() } else { mutate(message, rng) };
+                let message = if rng.one_in(4) {
+                    message.into()
+                } else {
+                    mutate(message, rng)
+                };
                 connection.stream.write_all(&authenticate(&message))?;
             }
         }
@@ -96,11 +106,18 @@ impl HostileTarget {
         socket.set_write_timeout(Some(Duration::from_secs(5)))?;
         socket.set_read_timeout(Some(Duration::from_secs(10)))?;
         let Some(config) = self.tls.clone() else {
-            return Ok(TargetConnection { stream: Box::new(socket.try_clone()?), socket });
+            return Ok(TargetConnection {
+                stream: Box::new(socket.try_clone()?),
+                socket,
+            });
         };
-        let mut tls = ClientConnection::new(config, self.address.ip().into()).map_err(io::Error::other)?;
+        let mut tls =
+            ClientConnection::new(config, self.address.ip().into()).map_err(io::Error::other)?;
         tls.complete_io(&mut socket)?;
-        Ok(TargetConnection { stream: Box::new(StreamOwned::new(tls, socket.try_clone()?)), socket })
+        Ok(TargetConnection {
+            stream: Box::new(StreamOwned::new(tls, socket.try_clone()?)),
+            socket,
+        })
     }
 }
 
@@ -110,12 +127,20 @@ impl TargetConnection {
         self.stream.write_all(request)?;
         let mut size = [0; 4];
         self.stream.read_exact(&mut size)?;
-        self.stream.read_exact(&mut vec![0; usize::try_from(i32::from_be_bytes(size)).unwrap_or(0)])
+        self.stream.read_exact(&mut vec![
+            0;
+            usize::try_from(i32::from_be_bytes(size))
+                .unwrap_or(0)
+        ])
     }
 }
 
 fn handshake(mechanism: &str) -> Vec<u8> {
-    sized(&frame(Api::SaslHandshake, 1, &sized(mechanism.as_bytes())[2..]))
+    sized(&frame(
+        Api::SaslHandshake,
+        1,
+        &sized(mechanism.as_bytes())[2..],
+    ))
 }
 
 fn authenticate(message: &[u8]) -> Vec<u8> {
@@ -127,7 +152,13 @@ const LOGINS: [(&str, &[&str]); 3] = [
     ("PLAIN", &["\0ann\0pen"]),
     (
         "SCRAM-SHA-256",
-        &["n,a=ann,n=ann,r=nonce", "c=biws,r=nonce,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="],
+        &[
+            "n,a=ann,n=ann,r=nonce",
+            "c=biws,r=nonce,p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=",
+        ],
     ),
-    ("OAUTHBEARER", &["n,,\x01auth=Bearer eyJhbGciOiJFZERTQSJ9.eyJzdWIiOiJhbm4ifQ.AAAA\x01\x01"]),
+    (
+        "OAUTHBEARER",
+        &["n,,\x01auth=Bearer eyJhbGciOiJFZERTQSJ9.eyJzdWIiOiJhbm4ifQ.AAAA\x01\x01"],
+    ),
 ];

@@ -21,21 +21,32 @@ pub fn instrument(root: &Path, faults: &[Mutant]) -> Result<BTreeMap<PathBuf, St
     let mut files: BTreeMap<&Path, Vec<EditPlace<'_>>> = BTreeMap::new();
     for fault in faults {
         for edit in &fault.edits {
-            files.entry(&edit.file).or_default().push(EditPlace { range: 0..0, fault, edit });
+            files.entry(&edit.file).or_default().push(EditPlace {
+                range: 0..0,
+                fault,
+                edit,
+            });
         }
     }
     let mut planted = BTreeMap::new();
     for (file, mut places) in files {
-        let text = std::fs::read_to_string(root.join(file)).with_context(|| file.display().to_string())?;
+        let text =
+            std::fs::read_to_string(root.join(file)).with_context(|| file.display().to_string())?;
         for place in &mut places {
             place.range = find(&text, place.edit)
                 .with_context(|| format!("mutant {}: in {}", place.fault.name, file.display()))?;
         }
         places.sort_by_key(|place| (place.range.start, Reverse(place.range.end)));
-        planted.insert(file.to_path_buf(), with_choices(&text, 0..text.len(), &places)?);
+        planted.insert(
+            file.to_path_buf(),
+            with_choices(&text, 0..text.len(), &places)?,
+        );
+        let manifest = file
+            .ancestors()
+            .map(|folder| folder.join("Cargo.toml"))
+            .find(|path| root.join(path).exists());
         let manifest =
-            file.ancestors().map(|folder| folder.join("Cargo.toml")).find(|path| root.join(path).exists());
-        let manifest = manifest.with_context(|| format!("{} belongs to no crate", file.display()))?;
+            manifest.with_context(|| format!("{} belongs to no crate", file.display()))?;
         if let Entry::Vacant(place) = planted.entry(manifest) {
             let text = std::fs::read_to_string(root.join(place.key()))?;
             let ours = format!("[dependencies]\n{CRATE}.workspace = true\n");
@@ -47,11 +58,15 @@ pub fn instrument(root: &Path, faults: &[Mutant]) -> Result<BTreeMap<PathBuf, St
     let known = format!("{dependencies}{CRATE} = {{ path = \"planted\" }}\n");
     let workspace = workspace.replacen(dependencies, &known, 1);
     let lints = "[workspace.lints.rust]\n";
-    let untidy =
-        ["unused_braces", "unused_parens", "unused_variables"].map(|lint| format!("{lint} = \"allow\"\n"));
-    planted.insert("Cargo.toml".into(), workspace.replacen(lints, &format!("{lints}{}", untidy.concat()), 1));
-    let manifest =
-        format!("[package]\nname = \"{CRATE}\"\nversion = \"0.0.0\"\nedition = \"2024\"\npublish = false\n");
+    let untidy = ["unused_braces", "unused_parens", "unused_variables"]
+        .map(|lint| format!("{lint} = \"allow\"\n"));
+    planted.insert(
+        "Cargo.toml".into(),
+        workspace.replacen(lints, &format!("{lints}{}", untidy.concat()), 1),
+    );
+    let manifest = format!(
+        "[package]\nname = \"{CRATE}\"\nversion = \"0.0.0\"\nedition = \"2024\"\npublish = false\n"
+    );
     planted.insert("planted/Cargo.toml".into(), manifest);
     let switch = format!(
         "//! Which of the planted faults is switched on.\n\
@@ -83,7 +98,8 @@ fn find(text: &str, edit: &Edit) -> Result<Range<usize>> {
         Some(after) => {
             let from = once(after)? + after.len();
             let behind = text[from..].find(&edit.old);
-            from + behind.with_context(|| format!("{:?} was not found after {after:?}", edit.old))?
+            from + behind
+                .with_context(|| format!("{:?} was not found after {after:?}", edit.old))?
         }
     };
     Ok(start..start + edit.old.len())
@@ -94,13 +110,27 @@ fn find(text: &str, edit: &Edit) -> Result<Range<usize>> {
 fn with_choices(text: &str, range: Range<usize>, mut places: &[EditPlace<'_>]) -> Result<String> {
     let mut planted = String::new();
     let mut at = range.start;
-    while let Some(EditPlace { range: here, fault, .. }) = places.first() {
-        let same = places.iter().take_while(|place| place.range == *here).count();
-        let inside = places[same..].iter().take_while(|place| place.range.start < here.end).count();
+    while let Some(EditPlace {
+        range: here, fault, ..
+    }) = places.first()
+    {
+        let same = places
+            .iter()
+            .take_while(|place| place.range == *here)
+            .count();
+        let inside = places[same..]
+            .iter()
+            .take_while(|place| place.range.start < here.end)
+            .count();
         let (alternatives, rest) = places.split_at(same);
         let (inside, rest) = rest.split_at(inside);
         for place in inside {
-            ensure!(place.range.end <= here.end, "mutants {} and {} overlap", fault.name, place.fault.name);
+            ensure!(
+                place.range.end <= here.end,
+                "mutants {} and {} overlap",
+                fault.name,
+                place.fault.name
+            );
         }
         let old = with_choices(text, here.clone(), inside)?;
         planted.push_str(&text[at..here.start]);
@@ -116,11 +146,18 @@ fn with_choices(text: &str, range: Range<usize>, mut places: &[EditPlace<'_>]) -
 fn choice(alternatives: &[EditPlace<'_>], old: &str) -> String {
     let mut choice = String::new();
     for EditPlace { fault, edit, .. } in alternatives {
-        choice.push_str(&format!("if raftline_planted::is({:?}) {{ {} }} else ", fault.name, edit.new));
+        choice.push_str(&format!(
+            "if raftline_planted::is({:?}) {{ {} }} else ",
+            fault.name, edit.new
+        ));
     }
     choice.push_str(&format!("{{ {old} }}"));
     // Statements stay statements. An expression needs parentheses, since it may be an operand.
-    if old.ends_with([';', '}']) { choice } else { format!("({choice})") }
+    if old.ends_with([';', '}']) {
+        choice
+    } else {
+        format!("({choice})")
+    }
 }
 
 #[cfg(test)]
@@ -147,15 +184,21 @@ mod tests {
     fn planted(text: &str, faults: &[Mutant]) -> Result<String> {
         let root = tempfile::tempdir()?;
         std::fs::write(root.path().join("lib.rs"), text)?;
-        std::fs::write(root.path().join("Cargo.toml"), "[workspace.dependencies]\n[dependencies]\n")?;
+        std::fs::write(
+            root.path().join("Cargo.toml"),
+            "[workspace.dependencies]\n[dependencies]\n",
+        )?;
         let files = instrument(root.path(), faults)?;
         Ok(files.get(Path::new("lib.rs")).cloned().unwrap_or_default())
     }
 
     #[test]
     fn each_edit_gets_a_switch_and_edits_can_nest() {
-        let faults =
-            [fault("a", &[("x < y", "true")]), fault("b", &[("x", "0")]), fault("c", &[("x < y", "false")])];
+        let faults = [
+            fault("a", &[("x < y", "true")]),
+            fault("b", &[("x", "0")]),
+            fault("c", &[("x < y", "false")]),
+        ];
         let text = planted("while x < y { go(); }", &faults).unwrap();
         let expected = r#"while (if raftline_planted::is("a") { true } else if raftline_planted::is("c") { false } else "#;
         assert_eq!(
@@ -169,13 +212,19 @@ mod tests {
     #[test]
     fn replaced_statements_are_not_parenthesised() {
         let text = planted("f(); g();", &[fault("quiet", &[("f();", "")])]).unwrap();
-        assert_eq!(text, r#"if raftline_planted::is("quiet") {  } else { f(); } g();"#);
+        assert_eq!(
+            text,
+            r#"if raftline_planted::is("quiet") {  } else { f(); } g();"#
+        );
     }
 
     #[test]
     fn missing_ambiguous_or_overlapping_edits_are_errors() {
         let said = |faults: &[Mutant]| format!("{:#}", planted("a + b + b", faults).unwrap_err());
-        assert_eq!(said(&[fault("f", &[("c", "d")])]), r#"mutant f: in lib.rs: "c" was not found"#);
+        assert_eq!(
+            said(&[fault("f", &[("c", "d")])]),
+            r#"mutant f: in lib.rs: "c" was not found"#
+        );
         assert_eq!(
             said(&[fault("f", &[("b", "d")])]),
             r#"mutant f: in lib.rs: "b" occurs 2 times; set a unique `after`"#

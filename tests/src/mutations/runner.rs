@@ -42,19 +42,30 @@ pub fn run(root: &Path, choice: Selection<'_>) -> Result<()> {
                 None => copy.simulate(fault)?,
             };
             unnoticed.fetch_add(usize::from(found.is_none()), Ordering::Relaxed);
-            println!("| {} | {} |", fault.name, found.as_deref().unwrap_or("SURVIVED"));
+            println!(
+                "| {} | {} |",
+                fault.name,
+                found.as_deref().unwrap_or("SURVIVED")
+            );
         }
         Ok(())
     };
     std::thread::scope(|scope| {
-        let judges = (0..PARALLEL_MUTANTS).map(|_| std::thread::Builder::new().spawn_scoped(scope, judge));
+        let judges =
+            (0..PARALLEL_MUTANTS).map(|_| std::thread::Builder::new().spawn_scoped(scope, judge));
         let judges = judges.collect::<std::io::Result<Vec<_>>>()?;
-        judges
-            .into_iter()
-            .try_for_each(|judge| judge.join().unwrap_or_else(|_| bail!("a worker thread panicked")))
+        judges.into_iter().try_for_each(|judge| {
+            judge
+                .join()
+                .unwrap_or_else(|_| bail!("a worker thread panicked"))
+        })
     })?;
     let unnoticed = unnoticed.into_inner();
-    ensure!(unnoticed == 0, "{unnoticed} of {} mutants survived", chosen.len());
+    ensure!(
+        unnoticed == 0,
+        "{unnoticed} of {} mutants survived",
+        chosen.len()
+    );
     println!("all {} mutants were caught", chosen.len());
     Ok(())
 }
@@ -65,7 +76,9 @@ fn choose<'f>(faults: &'f [Mutant], choice: Selection<'_>) -> Result<Vec<&'f Mut
         Selection::Named(names) => {
             let named = |name: &String| {
                 let fault = faults.iter().find(|fault| fault.name == *name);
-                fault.with_context(|| format!("no mutant is named {name}; tests/mutations lists them"))
+                fault.with_context(|| {
+                    format!("no mutant is named {name}; tests/mutations lists them")
+                })
             };
             names.iter().map(named).collect()
         }
@@ -82,7 +95,10 @@ struct MutatedTree {
 impl MutatedTree {
     fn new(root: &Path, faults: &[Mutant]) -> Result<Self> {
         let home = root.join("target/planted");
-        let copy = Self { tree: home.join("tree"), target: home.join("target") };
+        let copy = Self {
+            tree: home.join("tree"),
+            target: home.join("target"),
+        };
         let mut planted = instrumentation::instrument(root, faults)?;
         let files = stdout_of(Command::new("git").arg("-C").arg(root).args([
             "ls-files",
@@ -91,7 +107,9 @@ impl MutatedTree {
             "--others",
             "--exclude-standard",
         ]))?;
-        let files = files.split('\0').filter(|file| !file.is_empty() && root.join(file).is_file());
+        let files = files
+            .split('\0')
+            .filter(|file| !file.is_empty() && root.join(file).is_file());
         let mut kept = HashSet::new();
         for file in files.map(PathBuf::from) {
             let bytes = match planted.remove(&file) {
@@ -112,7 +130,12 @@ impl MutatedTree {
             // builds.
             fs::create_dir_all(&copy.target)?;
             let debug = copy.target.join("debug");
-            stdout_of(Command::new("cp").arg("-al").arg(root.join("target/debug")).arg(&debug))?;
+            stdout_of(
+                Command::new("cp")
+                    .arg("-al")
+                    .arg(root.join("target/debug"))
+                    .arg(&debug),
+            )?;
             stdout_of(Command::new("rm").arg("-rf").arg(debug.join("incremental")))?;
             // Do not share cargo's locks either: a test that waits for another build would look like a hang.
             for name in ["*raftline*", ".cargo*lock"] {
@@ -135,7 +158,9 @@ impl MutatedTree {
 
     fn cargo(&self, command: &str) -> Command {
         let mut cargo = Command::new("cargo");
-        cargo.current_dir(&self.tree).env("CARGO_TARGET_DIR", &self.target);
+        cargo
+            .current_dir(&self.tree)
+            .env("CARGO_TARGET_DIR", &self.target);
         // Use the whole workspace's features, so that the existing artifacts can be reused.
         cargo.args([command, "--workspace"]);
         cargo
@@ -152,7 +177,12 @@ impl MutatedTree {
         }
         for (target, names) in targets {
             let names = names.into_iter().take_while(|name| !name.is_empty());
-            stdout_of(self.cargo("test").args(target.split(' ')).arg("--").args(names))?;
+            stdout_of(
+                self.cargo("test")
+                    .args(target.split(' '))
+                    .arg("--")
+                    .args(names),
+            )?;
         }
         Ok(())
     }
@@ -164,14 +194,20 @@ impl MutatedTree {
         let done = with_timeout(TEST_SECONDS, &cargo).output()?;
         let text = text(&done);
         if done.status.success() {
-            let ran = text.lines().any(|line| line.starts_with("test ") && line.ends_with(" ... ok"));
+            let ran = text
+                .lines()
+                .any(|line| line.starts_with("test ") && line.ends_with(" ... ok"));
             ensure!(ran, "{}: no test is named `{test}`", fault.name);
             return Ok(None);
         }
-        let failed = text.lines().find_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED"));
+        let failed = text
+            .lines()
+            .find_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED"));
         match failed {
             Some(failed) => Ok(Some(format!("`{failed}`"))),
-            None if done.status.code() == Some(TIMED_OUT) => Ok(Some(format!("`{test}` timed out"))),
+            None if done.status.code() == Some(TIMED_OUT) => {
+                Ok(Some(format!("`{test}` timed out")))
+            }
             None if text.contains("process didn't exit successfully") => {
                 Ok(Some(format!("`{test}` aborted")))
             }
@@ -182,7 +218,9 @@ impl MutatedTree {
     /// Runs the simulator. Returns the first failing seed and its violation, or `None` if the mutant survived.
     fn simulate(&self, fault: &Mutant) -> Result<Option<String>> {
         let mut sim = Command::new(self.target.join("debug/raftline-sim"));
-        sim.args(["--seeds", &fault.seeds.to_string()]).env(SWITCH, &fault.name).env("RUST_BACKTRACE", "0");
+        sim.args(["--seeds", &fault.seeds.to_string()])
+            .env(SWITCH, &fault.name)
+            .env("RUST_BACKTRACE", "0");
         let done = with_timeout(CAMPAIGN_SECONDS, &sim).output()?;
         let text = text(&done);
         let verdict = text.lines().find_map(|line| line.strip_prefix("RED: "));
@@ -220,25 +258,42 @@ const CAMPAIGN_SECONDS: u32 = 1800;
 /// Wraps `command` in `timeout`, which ends it and its children after `seconds`.
 fn with_timeout(seconds: u32, command: &Command) -> Command {
     let mut limited = Command::new("timeout");
-    limited.arg(seconds.to_string()).arg(command.get_program()).args(command.get_args());
+    limited
+        .arg(seconds.to_string())
+        .arg(command.get_program())
+        .args(command.get_args());
     if let Some(folder) = command.get_current_dir() {
         limited.current_dir(folder);
     }
-    limited.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    limited.envs(
+        command
+            .get_envs()
+            .filter_map(|(name, value)| Some((name, value?))),
+    );
     limited
 }
 
 fn text(output: &Output) -> String {
-    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
+    format!(
+        "{}{}",
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr)
+    )
 }
 
 /// Runs a command that must succeed, and returns its stdout.
 fn stdout_of(command: &mut Command) -> Result<String> {
-    let output =
-        command.output().with_context(|| format!("cannot run {}", command.get_program().display()))?;
+    let output = command
+        .output()
+        .with_context(|| format!("cannot run {}", command.get_program().display()))?;
     if !output.status.success() {
         let arguments = command.get_args().collect::<Vec<_>>().join(OsStr::new(" "));
-        bail!("{} {} failed: {}", command.get_program().display(), arguments.display(), text(&output));
+        bail!(
+            "{} {} failed: {}",
+            command.get_program().display(),
+            arguments.display(),
+            text(&output)
+        );
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

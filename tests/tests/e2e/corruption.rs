@@ -32,23 +32,45 @@ impl Fixture {
         cluster.wait_until_ready(&client, &[]).await;
         for topic in [TOPIC, "bystander"] {
             let topic = NewTopic::new(topic).partitions(1).replication(3);
-            client.admin().create_topic(&topic).await.expect("a topic is created");
+            client
+                .admin()
+                .create_topic(&topic)
+                .await
+                .expect("a topic is created");
         }
-        let metadata = cluster.wait_until_ready(&client, &[TOPIC, "bystander"]).await;
-        let topic = metadata.topics.iter().find(|topic| topic.name == TOPIC).expect("it was asked for");
+        let metadata = cluster
+            .wait_until_ready(&client, &[TOPIC, "bystander"])
+            .await;
+        let topic = metadata
+            .topics
+            .iter()
+            .find(|topic| topic.name == TOPIC)
+            .expect("it was asked for");
         let group = GroupId(topic.partitions[0].group);
         let leader = cluster.wait_for_leader(&client, TOPIC, 0, |_| true).await;
-        let story = Self { cluster, client, group, leader };
+        let story = Self {
+            cluster,
+            client,
+            group,
+            leader,
+        };
         story.produce(TOPIC, RECORDS).await;
         story
     }
 
     async fn produce(&self, topic: &'static str, count: usize) {
-        let producer = self.client.producer(ProducerConfig::default().batch_bytes(4096));
+        let producer = self
+            .client
+            .producer(ProducerConfig::default().batch_bytes(4096));
         let mut tickets = Vec::new();
         for number in 0..count {
             let value = format!("{number} {}", "-".repeat(100));
-            tickets.push(producer.send(Record::to(topic).value(value)).await.expect("the record is taken"));
+            tickets.push(
+                producer
+                    .send(Record::to(topic).value(value))
+                    .await
+                    .expect("the record is taken"),
+            );
         }
         for ticket in tickets {
             ticket.await.expect("acknowledged");
@@ -59,7 +81,10 @@ impl Fixture {
     /// Asserts that all records are read back unchanged.
     async fn read_back(&self) {
         let mut consumer = self.client.consumer(ConsumerConfig::default());
-        consumer.assign_topic(TOPIC, StartAt::Start).await.expect("the topic is there");
+        consumer
+            .assign_topic(TOPIC, StartAt::Start)
+            .await
+            .expect("the topic is there");
         for number in 0..RECORDS {
             let record = match tokio::time::timeout(TEST_TIMEOUT, consumer.next()).await {
                 Ok(record) => record.expect("a record"),
@@ -67,12 +92,20 @@ impl Fixture {
             };
             let value = record.value.expect("it has one");
             let expected = format!("{number} {}", "-".repeat(100));
-            assert_eq!(std::str::from_utf8(&value), Ok(&*expected), "record {number}");
+            assert_eq!(
+                std::str::from_utf8(&value),
+                Ok(&*expected),
+                "record {number}"
+            );
         }
     }
 
     fn segment(&self) -> PathBuf {
-        let dir = self.cluster.data_dir(self.leader).join("groups").join(self.group.to_string());
+        let dir = self
+            .cluster
+            .data_dir(self.leader)
+            .join("groups")
+            .join(self.group.to_string());
         dir.join("0000000000000001.segment")
     }
 
@@ -80,26 +113,50 @@ impl Fixture {
     /// replica must then be restored, and form a majority with one other replica.
     async fn assert_recovers(mut self) {
         let damaged = self.leader;
-        let heals =
-            |log: String| log.contains("replica repaired") || log.contains("rebuilding the replica from");
-        wait_for("a repair or a new copy", async || heals(self.cluster.log(damaged)).then_some(())).await;
-        wait_for("the new copy to vote", async || {
-            let status = self.client.admin().node_status(damaged).await.ok()?;
-            let replica = status.replicas.into_iter().find(|replica| replica.group == self.group.0)?;
-            let told = self.client.admin().cluster(vec![TOPIC.to_owned()]).await.ok()?;
-            let partition = told.topics.first()?.partitions.first()?;
-            let is_whole = partition.in_sync.len() == 3 && partition.adding.is_empty();
-            (is_whole && replica.failure.is_empty() && replica.end_offset == RECORDS as u64).then_some(())
+        let heals = |log: String| {
+            log.contains("replica repaired") || log.contains("rebuilding the replica from")
+        };
+        wait_for("a repair or a new copy", async || {
+            heals(self.cluster.log(damaged)).then_some(())
         })
         .await;
-        let other = self.cluster.nodes().into_iter().find(|node| *node != damaged).expect("there are three");
+        wait_for("the new copy to vote", async || {
+            let status = self.client.admin().node_status(damaged).await.ok()?;
+            let replica = status
+                .replicas
+                .into_iter()
+                .find(|replica| replica.group == self.group.0)?;
+            let told = self
+                .client
+                .admin()
+                .cluster(vec![TOPIC.to_owned()])
+                .await
+                .ok()?;
+            let partition = told.topics.first()?.partitions.first()?;
+            let is_whole = partition.in_sync.len() == 3 && partition.adding.is_empty();
+            (is_whole && replica.failure.is_empty() && replica.end_offset == RECORDS as u64)
+                .then_some(())
+        })
+        .await;
+        let other = self
+            .cluster
+            .nodes()
+            .into_iter()
+            .find(|node| *node != damaged)
+            .expect("there are three");
         self.cluster.kill(other);
         self.produce("bystander", 50).await;
         self.produce(TOPIC, 50).await;
         self.read_back().await;
         let log = self.cluster.log(damaged);
-        assert!(log.contains("replica closed") && log.contains(&format!("groups/{}", self.group)), "{log}");
-        assert!(self.cluster.process_id(damaged).is_some(), "the broker keeps running:\n{log}");
+        assert!(
+            log.contains("replica closed") && log.contains(&format!("groups/{}", self.group)),
+            "{log}"
+        );
+        assert!(
+            self.cluster.process_id(damaged).is_some(),
+            "the broker keeps running:\n{log}"
+        );
     }
 
     /// Applies `damage` to a segment while its broker is down. Then asserts that the restarted broker detects the
@@ -114,23 +171,40 @@ impl Fixture {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_with_a_corrupt_segment_header_is_rebuilt() {
-    let damage = |segment| std::fs::OpenOptions::new().write(true).open(segment)?.write_all_at(b"bad", 20);
-    Fixture::begin("header").await.assert_recovers_after(damage).await;
+    let damage = |segment| {
+        std::fs::OpenOptions::new()
+            .write(true)
+            .open(segment)?
+            .write_all_at(b"bad", 20)
+    };
+    Fixture::begin("header")
+        .await
+        .assert_recovers_after(damage)
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_with_a_missing_directory_is_rebuilt() {
     let damage = |segment: PathBuf| std::fs::remove_dir_all(segment.with_file_name(""));
-    Fixture::begin("folder").await.assert_recovers_after(damage).await;
+    Fixture::begin("folder")
+        .await
+        .assert_recovers_after(damage)
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flipped_bit_on_a_running_leader_is_never_served() {
     let story = Fixture::begin("flipped").await;
-    let file = std::fs::OpenOptions::new().read(true).write(true).open(story.segment()).expect("it is there");
+    let file = std::fs::OpenOptions::new()
+        .read(true)
+        .write(true)
+        .open(story.segment())
+        .expect("it is there");
     let mut byte = [0];
-    file.read_exact_at(&mut byte, 100_000).expect("it is as long");
-    file.write_all_at(&[byte[0] ^ 0x04], 100_000).expect("it can be written");
+    file.read_exact_at(&mut byte, 100_000)
+        .expect("it is as long");
+    file.write_all_at(&[byte[0] ^ 0x04], 100_000)
+        .expect("it can be written");
     story.read_back().await;
     story.assert_recovers().await;
 }
@@ -138,11 +212,18 @@ async fn a_flipped_bit_on_a_running_leader_is_never_served() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_truncated_segment_does_not_crash_a_running_leader() {
     let story = Fixture::begin("shortened").await;
-    let file = std::fs::OpenOptions::new().write(true).open(story.segment()).expect("it is there");
+    let file = std::fs::OpenOptions::new()
+        .write(true)
+        .open(story.segment())
+        .expect("it is there");
     file.set_len(4096).expect("it can be shortened");
     // The two intact replicas can still answer this lookup.
     let first = StartAt::Timestamp(Timestamp(1));
-    let found = story.client.admin().offset(TOPIC, PartitionIndex(0), first).await;
+    let found = story
+        .client
+        .admin()
+        .offset(TOPIC, PartitionIndex(0), first)
+        .await;
     assert_eq!(found, Ok(Offset(0)), "{}", story.cluster.log(story.leader));
     story.read_back().await;
     story.assert_recovers().await;
@@ -154,25 +235,48 @@ async fn a_truncated_segment_does_not_crash_a_running_leader() {
 async fn a_corrupt_last_entry_is_resent_after_a_power_cut() {
     let mut story = Fixture::begin("torn").await;
     let leader = story.leader;
-    let follower = story.cluster.nodes().into_iter().find(|node| *node != leader).expect("there are three");
+    let follower = story
+        .cluster
+        .nodes()
+        .into_iter()
+        .find(|node| *node != leader)
+        .expect("there are three");
     let data_dir = story.cluster.data_dir(follower).to_path_buf();
-    let shards = || (0..).map(|shard| data_dir.join(format!("shard-{shard}"))).take_while(|dir| dir.exists());
+    let shards = || {
+        (0..)
+            .map(|shard| data_dir.join(format!("shard-{shard}")))
+            .take_while(|dir| dir.exists())
+    };
     let read = |name: &str| -> Vec<Vec<u8>> {
-        shards().map(|dir| std::fs::read(dir.join(name)).expect("it is there")).collect()
+        shards()
+            .map(|dir| std::fs::read(dir.join(name)).expect("it is there"))
+            .collect()
     };
     // The state file is flushed about once a second. Retry until no flush falls between the record and the kill.
     let (floors, segment) = loop {
         let before = read("state");
         story.produce(TOPIC, 1).await;
-        wait_for("the follower's notes", async || (read("state") != before).then_some(())).await;
+        wait_for("the follower's notes", async || {
+            (read("state") != before).then_some(())
+        })
+        .await;
         let (state, floors) = (read("state"), read("floors"));
         story.produce(TOPIC, 1).await;
-        wait_for("the follower's disk to have it", async || (read("floors") != floors).then_some(())).await;
+        wait_for("the follower's disk to have it", async || {
+            (read("floors") != floors).then_some(())
+        })
+        .await;
         // Otherwise the acknowledgement could be lost with the follower, and no acknowledged entry would be missing.
         wait_for("the leader to have heard so", async || {
             let status = story.client.admin().node_status(leader).await.ok()?;
-            let replica = status.replicas.into_iter().find(|replica| replica.group == story.group.0)?;
-            let told = replica.followers.iter().find(|told| told.node == follower.0)?;
+            let replica = status
+                .replicas
+                .into_iter()
+                .find(|replica| replica.group == story.group.0)?;
+            let told = replica
+                .followers
+                .iter()
+                .find(|told| told.node == follower.0)?;
             (told.matched_index == replica.last_index).then_some(())
         })
         .await;
@@ -184,18 +288,31 @@ async fn a_corrupt_last_entry_is_resent_after_a_power_cut() {
         story.cluster.start_broker(follower);
     };
     for (dir, bytes) in shards().zip(&floors) {
-        let file = std::fs::OpenOptions::new().write(true).open(dir.join("floors")).expect("it is there");
+        let file = std::fs::OpenOptions::new()
+            .write(true)
+            .open(dir.join("floors"))
+            .expect("it is there");
         file.write_all_at(bytes, 0).expect("it can be written");
     }
     let bytes = std::fs::read(&segment).expect("it is there");
-    let last = bytes.windows(9).rposition(|window| window == b"---------").expect("a record");
-    let file = std::fs::OpenOptions::new().write(true).open(&segment).expect("it is there");
-    file.write_all_at(b"+", last as u64).expect("it can be written");
+    let last = bytes
+        .windows(9)
+        .rposition(|window| window == b"---------")
+        .expect("a record");
+    let file = std::fs::OpenOptions::new()
+        .write(true)
+        .open(&segment)
+        .expect("it is there");
+    file.write_all_at(b"+", last as u64)
+        .expect("it can be written");
 
     story.cluster.start_broker(follower);
     let end = async |node: NodeId| {
         let status = story.client.admin().node_status(node).await.ok()?;
-        let replica = status.replicas.into_iter().find(|replica| replica.group == story.group.0)?;
+        let replica = status
+            .replicas
+            .into_iter()
+            .find(|replica| replica.group == story.group.0)?;
         assert_eq!(replica.failure, "", "{}", story.cluster.log(node));
         Some((replica.durable_index, replica.end_offset))
     };
@@ -216,18 +333,39 @@ async fn a_broker_with_a_corrupt_metadata_replica_reports_new_topics() {
     let client = cluster.client().await;
     let metadata = cluster.wait_until_ready(&client, &[]).await;
     let coordinator = NodeId(metadata.coordinator_node.expect("somebody decides"));
-    let absent = cluster.nodes().into_iter().find(|node| *node != coordinator).expect("there are three");
+    let absent = cluster
+        .nodes()
+        .into_iter()
+        .find(|node| *node != coordinator)
+        .expect("there are three");
     cluster.kill(absent);
-    client.admin().create_topic(&topic("while-it-was-away")).await.expect("two are a majority");
-    let segment = cluster.data_dir(coordinator).join("groups/0/0000000000000001.segment");
+    client
+        .admin()
+        .create_topic(&topic("while-it-was-away"))
+        .await
+        .expect("two are a majority");
+    let segment = cluster
+        .data_dir(coordinator)
+        .join("groups/0/0000000000000001.segment");
     let bytes = std::fs::read(&segment).expect("it is there");
-    let name =
-        bytes.windows(17).rposition(|window| window == b"while-it-was-away").expect("it is in the log");
-    let file = std::fs::OpenOptions::new().write(true).open(&segment).expect("it is there");
-    file.write_all_at(b"W", name as u64).expect("it can be written");
+    let name = bytes
+        .windows(17)
+        .rposition(|window| window == b"while-it-was-away")
+        .expect("it is in the log");
+    let file = std::fs::OpenOptions::new()
+        .write(true)
+        .open(&segment)
+        .expect("it is there");
+    file.write_all_at(b"W", name as u64)
+        .expect("it can be written");
     cluster.start_broker(absent);
-    wait_for("the closed copy", async || cluster.log(coordinator).contains("replica closed").then_some(()))
-        .await;
+    wait_for("the closed copy", async || {
+        cluster
+            .log(coordinator)
+            .contains("replica closed")
+            .then_some(())
+    })
+    .await;
     assert_reports_new_topics(&cluster, &client, coordinator).await;
 }
 
@@ -239,14 +377,25 @@ async fn a_broker_whose_metadata_replica_stays_closed_reports_new_topics() {
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
     let closed = NodeId(3);
-    wait_for("a copy to lose", async || cluster.log(closed).contains("joined the cluster").then_some(()))
-        .await;
+    wait_for("a copy to lose", async || {
+        cluster
+            .log(closed)
+            .contains("joined the cluster")
+            .then_some(())
+    })
+    .await;
     cluster.stop(closed);
     std::fs::remove_dir_all(cluster.data_dir(closed).join("groups/0")).expect("it is there");
     cluster.start_with(closed, &["--election-timeout-max-ms=120000"]);
-    wait_for("the closed copy", async || cluster.log(closed).contains("replica closed").then_some(())).await;
+    wait_for("the closed copy", async || {
+        cluster.log(closed).contains("replica closed").then_some(())
+    })
+    .await;
     assert_reports_new_topics(&cluster, &client, closed).await;
-    assert!(!cluster.log(closed).contains("replica repaired"), "the replica must stay closed");
+    assert!(
+        !cluster.log(closed).contains("replica repaired"),
+        "the replica must stay closed"
+    );
 }
 
 fn topic(name: &str) -> NewTopic {
@@ -259,31 +408,57 @@ async fn assert_reports_new_topics(cluster: &Cluster, client: &Client, closed: N
     let mut made = 0;
     let later = wait_for("a topic that is placed elsewhere", async || {
         let name = format!("later-{made}");
-        client.admin().create_topic(&topic(&name).partitions(6)).await.ok()?;
+        client
+            .admin()
+            .create_topic(&topic(&name).partitions(6))
+            .await
+            .ok()?;
         made += 1;
         let told = client.admin().cluster(vec![name.clone()]).await.ok()?;
         let partitions = &told.topics.first()?.partitions;
-        let is_elsewhere = partitions.iter().all(|partition| !partition.replicas.contains(&closed.0));
+        let is_elsewhere = partitions
+            .iter()
+            .all(|partition| !partition.replicas.contains(&closed.0));
         let is_repaired = cluster.log(closed).contains("replica repaired");
         (partitions.len() == 6 && (is_elsewhere || is_repaired)).then_some(name)
     })
     .await;
     let address = format!("http://{}", cluster.address(closed));
     let there = async |name: &str| {
-        let channel = Endpoint::from_shared(address.clone()).ok()?.connect().await.ok()?;
+        let channel = Endpoint::from_shared(address.clone())
+            .ok()?
+            .connect()
+            .await
+            .ok()?;
         let mut broker = BrokerClient::new(channel);
-        let request = MetadataRequest { topics: vec![name.to_owned()], ..MetadataRequest::default() };
+        let request = MetadataRequest {
+            topics: vec![name.to_owned()],
+            ..MetadataRequest::default()
+        };
         let told = broker.metadata(request).await.ok()?.into_inner();
         Some(told.topics[0].partitions.len())
     };
-    wait_for("the topic at the broker without a copy", async || (there(&later).await? == 6).then_some(()))
-        .await;
+    wait_for("the topic at the broker without a copy", async || {
+        (there(&later).await? == 6).then_some(())
+    })
+    .await;
     // Every acknowledged change must be visible on that broker immediately.
     for round in 0..5 {
-        client.admin().create_topic(&topic("now")).await.expect("a majority agrees");
+        client
+            .admin()
+            .create_topic(&topic("now"))
+            .await
+            .expect("a majority agrees");
         assert_eq!(there("now").await, Some(2), "round {round}");
-        client.admin().delete_topic("now").await.expect("it is there");
+        client
+            .admin()
+            .delete_topic("now")
+            .await
+            .expect("it is there");
         assert_eq!(there("now").await, Some(0), "round {round}");
     }
-    assert!(cluster.process_id(closed).is_some(), "the broker keeps running");
+    assert!(
+        cluster.process_id(closed).is_some(),
+        "the broker keeps running"
+    );
 }

@@ -15,24 +15,58 @@ use crate::PROGRAM;
 async fn a_topic_over_the_descriptor_limit_is_rejected_and_smaller_ones_work() {
     let dir = TempDir::with_prefix("raftline-descriptors-").expect("a temporary directory");
     let program = dir.path().join("with-few-descriptors");
-    std::fs::write(&program, format!("#!/bin/sh\nulimit -n 256\nexec '{PROGRAM}' \"$@\"\n"))
-        .expect("a script");
-    std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).expect("it may be run");
+    std::fs::write(
+        &program,
+        format!("#!/bin/sh\nulimit -n 256\nexec '{PROGRAM}' \"$@\"\n"),
+    )
+    .expect("a script");
+    std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755))
+        .expect("it may be run");
     let program = program.to_str().expect("a plain path");
-    let mut cluster = Cluster::prepare(program, "descriptors", 3, dir.path(), &["--kafka", "127.0.0.1:0"]);
+    let mut cluster = Cluster::prepare(
+        program,
+        "descriptors",
+        3,
+        dir.path(),
+        &["--kafka", "127.0.0.1:0"],
+    );
     cluster.start_all();
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
 
     let topic = |name: &str, partitions| NewTopic::new(name).partitions(partitions).replication(3);
-    let refusal = client.admin().create_topic(&topic("many", 400)).await.expect_err("too many").to_string();
-    assert!(refusal.contains("its limit is 128") && refusal.contains("needs 400"), "{refusal}");
+    let refusal = client
+        .admin()
+        .create_topic(&topic("many", 400))
+        .await
+        .expect_err("too many")
+        .to_string();
+    assert!(
+        refusal.contains("its limit is 128") && refusal.contains("needs 400"),
+        "{refusal}"
+    );
 
-    client.admin().create_topic(&topic("some", 100)).await.expect("that fits");
+    client
+        .admin()
+        .create_topic(&topic("some", 100))
+        .await
+        .expect("that fits");
     cluster.wait_until_ready(&client, &["some"]).await;
-    let more = client.admin().create_topic(&topic("more", 13)).await.expect_err("one too many").to_string();
-    assert!(more.contains("needs 13 replicas") && more.contains("has room for only 12 more"), "{more}");
-    client.admin().create_topic(&topic("rest", 12)).await.expect("that fits");
+    let more = client
+        .admin()
+        .create_topic(&topic("more", 13))
+        .await
+        .expect_err("one too many")
+        .to_string();
+    assert!(
+        more.contains("needs 13 replicas") && more.contains("has room for only 12 more"),
+        "{more}"
+    );
+    client
+        .admin()
+        .create_topic(&topic("rest", 12))
+        .await
+        .expect("that fits");
     let producer = client.producer(ProducerConfig::default().delivery_timeout(TEST_TIMEOUT));
     let mut idle = Vec::new();
     for round in 0..4 {
@@ -54,17 +88,34 @@ async fn a_topic_over_the_descriptor_limit_is_rejected_and_smaller_ones_work() {
     }
     // A consumer group can start even though the brokers are at their replica limit.
     let mut member = client.group_consumer("late", ["some"], GroupConsumerConfig::default());
-    let first =
-        tokio::time::timeout(TEST_TIMEOUT, member.next()).await.expect("it is let in").expect("a record");
+    let first = tokio::time::timeout(TEST_TIMEOUT, member.next())
+        .await
+        .expect("it is let in")
+        .expect("a record");
     assert_eq!(first.value.as_deref(), Some(&b"x"[..]));
     member.close().await.expect("its offsets are committed");
     for node in cluster.nodes() {
         assert_eq!(cluster.exit_status(node), None, "broker {node} goes on");
-        assert!(!cluster.log(node).contains("Too many open files"), "{}", cluster.log(node));
-        let status = client.admin().node_status(node).await.expect("an operator is not kept out");
-        assert!(status.descriptors_open < status.descriptors_max, "{status:?}");
+        assert!(
+            !cluster.log(node).contains("Too many open files"),
+            "{}",
+            cluster.log(node)
+        );
+        let status = client
+            .admin()
+            .node_status(node)
+            .await
+            .expect("an operator is not kept out");
+        assert!(
+            status.descriptors_open < status.descriptors_max,
+            "{status:?}"
+        );
         assert_eq!(status.connections_refused, node == NodeId(1), "{status:?}");
     }
-    assert!(cluster.log(NodeId(1)).contains("too many connections"), "{}", cluster.log(NodeId(1)));
+    assert!(
+        cluster.log(NodeId(1)).contains("too many connections"),
+        "{}",
+        cluster.log(NodeId(1))
+    );
     drop(idle);
 }

@@ -17,7 +17,11 @@ async fn begin(name: &str) -> (Cluster, Client) {
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
     let topic = NewTopic::new(TOPIC).partitions(1).replication(3);
-    client.admin().create_topic(&topic).await.expect("a topic is created");
+    client
+        .admin()
+        .create_topic(&topic)
+        .await
+        .expect("a topic is created");
     cluster.wait_until_ready(&client, &[TOPIC]).await;
     produce(&client, 100).await;
     (cluster, client)
@@ -26,7 +30,10 @@ async fn begin(name: &str) -> (Cluster, Client) {
 async fn produce(client: &Client, count: usize) {
     let producer = client.producer(ProducerConfig::default());
     for number in 0..count {
-        let ticket = producer.send(Record::to(TOPIC).value(number.to_string())).await.expect("it is taken");
+        let ticket = producer
+            .send(Record::to(TOPIC).value(number.to_string()))
+            .await
+            .expect("it is taken");
         ticket.await.expect("acknowledged");
     }
     producer.close().await.expect("nothing is left");
@@ -39,12 +46,20 @@ async fn assert_start_fails(cluster: &mut Cluster, node: NodeId, words: &[&str])
     let status = wait_for("the broker's end", async || cluster.exit_status(node)).await;
     assert!(!status.success());
     let log = cluster.log(node).split_off(said_before);
-    assert!(words.iter().all(|word| log.contains(word)), "{words:?} in\n{log}");
+    assert!(
+        words.iter().all(|word| log.contains(word)),
+        "{words:?} in\n{log}"
+    );
 }
 
 /// Copies with `cp -a`, as an operator would.
 fn copy(from: &Path, to: &Path) {
-    let status = Command::new("cp").arg("-a").arg(from).arg(to).status().expect("cp runs");
+    let status = Command::new("cp")
+        .arg("-a")
+        .arg(from)
+        .arg(to)
+        .status()
+        .expect("cp runs");
     assert!(status.success());
 }
 
@@ -78,8 +93,12 @@ async fn a_partly_restored_directory_is_rejected() {
     let (mut cluster, client) = begin("older-part").await;
     let node = NodeId(3);
     let dir = cluster.data_dir(node).to_path_buf();
-    let parts = ["shard-0", "groups"]
-        .map(|part| (dir.join(part), PathBuf::from(format!("{}.{part}", dir.display()))));
+    let parts = ["shard-0", "groups"].map(|part| {
+        (
+            dir.join(part),
+            PathBuf::from(format!("{}.{part}", dir.display())),
+        )
+    });
     for (part, backup) in &parts {
         copy(part, backup);
     }
@@ -89,7 +108,12 @@ async fn a_partly_restored_directory_is_rejected() {
         std::fs::remove_dir_all(part).expect("it is there");
         copy(backup, part);
     }
-    assert_start_fails(&mut cluster, node, &["shard-0/floors was replaced by a copy", "--adopt-copy"]).await;
+    assert_start_fails(
+        &mut cluster,
+        node,
+        &["shard-0/floors was replaced by a copy", "--adopt-copy"],
+    )
+    .await;
 }
 
 /// Copying a backup over existing files keeps their inodes and creation times. The broker therefore cannot recognise
@@ -115,13 +139,27 @@ async fn an_old_backup_copied_over_the_directory_is_rejected() {
     let (note, right_note) = (dir.join("recorded"), dir.join("right-note"));
     std::fs::rename(&note, &right_note).expect("it is there");
     copy(&backup.join("."), &dir);
-    assert_start_fails(&mut cluster, node, &["was overwritten by a copy", "`recorded` is a copy"]).await;
+    assert_start_fails(
+        &mut cluster,
+        node,
+        &["was overwritten by a copy", "`recorded` is a copy"],
+    )
+    .await;
     std::fs::remove_file(&note).expect("it is there");
-    assert_start_fails(&mut cluster, node, &["is incomplete", "`recorded` is missing"]).await;
+    assert_start_fails(
+        &mut cluster,
+        node,
+        &["is incomplete", "`recorded` is missing"],
+    )
+    .await;
     std::fs::rename(&right_note, &note).expect("it is there");
     // A rejected start must not change anything that would let the next one succeed.
     for _ in 0..2 {
-        let words = ["some files in the data directory", "are old copies", "write counter went back"];
+        let words = [
+            "some files in the data directory",
+            "are old copies",
+            "write counter went back",
+        ];
         assert_start_fails(&mut cluster, node, &words).await;
     }
 }
@@ -176,10 +214,14 @@ impl Snapshot {
         cluster.pause(node);
         copy(cluster.data_dir(node), &files);
         for file in SELF_IDENTIFYING_FILES {
-            std::fs::hard_link(cluster.data_dir(node).join(file), whole.join(file)).expect("one file system");
+            std::fs::hard_link(cluster.data_dir(node).join(file), whole.join(file))
+                .expect("one file system");
         }
         cluster.resume(node);
-        Self { files, links: whole }
+        Self {
+            files,
+            links: whole,
+        }
     }
 
     fn state(&self) -> Vec<u8> {
@@ -190,8 +232,11 @@ impl Snapshot {
         // This file is modified in place, so write the old contents into the same inode.
         let (floors, kept) = ("shard-0/floors", self.files.join("floors"));
         std::fs::rename(dir.join(floors), &kept).expect("it is there");
-        std::fs::write(&kept, std::fs::read(self.files.join(floors)).expect("it is there"))
-            .expect("it is written");
+        std::fs::write(
+            &kept,
+            std::fs::read(self.files.join(floors)).expect("it is there"),
+        )
+        .expect("it is written");
         std::fs::remove_dir_all(dir).expect("it is there");
         copy(&self.files, dir);
         std::fs::rename(kept, dir.join(floors)).expect("one file system");
@@ -219,9 +264,10 @@ async fn a_disk_rolled_back_to_a_snapshot_is_rejected_and_no_record_is_lost() {
     for _ in 0..2 {
         produce(&client, 100).await;
         acknowledged += 100;
-        before =
-            wait_for("a flush of the state file", async || Some(state(&dir)).filter(|now| *now != before))
-                .await;
+        before = wait_for("a flush of the state file", async || {
+            Some(state(&dir)).filter(|now| *now != before)
+        })
+        .await;
     }
     cluster.kill(node);
     snapshot.restore(&dir);
@@ -229,7 +275,11 @@ async fn a_disk_rolled_back_to_a_snapshot_is_rejected_and_no_record_is_lost() {
     assert_start_fails(
         &mut cluster,
         node,
-        &["write counter went back", "an old copy or disk snapshot", "Restore the original"],
+        &[
+            "write counter went back",
+            "an old copy or disk snapshot",
+            "Restore the original",
+        ],
     )
     .await;
     assert_start_fails(
@@ -239,7 +289,10 @@ async fn a_disk_rolled_back_to_a_snapshot_is_rejected_and_no_record_is_lost() {
     )
     .await;
     let mut consumer = client.consumer(ConsumerConfig::default());
-    consumer.assign_topic(TOPIC, StartAt::Start).await.expect("the topic is there");
+    consumer
+        .assign_topic(TOPIC, StartAt::Start)
+        .await
+        .expect("the topic is there");
     for number in 0..acknowledged {
         let record = tokio::time::timeout(TEST_TIMEOUT, consumer.next()).await;
         let record = record.unwrap_or_else(|_| panic!("no record {number} of {acknowledged}"));

@@ -22,7 +22,10 @@ async fn a_broker_of_another_cluster_is_rejected_with_both_cluster_names() {
     let status = wait_for("an end", async || cluster.exit_status(THIRD)).await;
     assert!(!status.success());
     let log = cluster.log(THIRD)[earlier..].to_owned();
-    assert!(log.contains("ours") && log.contains("theirs"), "both clusters are named:\n{log}");
+    assert!(
+        log.contains("ours") && log.contains("theirs"),
+        "both clusters are named:\n{log}"
+    );
     cluster.kill(THIRD);
 
     // On a new directory, it formats the directory and is then rejected by its peers.
@@ -43,7 +46,11 @@ async fn a_broker_of_another_cluster_is_rejected_with_both_cluster_names() {
     cluster.start_broker(THIRD);
     cluster.wait_until_ready(&client, &[]).await;
     let topic = NewTopic::new("still-works").partitions(1).replication(3);
-    client.admin().create_topic(&topic).await.expect("the cluster goes on");
+    client
+        .admin()
+        .create_topic(&topic)
+        .await
+        .expect("the cluster goes on");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -51,7 +58,11 @@ async fn a_broker_with_an_emptied_directory_is_rejected() {
     let mut cluster = Cluster::start(PROGRAM, "emptied", 3);
     let client = cluster.client().await;
     let metadata = cluster.wait_until_ready(&client, &[]).await;
-    let known = metadata.brokers.iter().find(|broker| broker.node == THIRD.0).expect("a broker");
+    let known = metadata
+        .brokers
+        .iter()
+        .find(|broker| broker.node == THIRD.0)
+        .expect("a broker");
     cluster.kill(THIRD);
     std::fs::remove_dir_all(cluster.data_dir(THIRD)).expect("the directory goes");
     let earlier = cluster.log(THIRD).len();
@@ -73,14 +84,21 @@ async fn brokers_with_swapped_directories_refuse_to_start() {
     cluster.kill(third);
     let aside = cluster.data_dir(third).with_extension("aside");
     std::fs::rename(cluster.data_dir(second), &aside).expect("a directory is moved");
-    std::fs::rename(cluster.data_dir(third), cluster.data_dir(second)).expect("a directory is moved");
+    std::fs::rename(cluster.data_dir(third), cluster.data_dir(second))
+        .expect("a directory is moved");
     std::fs::rename(&aside, cluster.data_dir(third)).expect("a directory is moved");
     for node in [second, third] {
         let earlier = cluster.log(node).len();
         cluster.start_broker(node);
         let status = wait_for("an end", async || cluster.exit_status(node)).await;
-        assert!(!status.success(), "node {node} runs on another node's directory");
+        assert!(
+            !status.success(),
+            "node {node} runs on another node's directory"
+        );
         let log = cluster.log(node)[earlier..].to_owned();
-        assert!(log.contains('2') && log.contains('3'), "both nodes are named:\n{log}");
+        assert!(
+            log.contains('2') && log.contains('3'),
+            "both nodes are named:\n{log}"
+        );
     }
 }

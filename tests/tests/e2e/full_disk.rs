@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use raftline_client::descriptions::ConsumerGroupMember;
 use raftline_client::{
-    AutoCommit, Client, ConsumerConfig, GroupConsumer, GroupConsumerConfig, NewTopic, ProducerConfig, Record,
-    StartAt, TopicPartition,
+    AutoCommit, Client, ConsumerConfig, GroupConsumer, GroupConsumerConfig, NewTopic,
+    ProducerConfig, Record, StartAt, TopicPartition,
 };
 use raftline_proto::ids::{Offset, PartitionIndex};
 use raftline_tests::cluster::{Cluster, TEST_TIMEOUT, wait_for};
@@ -27,15 +27,26 @@ async fn a_full_disk_rejects_writes_but_serves_reads() {
         return;
     };
     let (_cluster, client) = cluster_on(&disk, "full-disk", "16MiB").await;
-    write(&client, "before", TEST_TIMEOUT).await.expect("there is room");
+    write(&client, "before", TEST_TIMEOUT)
+        .await
+        .expect("there is room");
 
     let filler = disk.fill();
     let refusal = write_until_rejected(&client).await;
-    assert!(refusal.to_lowercase().contains("disk"), "the refusal says why: {refusal}");
-    assert_eq!(read(&client).await.first().map(String::as_str), Some("before"), "reads go on");
+    assert!(
+        refusal.to_lowercase().contains("disk"),
+        "the refusal says why: {refusal}"
+    );
+    assert_eq!(
+        read(&client).await.first().map(String::as_str),
+        Some("before"),
+        "reads go on"
+    );
 
     std::fs::remove_file(&filler).expect("the filler goes");
-    write(&client, "after", TEST_TIMEOUT).await.expect("there is room again");
+    write(&client, "after", TEST_TIMEOUT)
+        .await
+        .expect("there is room again");
     let found = read(&client).await;
     assert_eq!(found.last().map(String::as_str), Some("after"));
     assert_eq!(found.iter().filter(|value| *value == "before").count(), 1);
@@ -72,7 +83,9 @@ enum Starts {
 
 async fn restart_on_full_disk(disk: &SmallDisk, name: &str, starts: Starts) {
     let (mut cluster, client) = cluster_on(disk, name, "8MiB").await;
-    write(&client, "before", TEST_TIMEOUT).await.expect("there is room");
+    write(&client, "before", TEST_TIMEOUT)
+        .await
+        .expect("there is room");
 
     // Repeat, to check that the spare space used by one start is reserved again for the next.
     let filler = disk.path().join("filler");
@@ -88,7 +101,10 @@ async fn restart_on_full_disk(disk: &SmallDisk, name: &str, starts: Starts) {
             let before = started(&cluster);
             cluster.start_broker(node);
             if starts == Starts::InTurn {
-                wait_for("the broker to start", async || (started(&cluster) > before).then_some(())).await;
+                wait_for("the broker to start", async || {
+                    (started(&cluster) > before).then_some(())
+                })
+                .await;
             }
         }
         let client = cluster.client().await;
@@ -96,8 +112,13 @@ async fn restart_on_full_disk(disk: &SmallDisk, name: &str, starts: Starts) {
         assert_eq!(read(&client).await, ["before"]);
     }
     std::fs::remove_file(&filler).expect("the filler goes");
-    write(&client, "after", TEST_TIMEOUT).await.expect("there is room again");
-    assert_eq!(read(&client).await.last().map(String::as_str), Some("after"));
+    write(&client, "after", TEST_TIMEOUT)
+        .await
+        .expect("there is room again");
+    assert_eq!(
+        read(&client).await.last().map(String::as_str),
+        Some("after")
+    );
 }
 
 /// A broker's diagnostic log may be on the full disk. Writes to it then fail just when the broker has the most to
@@ -112,8 +133,14 @@ async fn brokers_keep_running_when_their_log_file_cannot_be_written() {
     cluster.start_all();
     let client = cluster.client().await;
     let topic = NewTopic::new(TOPIC).partitions(1).replication(3);
-    client.admin().create_topic(&topic).await.expect("a topic is created");
-    write(&client, "unheard", TEST_TIMEOUT).await.expect("it is taken");
+    client
+        .admin()
+        .create_topic(&topic)
+        .await
+        .expect("a topic is created");
+    write(&client, "unheard", TEST_TIMEOUT)
+        .await
+        .expect("it is taken");
     assert_eq!(read(&client).await, ["unheard"]);
     for node in cluster.nodes() {
         assert!(cluster.stop(node).success(), "a clean stop of node {node}");
@@ -125,8 +152,16 @@ async fn brokers_keep_running_when_their_log_file_cannot_be_written() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_with_a_full_disk_accepts_a_restarted_peer() {
     let dir = TempDir::with_prefix("raftline-one-full-").expect("a temporary directory");
-    let mut cluster = Cluster::prepare(PROGRAM, "one-full", 3, dir.path(), &["--disk-reserve", "8MiB"]);
-    let [first, second, third] = cluster.nodes()[..] else { panic!("three brokers") };
+    let mut cluster = Cluster::prepare(
+        PROGRAM,
+        "one-full",
+        3,
+        dir.path(),
+        &["--disk-reserve", "8MiB"],
+    );
+    let [first, second, third] = cluster.nodes()[..] else {
+        panic!("three brokers")
+    };
     std::fs::create_dir_all(cluster.data_dir(third)).expect("made");
     let Some(disk) = SmallDisk::mount(cluster.data_dir(third), 64) else {
         skipped("this user may not mount a tmpfs");
@@ -136,8 +171,14 @@ async fn a_broker_with_a_full_disk_accepts_a_restarted_peer() {
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
     let topic = NewTopic::new(TOPIC).partitions(1).replication(3);
-    client.admin().create_topic(&topic).await.expect("a topic is created");
-    write(&client, "before", TEST_TIMEOUT).await.expect("there is room");
+    client
+        .admin()
+        .create_topic(&topic)
+        .await
+        .expect("a topic is created");
+    write(&client, "before", TEST_TIMEOUT)
+        .await
+        .expect("there is room");
     while disk.free_bytes() > 0 {
         fill_completely(&disk.path().join("filler"));
     }
@@ -145,7 +186,10 @@ async fn a_broker_with_a_full_disk_accepts_a_restarted_peer() {
     cluster.start_broker(second);
     wait_for("the two to be connected again", async || {
         let peers = client.admin().node_status(third).await.ok()?.peers;
-        peers.iter().find(|peer| peer.node == second.0 && peer.connected).map(drop)
+        peers
+            .iter()
+            .find(|peer| peer.node == second.0 && peer.connected)
+            .map(drop)
     })
     .await;
     cluster.kill(first);
@@ -162,14 +206,19 @@ async fn topics_can_be_altered_and_deleted_on_a_completely_full_disk() {
         return;
     };
     let (mut cluster, client) = cluster_on(&disk, "last-byte", "8MiB").await;
-    write(&client, "before", TEST_TIMEOUT).await.expect("there is room");
+    write(&client, "before", TEST_TIMEOUT)
+        .await
+        .expect("there is room");
     let filler = disk.path().join("filler");
     while disk.free_bytes() > 0 {
         fill_completely(&filler);
     }
     // Make more changes than fit into the metadata log's preallocated space.
     for change in 0..400 {
-        let set = BTreeMap::from([("retention.ms".to_owned(), (1_000_000_000 + change).to_string())]);
+        let set = BTreeMap::from([(
+            "retention.ms".to_owned(),
+            (1_000_000_000 + change).to_string(),
+        )]);
         let altered = client.admin().alter_topic(TOPIC, set, Vec::new()).await;
         altered.unwrap_or_else(|error| panic!("change {change}: {error}"));
     }
@@ -179,7 +228,11 @@ async fn topics_can_be_altered_and_deleted_on_a_completely_full_disk() {
         cluster.wait_until_ready(&client, &[TOPIC]).await;
         assert_eq!(read(&client).await, ["before"]);
     }
-    client.admin().delete_topic(TOPIC).await.expect("that makes room");
+    client
+        .admin()
+        .delete_topic(TOPIC)
+        .await
+        .expect("that makes room");
 }
 
 /// Starts a cluster on `disk`, and creates the topic.
@@ -190,7 +243,11 @@ async fn cluster_on(disk: &SmallDisk, name: &str, reserve: &str) -> (Cluster, Cl
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
     let topic = NewTopic::new(TOPIC).partitions(1).replication(3);
-    client.admin().create_topic(&topic).await.expect("a topic is created");
+    client
+        .admin()
+        .create_topic(&topic)
+        .await
+        .expect("a topic is created");
     cluster.wait_until_ready(&client, &[TOPIC]).await;
     (cluster, client)
 }
@@ -198,7 +255,11 @@ async fn cluster_on(disk: &SmallDisk, name: &str, reserve: &str) -> (Cluster, Cl
 /// Appends to `path` until the disk has no free byte.
 fn fill_completely(path: &Path) {
     use std::io::Write;
-    let mut file = std::fs::OpenOptions::new().create(true).append(true).open(path).expect("a file");
+    let mut file = std::fs::OpenOptions::new()
+        .create(true)
+        .append(true)
+        .open(path)
+        .expect("a file");
     for bytes in [1 << 20, 4096, 1] {
         while file.write_all(&vec![1; bytes]).is_ok() {}
     }
@@ -214,7 +275,9 @@ async fn a_group_keeps_consuming_on_a_full_disk() {
     };
     let (cluster, client) = cluster_on(&disk, "full-disk-group", "16MiB").await;
     for number in 0..RECORDS {
-        write(&client, &number.to_string(), TEST_TIMEOUT).await.expect("there is room");
+        write(&client, &number.to_string(), TEST_TIMEOUT)
+            .await
+            .expect("there is room");
     }
     let config = GroupConsumerConfig::default()
         .auto_commit(AutoCommit::Every(Duration::from_millis(500)))
@@ -236,13 +299,26 @@ async fn a_group_keeps_consuming_on_a_full_disk() {
         .await;
     }
     assert_reads(&mut consumer, first..2 * first).await;
-    consumer.commit().await.expect_err("the coordinator cannot write");
+    consumer
+        .commit()
+        .await
+        .expect_err("the coordinator cannot write");
     assert_reads(&mut consumer, 2 * first..3 * first).await;
-    assert_eq!(committed(&client).await, Some(Offset(first)), "the last successful commit is returned");
-    assert_eq!(members_now(&client).await, before, "the members and assignments are unchanged");
+    assert_eq!(
+        committed(&client).await,
+        Some(Offset(first)),
+        "the last successful commit is returned"
+    );
+    assert_eq!(
+        members_now(&client).await,
+        before,
+        "the members and assignments are unchanged"
+    );
     for node in cluster.nodes() {
         assert!(
-            !cluster.log(node).contains("group coordinator is loading its state again"),
+            !cluster
+                .log(node)
+                .contains("group coordinator is loading its state again"),
             "node {node}: {}",
             cluster.log(node)
         );
@@ -251,9 +327,15 @@ async fn a_group_keeps_consuming_on_a_full_disk() {
     std::fs::remove_file(&filler).expect("the filler goes");
     assert_reads(&mut consumer, 3 * first..RECORDS).await;
     let committing = async { while consumer.commit().await.is_err() {} };
-    tokio::time::timeout(TEST_TIMEOUT, committing).await.expect("there is room again");
+    tokio::time::timeout(TEST_TIMEOUT, committing)
+        .await
+        .expect("there is room again");
     assert_eq!(committed(&client).await, Some(Offset(RECORDS)));
-    assert_eq!(members_now(&client).await, before, "it is still the same member");
+    assert_eq!(
+        members_now(&client).await,
+        before,
+        "it is still the same member"
+    );
 }
 
 /// Asserts that the next records are exactly `numbers`.
@@ -268,13 +350,22 @@ async fn assert_reads(consumer: &mut GroupConsumer, numbers: std::ops::Range<u64
 /// Returns the consumer group's members with their epochs and assignments. The coordinator's id is left out, because it
 /// may change as brokers notice the full disk at different times.
 async fn members_now(client: &Client) -> Vec<ConsumerGroupMember> {
-    client.admin().group_members("readers").await.expect("a group").members
+    client
+        .admin()
+        .group_members("readers")
+        .await
+        .expect("a group")
+        .members
 }
 
 /// Returns the group's committed offset.
 async fn committed(client: &Client) -> Option<Offset> {
     let partition = TopicPartition::new(TOPIC, PartitionIndex(0));
-    let found = client.admin().committed_offsets("readers", &[partition]).await.expect("offsets are told");
+    let found = client
+        .admin()
+        .committed_offsets("readers", &[partition])
+        .await
+        .expect("offsets are told");
     found[0].offset.map(Offset)
 }
 
@@ -295,14 +386,21 @@ async fn write_until_rejected(client: &Client) -> String {
             }
         }
     };
-    tokio::time::timeout(TEST_TIMEOUT, writing).await.expect("a full disk refuses writes")
+    tokio::time::timeout(TEST_TIMEOUT, writing)
+        .await
+        .expect("a full disk refuses writes")
 }
 
 async fn write(client: &Client, value: &str, patience: Duration) -> Result<(), String> {
     let config = ProducerConfig::default().delivery_timeout(patience);
     let producer = client.producer(config);
-    let record = Record::to(TOPIC).partition(PartitionIndex(0)).value(value.to_owned());
-    let ticket = producer.send(record).await.map_err(|error| error.to_string())?;
+    let record = Record::to(TOPIC)
+        .partition(PartitionIndex(0))
+        .value(value.to_owned());
+    let ticket = producer
+        .send(record)
+        .await
+        .map_err(|error| error.to_string())?;
     let settled = ticket.await.map(drop).map_err(|error| error.to_string());
     // The ticket has already reported any failure.
     let _ = producer.close().await;
@@ -311,7 +409,11 @@ async fn write(client: &Client, value: &str, patience: Duration) -> Result<(), S
 
 /// Returns the values of all committed records.
 async fn read(client: &Client) -> Vec<String> {
-    let end = client.admin().offset(TOPIC, PartitionIndex(0), StartAt::End).await.expect("reads go on");
+    let end = client
+        .admin()
+        .offset(TOPIC, PartitionIndex(0), StartAt::End)
+        .await
+        .expect("reads go on");
     let mut consumer = client.consumer(ConsumerConfig::default());
     consumer.assign(TOPIC, PartitionIndex(0), StartAt::Start);
     let mut values = Vec::new();
@@ -334,9 +436,14 @@ impl SmallDisk {
     /// Mounts a tmpfs, or returns `None` if this user may not mount.
     fn mount(path: &Path, mebibytes: u32) -> Option<Self> {
         let options = format!("size={mebibytes}m");
-        let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", &options, "tmpfs"]).arg(path).output();
+        let mounted = Command::new("mount")
+            .args(["-t", "tmpfs", "-o", &options, "tmpfs"])
+            .arg(path)
+            .output();
         let mounted = mounted.is_ok_and(|output| output.status.success());
-        mounted.then(|| Self { path: path.to_owned() })
+        mounted.then(|| Self {
+            path: path.to_owned(),
+        })
     }
 
     /// Mounts an ext4 image in which a tenth of the blocks is reserved for root.
@@ -363,8 +470,11 @@ impl SmallDisk {
     fn fill(&self) -> PathBuf {
         let filler = self.path.join("filler");
         let room = self.free_bytes().saturating_sub(LEFT_BYTES);
-        std::fs::write(&filler, vec![1; usize::try_from(room).expect("a small disk")])
-            .expect("room for the filler");
+        std::fs::write(
+            &filler,
+            vec![1; usize::try_from(room).expect("a small disk")],
+        )
+        .expect("room for the filler");
         filler
     }
 

@@ -49,8 +49,14 @@ const RESTRICTED: [(&str, &[&str]); 6] = [
     ("client", &["raftline-proto", "raftline-security"]),
     ("broker/shard", &["raftline-proto", "raftline-raft"]),
     ("broker/machines", &["raftline-proto", "raftline-shard"]),
-    ("broker/coordinators", &["raftline-proto", "raftline-shard", "raftline-machines"]),
-    ("broker/tables", &["raftline-proto", "raftline-shard", "raftline-machines"]),
+    (
+        "broker/coordinators",
+        &["raftline-proto", "raftline-shard", "raftline-machines"],
+    ),
+    (
+        "broker/tables",
+        &["raftline-proto", "raftline-shard", "raftline-machines"],
+    ),
 ];
 
 /// The layering of the top-level modules within one crate.
@@ -71,7 +77,10 @@ const MODULE_LAYERS: [ModuleLayers; 4] = [
             ("partition", &["group", "controller"]),
             ("kind", &["group", "controller", "partition"]),
             ("replica", &["group", "controller", "partition", "kind"]),
-            ("shard", &["group", "controller", "partition", "kind", "replica"]),
+            (
+                "shard",
+                &["group", "controller", "partition", "kind", "replica"],
+            ),
         ],
         shared: &[
             "clock_skew",
@@ -94,7 +103,11 @@ const MODULE_LAYERS: [ModuleLayers; 4] = [
     },
     ModuleLayers {
         sources: "broker/coordinators/src",
-        layers: &[("consumer_groups", &[]), ("shares", &[]), ("transactions", &[])],
+        layers: &[
+            ("consumer_groups", &[]),
+            ("shares", &[]),
+            ("transactions", &[]),
+        ],
         shared: &["fields"],
     },
     ModuleLayers {
@@ -109,7 +122,10 @@ const PURE: [(&str, &[&str]); 5] = [
     ("raft", &[]),
     ("broker/shard", &["rpds"]),
     ("broker/machines", &["bytes"]),
-    ("broker/coordinators", &["bytes", "regex-automata", "regex-syntax"]),
+    (
+        "broker/coordinators",
+        &["bytes", "regex-automata", "regex-syntax"],
+    ),
     ("broker/tables", &["bytes"]),
 ];
 
@@ -125,25 +141,38 @@ fn root() -> PathBuf {
 
 fn manifest(folder: &str) -> Table {
     let path = root().join(folder).join("Cargo.toml");
-    let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-    text.parse().unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+    let text =
+        fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+    text.parse()
+        .unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
 /// Names of a manifest's dependencies in these tables, with how they are declared.
 fn dependencies(manifest: &Table, tables: &[&str]) -> BTreeMap<String, toml::Value> {
-    let of =
-        |table: &&str| manifest.get(*table).and_then(|table| table.as_table()).cloned().unwrap_or_default();
+    let of = |table: &&str| {
+        manifest
+            .get(*table)
+            .and_then(|table| table.as_table())
+            .cloned()
+            .unwrap_or_default()
+    };
     tables.iter().flat_map(of).collect()
 }
 
 /// Every source file of ours.
 fn sources() -> Vec<PathBuf> {
-    let mut folders: Vec<PathBuf> = LAYERS.iter().map(|(folder, _)| root().join(folder)).collect();
+    let mut folders: Vec<PathBuf> = LAYERS
+        .iter()
+        .map(|(folder, _)| root().join(folder))
+        .collect();
     let mut files = Vec::new();
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(&folder).expect("a folder of the workspace") {
             let path = entry.expect("a readable folder").path();
-            let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
+            let name = path
+                .file_name()
+                .map(|name| name.to_string_lossy().into_owned())
+                .unwrap_or_default();
             if path.is_dir() && name != "target" && name != "generated" && !name.starts_with('.') {
                 folders.push(path);
             } else if name.ends_with(".rs") && !files.contains(&path) {
@@ -160,7 +189,11 @@ fn lines_where(files: &[PathBuf], matches: impl Fn(&str) -> bool) -> Vec<String>
     let mut found = Vec::new();
     for path in files {
         let text = fs::read_to_string(path).expect("a readable source");
-        let shown = path.strip_prefix(root()).unwrap_or(path).display().to_string();
+        let shown = path
+            .strip_prefix(root())
+            .unwrap_or(path)
+            .display()
+            .to_string();
         let hits = text.lines().enumerate().filter(|(_, line)| matches(line));
         found.extend(hits.map(|(number, line)| format!("{shown}:{}: {}", number + 1, line.trim())));
     }
@@ -169,24 +202,46 @@ fn lines_where(files: &[PathBuf], matches: impl Fn(&str) -> bool) -> Vec<String>
 
 /// Returns the names of the workspace crates that the crate in `folder` depends on, also in its tests.
 fn workspace_dependencies(folder: &str) -> Vec<String> {
-    let all = dependencies(&manifest(folder), &["dependencies", "build-dependencies", "dev-dependencies"]);
-    all.into_keys().filter(|name| name.starts_with("raftline")).collect()
+    let all = dependencies(
+        &manifest(folder),
+        &["dependencies", "build-dependencies", "dev-dependencies"],
+    );
+    all.into_keys()
+        .filter(|name| name.starts_with("raftline"))
+        .collect()
 }
 
 #[test]
 fn crates_depend_only_on_lower_layers() {
-    let name = |folder| manifest(folder)["package"]["name"].as_str().expect("a name").to_owned();
+    let name = |folder| {
+        manifest(folder)["package"]["name"]
+            .as_str()
+            .expect("a name")
+            .to_owned()
+    };
     let layers: BTreeMap<String, u8> = LAYERS.map(|(folder, layer)| (name(folder), layer)).into();
     for (folder, layer) in LAYERS {
-        let only = RESTRICTED.iter().find(|(restricted, _)| *restricted == folder).map(|(_, only)| *only);
+        let only = RESTRICTED
+            .iter()
+            .find(|(restricted, _)| *restricted == folder)
+            .map(|(_, only)| *only);
         for dependency in workspace_dependencies(folder) {
             let is_listed = only.is_none_or(|only| only.contains(&dependency.as_str()));
-            assert!(layers[&dependency] < layer && is_listed, "{folder} must not depend on {dependency}");
+            assert!(
+                layers[&dependency] < layer && is_listed,
+                "{folder} must not depend on {dependency}"
+            );
             let is_api = folder.starts_with("broker/api-") || folder == "broker/listener";
             let is_engine = ["raftline-engine", "raftline-executor"].contains(&dependency.as_str());
-            assert!(!(is_api && is_engine), "{folder} must reach {dependency} through the services");
+            assert!(
+                !(is_api && is_engine),
+                "{folder} must reach {dependency} through the services"
+            );
             let is_client = dependency == "raftline-client";
-            assert!(!(folder.starts_with("broker/") && is_client), "{folder} must not use the client");
+            assert!(
+                !(folder.starts_with("broker/") && is_client),
+                "{folder} must not use the client"
+            );
         }
     }
 }
@@ -194,16 +249,30 @@ fn crates_depend_only_on_lower_layers() {
 #[test]
 fn the_simulator_does_not_depend_on_tokio() {
     let arguments = "tree --offline --package raftline-sim --edges normal --prefix none".split(' ');
-    let tree = Command::new(env!("CARGO")).args(arguments).current_dir(root()).output().expect("cargo runs");
-    assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
+    let tree = Command::new(env!("CARGO"))
+        .args(arguments)
+        .current_dir(root())
+        .output()
+        .expect("cargo runs");
+    assert!(
+        tree.status.success(),
+        "{}",
+        String::from_utf8_lossy(&tree.stderr)
+    );
     let tree = String::from_utf8_lossy(&tree.stdout);
-    assert!(tree.contains("raftline-executor ") && !tree.contains("tokio "), "{tree}");
+    assert!(
+        tree.contains("raftline-executor ") && !tree.contains("tokio "),
+        "{tree}"
+    );
 }
 
 /// Returns the top-level modules that a line in `module` refers to, through `crate::` or `super::`.
 fn modules_named<'a>(line: &'a str, module: &[&'a str]) -> Vec<&'a str> {
     let code = line.split("//").next().unwrap_or_default();
-    let first = |path: &'a str| path.split(|next: char| next != '_' && !next.is_alphanumeric()).next();
+    let first = |path: &'a str| {
+        path.split(|next: char| next != '_' && !next.is_alphanumeric())
+            .next()
+    };
     let mut named: Vec<&str> = code.split("crate::").skip(1).filter_map(first).collect();
     for (at, _) in code.match_indices("super::") {
         let before = &code[..at];
@@ -236,16 +305,30 @@ fn paths_are_followed_to_their_module() {
 #[test]
 fn modules_use_only_lower_layers() {
     let (mut wrong, mut unknown) = (Vec::new(), Vec::new());
-    for ModuleLayers { sources: folder, layers, shared } in MODULE_LAYERS {
+    for ModuleLayers {
+        sources: folder,
+        layers,
+        shared,
+    } in MODULE_LAYERS
+    {
         let folder = root().join(folder);
-        for path in sources().into_iter().filter(|path| path.starts_with(&folder)) {
-            let relative = path.strip_prefix(&folder).expect("it is inside").with_extension("");
+        for path in sources()
+            .into_iter()
+            .filter(|path| path.starts_with(&folder))
+        {
+            let relative = path
+                .strip_prefix(&folder)
+                .expect("it is inside")
+                .with_extension("");
             let module: Vec<&str> = relative.iter().filter_map(|part| part.to_str()).collect();
             let own = module[0];
             if own == "lib" {
                 continue;
             }
-            let below = layers.iter().find(|(layer, _)| *layer == own).map(|(_, below)| *below);
+            let below = layers
+                .iter()
+                .find(|(layer, _)| *layer == own)
+                .map(|(_, below)| *below);
             if below.is_none() && !shared.contains(&own) {
                 unknown.push(path.clone());
             }
@@ -255,12 +338,19 @@ fn modules_use_only_lower_layers() {
             };
             // A grouped import would hide its modules from this test.
             wrong.extend(lines_where(std::slice::from_ref(&path), |line| {
-                line.contains("use crate::{") || modules_named(line, &module).into_iter().any(forbidden)
+                line.contains("use crate::{")
+                    || modules_named(line, &module).into_iter().any(forbidden)
             }));
         }
     }
-    assert!(wrong.is_empty(), "a module uses a higher layer, or groups its `crate::` imports: {wrong:#?}");
-    assert!(unknown.is_empty(), "add these modules to MODULE_LAYERS: {unknown:#?}");
+    assert!(
+        wrong.is_empty(),
+        "a module uses a higher layer, or groups its `crate::` imports: {wrong:#?}"
+    );
+    assert!(
+        unknown.is_empty(),
+        "add these modules to MODULE_LAYERS: {unknown:#?}"
+    );
 }
 
 #[test]
@@ -271,7 +361,9 @@ fn services_do_not_use_the_apis_message_types() {
     let files: Vec<PathBuf> = sources().into_iter().filter(is_service).collect();
     let found = lines_where(&files, |line| {
         let code = line.split("//").next().unwrap_or_default();
-        ["proto::api", "proto::peer", "raftline_kafka"].iter().any(|path| code.contains(path))
+        ["proto::api", "proto::peer", "raftline_kafka"]
+            .iter()
+            .any(|path| code.contains(path))
     });
     assert!(!files.is_empty() && found.is_empty(), "{found:#?}");
 }
@@ -297,20 +389,36 @@ fn mutants_apply_to_the_source_and_name_existing_tests() {
         .expect("what each fault replaces is there, once");
     let sources = sources();
     let is_there = |name: &str| {
-        let is_file = sources.iter().any(|path| path.with_extension("").ends_with(name));
+        let is_file = sources
+            .iter()
+            .any(|path| path.with_extension("").ends_with(name));
         let called = [format!("mod {name}"), format!("fn {name}")];
-        is_file || !lines_where(&sources, |line| called.iter().any(|called| line.contains(called))).is_empty()
+        is_file
+            || !lines_where(&sources, |line| {
+                called.iter().any(|called| line.contains(called))
+            })
+            .is_empty()
     };
     let tests = faults.iter().filter_map(|fault| fault.tests());
-    let gone: Vec<&str> = tests.filter(|tests| !tests.split("::").all(is_there)).collect();
-    assert!(gone.is_empty(), "no test is named so, and none would notice the fault: {gone:?}");
+    let gone: Vec<&str> = tests
+        .filter(|tests| !tests.split("::").all(is_there))
+        .collect();
+    assert!(
+        gone.is_empty(),
+        "no test is named so, and none would notice the fault: {gone:?}"
+    );
 }
 
 #[test]
 fn every_member_of_the_workspace_is_in_the_table() {
     let workspace = manifest(".");
-    let members = workspace["workspace"]["members"].as_array().expect("members");
-    let mut members: Vec<&str> = members.iter().filter_map(|member| member.as_str()).collect();
+    let members = workspace["workspace"]["members"]
+        .as_array()
+        .expect("members");
+    let mut members: Vec<&str> = members
+        .iter()
+        .filter_map(|member| member.as_str())
+        .collect();
     let mut known: Vec<&str> = LAYERS.iter().map(|(folder, _)| *folder).collect();
     members.sort_unstable();
     known.sort_unstable();
@@ -322,8 +430,14 @@ fn grpc_dependencies_of_proto_are_optional() {
     let manifest = manifest("proto");
     for (name, declared) in dependencies(&manifest, &["dependencies"]) {
         if ["prost", "tonic", "tonic-prost"].contains(&name.as_str()) {
-            let optional = declared.get("optional").and_then(|optional| optional.as_bool());
-            assert_eq!(optional, Some(true), "{name} must only come with the feature grpc");
+            let optional = declared
+                .get("optional")
+                .and_then(|optional| optional.as_bool());
+            assert_eq!(
+                optional,
+                Some(true),
+                "{name} must only come with the feature grpc"
+            );
         }
     }
 }
@@ -340,7 +454,9 @@ fn pure_crates_are_pure() {
                 "{folder}/src/lib.rs lacks {attribute}"
             );
         }
-        for dependency in dependencies(&manifest(folder), &["dependencies", "build-dependencies"]).keys() {
+        for dependency in
+            dependencies(&manifest(folder), &["dependencies", "build-dependencies"]).keys()
+        {
             let is_ours = dependency.starts_with("raftline");
             assert!(
                 is_ours || allowed.contains(&dependency.as_str()),
@@ -348,22 +464,43 @@ fn pure_crates_are_pure() {
             );
             if !is_ours {
                 let declared = &workspace["workspace"]["dependencies"][dependency];
-                let with_std = declared.get("default-features").and_then(|default| default.as_bool());
-                assert_eq!(with_std, Some(false), "{dependency} must come without its default features");
-                let features = declared.get("features").and_then(|features| features.as_array());
-                let has_std = features.is_some_and(|all| all.iter().any(|one| one.as_str() == Some("std")));
-                assert!(!has_std, "{folder} is pure: {dependency} must come without std");
+                let with_std = declared
+                    .get("default-features")
+                    .and_then(|default| default.as_bool());
+                assert_eq!(
+                    with_std,
+                    Some(false),
+                    "{dependency} must come without its default features"
+                );
+                let features = declared
+                    .get("features")
+                    .and_then(|features| features.as_array());
+                let has_std =
+                    features.is_some_and(|all| all.iter().any(|one| one.as_str() == Some("std")));
+                assert!(
+                    !has_std,
+                    "{folder} is pure: {dependency} must come without std"
+                );
             }
         }
     }
-    let pure =
-        |path: &PathBuf| PURE.iter().any(|(folder, _)| path.starts_with(root().join(folder).join("src")));
+    let pure = |path: &PathBuf| {
+        PURE.iter()
+            .any(|(folder, _)| path.starts_with(root().join(folder).join("src")))
+    };
     let files: Vec<PathBuf> = sources().into_iter().filter(pure).collect();
     let impure = lines_where(&files, |line| {
         let code = line.split("//").next().unwrap_or_default();
-        ["HashMap", "HashSet", "std::time", "std::fs", "std::thread", "async fn"]
-            .iter()
-            .any(|word| code.contains(word))
+        [
+            "HashMap",
+            "HashSet",
+            "std::time",
+            "std::fs",
+            "std::thread",
+            "async fn",
+        ]
+        .iter()
+        .any(|word| code.contains(word))
     });
     assert!(impure.is_empty(), "impure: {impure:#?}");
 }
@@ -380,14 +517,23 @@ fn unsafe_code_stays_in_its_file() {
             .iter()
             .any(|word| code.contains(word) && !code.contains('"'))
     });
-    assert!(found.is_empty(), "unsafe code outside {UNSAFE_FILES:?}: {found:#?}");
+    assert!(
+        found.is_empty(),
+        "unsafe code outside {UNSAFE_FILES:?}: {found:#?}"
+    );
 }
 
 #[test]
 fn there_are_no_ignored_tests_or_stubs() {
     // Written apart, so that this file does not find itself.
-    let words = [concat!("#[", "ignore"), concat!("todo", "!("), concat!("unimplemented", "!(")];
-    let found = lines_where(&sources(), |line| words.iter().any(|word| line.contains(word)));
+    let words = [
+        concat!("#[", "ignore"),
+        concat!("todo", "!("),
+        concat!("unimplemented", "!("),
+    ];
+    let found = lines_where(&sources(), |line| {
+        words.iter().any(|word| line.contains(word))
+    });
     assert!(found.is_empty(), "{found:#?}");
 }
 
@@ -407,14 +553,23 @@ fn public_types_and_functions_are_documented() {
     // Their names are those of Kafka's APIs, messages and errors.
     const NAMED_BY_KAFKA: [&str; 2] = ["broker/kafka/src/error.rs", "broker/kafka/src/messages.rs"];
     let is_library = |path: &&PathBuf| {
-        let name = path.strip_prefix(root()).expect("below the root").display().to_string();
-        name.contains("/src/") && !name.contains("/tests") && !NAMED_BY_KAFKA.contains(&name.as_str())
+        let name = path
+            .strip_prefix(root())
+            .expect("below the root")
+            .display()
+            .to_string();
+        name.contains("/src/")
+            && !name.contains("/tests")
+            && !NAMED_BY_KAFKA.contains(&name.as_str())
     };
     let mut silent = Vec::new();
     for path in sources().iter().filter(is_library) {
         let text = fs::read_to_string(path).expect("readable");
         let (mut above, mut is_in_attribute) = ("", false);
-        for line in text.lines().take_while(|line| !line.starts_with("#[cfg(test)]")) {
+        for line in text
+            .lines()
+            .take_while(|line| !line.starts_with("#[cfg(test)]"))
+        {
             if ITEMS.iter().any(|item| line.starts_with(item)) && !above.starts_with("///") {
                 silent.push(format!("{}: {line}", path.display()));
             }

@@ -25,10 +25,16 @@ async fn all_partitions_stay_writable_while_one_disk_hangs() {
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
     let topic = NewTopic::new(TOPIC).partitions(PARTITIONS).replication(3);
-    client.admin().create_topic(&topic).await.expect("a topic is created");
+    client
+        .admin()
+        .create_topic(&topic)
+        .await
+        .expect("a topic is created");
     let metadata = cluster.wait_until_ready(&client, &[TOPIC]).await;
     let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
-    let led = partitions.filter(|partition| partition.leader_node == Some(VICTIM.0)).count();
+    let led = partitions
+        .filter(|partition| partition.leader_node == Some(VICTIM.0))
+        .count();
     assert!(led >= 2, "the victim leads {led} partitions");
     write_everywhere(&client).await;
 
@@ -37,7 +43,9 @@ async fn all_partitions_stay_writable_while_one_disk_hangs() {
     let began = wall_clock();
     write_everywhere(&client).await;
     let took = began.elapsed();
-    println!("all {PARTITIONS} partitions acknowledged {took:?} after the disk of the leader of {led} hung");
+    println!(
+        "all {PARTITIONS} partitions acknowledged {took:?} after the disk of the leader of {led} hung"
+    );
     drop(frozen);
     cluster.wait_until_ready(&client, &[TOPIC]).await;
     write_everywhere(&client).await;
@@ -49,7 +57,11 @@ async fn all_partitions_stay_writable_while_one_disk_hangs() {
     write_everywhere(&client).await;
     assert_eq!(cluster.exit_status(VICTIM), None);
     drop(frozen);
-    assert!(wait_for("its end", async || cluster.exit_status(VICTIM)).await.success());
+    assert!(
+        wait_for("its end", async || cluster.exit_status(VICTIM))
+            .await
+            .success()
+    );
     cluster.start_broker(VICTIM);
     cluster.wait_until_ready(&client, &[TOPIC]).await;
     // Kill the brokers before the disk is unmounted.
@@ -61,7 +73,9 @@ async fn write_everywhere(client: &Client) {
     let producer = client.producer(ProducerConfig::default().delivery_timeout(TEST_TIMEOUT));
     let mut tickets = Vec::new();
     for partition in 0..PARTITIONS {
-        let record = Record::to(TOPIC).partition(PartitionIndex(partition)).value("x");
+        let record = Record::to(TOPIC)
+            .partition(PartitionIndex(partition))
+            .value("x");
         tickets.push(producer.send(record).await.expect("the record is taken"));
     }
     for ticket in tickets {

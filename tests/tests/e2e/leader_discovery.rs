@@ -11,13 +11,22 @@ const TOPIC: &str = "elsewhere";
 
 /// Returns each partition's leader according to broker `asked`, or `None` unless it knows them all.
 async fn leaders(cluster: &Cluster, asked: NodeId) -> Option<Vec<u32>> {
-    let client = Client::connect([cluster.address(asked)], ClientConfig::default()).await.ok()?;
+    let client = Client::connect([cluster.address(asked)], ClientConfig::default())
+        .await
+        .ok()?;
     let metadata = client.admin().cluster(vec![TOPIC.to_owned()]).await.ok()?;
     if metadata.answering_node != asked.0 {
         return None;
     }
-    let topic = metadata.topics.into_iter().find(|topic| topic.name == TOPIC)?;
-    topic.partitions.into_iter().map(|partition| partition.leader_node).collect()
+    let topic = metadata
+        .topics
+        .into_iter()
+        .find(|topic| topic.name == TOPIC)?;
+    topic
+        .partitions
+        .into_iter()
+        .map(|partition| partition.leader_node)
+        .collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -26,7 +35,11 @@ async fn every_broker_knows_every_leader() {
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
     let topic = NewTopic::new(TOPIC).partitions(4).replication(3);
-    client.admin().create_topic(&topic).await.expect("a topic is created");
+    client
+        .admin()
+        .create_topic(&topic)
+        .await
+        .expect("a topic is created");
     cluster.wait_until_ready(&client, &[TOPIC]).await;
     for node in cluster.nodes() {
         wait_for("all leaders", async || leaders(&cluster, node).await).await;

@@ -20,7 +20,8 @@ impl LoopDisk {
         std::fs::create_dir(&path).expect("a mount point");
         let file = std::fs::File::create(&image).expect("an image");
         file.set_len(bytes).expect("a sparse file");
-        let mounted = run(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(&image)) && attach(&image, &path);
+        let mounted =
+            run(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(&image)) && attach(&image, &path);
         mounted.then(|| Self { image, path })
     }
 
@@ -30,10 +31,15 @@ impl LoopDisk {
         // The request is `FS_IOC_SHUTDOWN`, and its flag tells ext4 to flush neither data nor its own journal.
         let shut_down = "import fcntl, os, struct, sys; fcntl.ioctl(os.open(sys.argv[1], 0), 0x8004587d, struct.pack('I', 2))";
         assert!(
-            run(Command::new("python3").args(["-c", shut_down]).arg(&self.path)),
+            run(Command::new("python3")
+                .args(["-c", shut_down])
+                .arg(&self.path)),
             "ext4 can be shut down"
         );
-        assert!(self.unmount() && attach(&self.image, &self.path), "the disk can be mounted again");
+        assert!(
+            self.unmount() && attach(&self.image, &self.path),
+            "the disk can be mounted again"
+        );
     }
 
     fn unmount(&self) -> bool {
@@ -59,7 +65,10 @@ impl LoopDisk {
 }
 
 fn attach(image: &Path, path: &Path) -> bool {
-    run(Command::new("mount").args(["-o", "loop"]).arg(image).arg(path))
+    run(Command::new("mount")
+        .args(["-o", "loop"])
+        .arg(image)
+        .arg(path))
 }
 
 fn run(command: &mut Command) -> bool {

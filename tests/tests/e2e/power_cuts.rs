@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use raftline_client::{Client, ConsumerConfig, Durability, NewTopic, ProducerConfig, Record, StartAt};
+use raftline_client::{
+    Client, ConsumerConfig, Durability, NewTopic, ProducerConfig, Record, StartAt,
+};
 use raftline_proto::ids::{Offset, PartitionIndex};
 use raftline_tests::cluster::{Cluster, TEST_TIMEOUT};
 use raftline_tests::skipped;
@@ -31,7 +33,12 @@ async fn power_cuts_of_all_brokers_lose_no_acknowledged_record() {
 #[tokio::test(flavor = "multi_thread")]
 async fn memory_durability_survives_killing_all_brokers() {
     let root = TempDir::with_prefix("raftline-killed-").expect("a temporary directory");
-    survive(Cluster::prepare(PROGRAM, "killed", 3, root.path(), &[]), Durability::Memory, || {}).await;
+    survive(
+        Cluster::prepare(PROGRAM, "killed", 3, root.path(), &[]),
+        Durability::Memory,
+        || {},
+    )
+    .await;
 }
 
 /// Kills all brokers three times while records are in flight, and calls `after_kill` each time.
@@ -40,7 +47,11 @@ async fn survive(mut cluster: Cluster, durability: Durability, after_kill: impl 
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
     let topic = NewTopic::new(TOPIC).partitions(PARTITIONS).replication(3);
-    client.admin().create_topic(&topic).await.expect("a topic is created");
+    client
+        .admin()
+        .create_topic(&topic)
+        .await
+        .expect("a topic is created");
     cluster.wait_until_ready(&client, &[TOPIC]).await;
 
     let mut acknowledged = Acknowledged::new();
@@ -52,17 +63,33 @@ async fn survive(mut cluster: Cluster, durability: Durability, after_kill: impl 
             let mut tickets = Vec::new();
             for partition in 0..PARTITIONS {
                 let value = format!("{waves}/{wave}/{partition} ");
-                let value =
-                    value.repeat(if partition == 0 && wave % 2 == 1 { 20_000 } else { 10 }).into_bytes();
-                let record = Record::to(TOPIC).partition(PartitionIndex(partition)).value(value.clone());
-                tickets.push((value, producer.send(record).await.expect("the record is taken")));
+                let value = value
+                    .repeat(if partition == 0 && wave % 2 == 1 {
+                        20_000
+                    } else {
+                        10
+                    })
+                    .into_bytes();
+                let record = Record::to(TOPIC)
+                    .partition(PartitionIndex(partition))
+                    .value(value.clone());
+                tickets.push((
+                    value,
+                    producer.send(record).await.expect("the record is taken"),
+                ));
             }
             // The other half of the last wave is still in flight when the brokers die.
-            tickets.truncate(if wave == waves { tickets.len() / 2 } else { tickets.len() });
+            tickets.truncate(if wave == waves {
+                tickets.len() / 2
+            } else {
+                tickets.len()
+            });
             for (value, ticket) in tickets {
                 let delivery = ticket.await.expect("acknowledged");
                 assert!(
-                    acknowledged.insert((delivery.partition, delivery.offset), value).is_none(),
+                    acknowledged
+                        .insert((delivery.partition, delivery.offset), value)
+                        .is_none(),
                     "{delivery:?}"
                 );
             }
@@ -71,22 +98,39 @@ async fn survive(mut cluster: Cluster, durability: Durability, after_kill: impl 
         after_kill();
         cluster.start_all();
         cluster.wait_until_ready(&client, &[TOPIC]).await;
-        producer.close().await.expect("the records in flight are retried");
+        producer
+            .close()
+            .await
+            .expect("the records in flight are retried");
         read_back(&client, acknowledged.clone()).await;
         for node in cluster.nodes() {
-            assert!(!cluster.log(node).contains("replica closed"), "{}", cluster.log(node));
+            assert!(
+                !cluster.log(node).contains("replica closed"),
+                "{}",
+                cluster.log(node)
+            );
         }
     }
 }
 
 async fn read_back(client: &Client, mut missing: Acknowledged) {
     let mut consumer = client.consumer(ConsumerConfig::default());
-    consumer.assign_topic(TOPIC, StartAt::Start).await.expect("the topic is there");
+    consumer
+        .assign_topic(TOPIC, StartAt::Start)
+        .await
+        .expect("the topic is there");
     while !missing.is_empty() {
         let next = tokio::time::timeout(TEST_TIMEOUT, consumer.next()).await;
-        let record = next.unwrap_or_else(|_| panic!("lost: {:?}", missing.keys())).expect("a record");
+        let record = next
+            .unwrap_or_else(|_| panic!("lost: {:?}", missing.keys()))
+            .expect("a record");
         if let Some(value) = missing.remove(&(record.partition, record.offset)) {
-            assert!(record.value.as_deref() == Some(&value), "{} at {}", record.partition, record.offset);
+            assert!(
+                record.value.as_deref() == Some(&value),
+                "{} at {}",
+                record.partition,
+                record.offset
+            );
         }
     }
 }

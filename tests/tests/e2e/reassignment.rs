@@ -13,7 +13,11 @@ use crate::PROGRAM;
 const TOPIC: &str = "travelling";
 
 async fn partition(client: &Client) -> PartitionInfo {
-    let metadata = client.admin().overview(vec![TOPIC.into()]).await.expect("a broker answers");
+    let metadata = client
+        .admin()
+        .overview(vec![TOPIC.into()])
+        .await
+        .expect("a broker answers");
     metadata.topics[0].partitions[0].clone()
 }
 
@@ -53,13 +57,21 @@ async fn a_partition_is_reassigned_under_load_without_losing_records() {
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
     let topic = NewTopic::new(TOPIC).partitions(1).replication(3);
-    client.admin().create_topic(&topic).await.expect("a topic is created");
+    client
+        .admin()
+        .create_topic(&topic)
+        .await
+        .expect("a topic is created");
     cluster.wait_until_ready(&client, &[TOPIC]).await;
     let stop = Arc::new(AtomicBool::new(false));
     let writing = tokio::spawn(write(client.clone(), Arc::clone(&stop)));
     let go = async |replicas: &[u32]| {
         let nodes: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
-        client.admin().move_partition(TOPIC, PartitionIndex(0), &nodes).await.expect("it is taken");
+        client
+            .admin()
+            .move_partition(TOPIC, PartitionIndex(0), &nodes)
+            .await
+            .expect("it is taken");
     };
     // Visit all brokers, including ones that held the partition before.
     for replicas in [[4, 1, 2], [2, 3, 4], [1, 2, 3]] {
@@ -67,7 +79,10 @@ async fn a_partition_is_reassigned_under_load_without_losing_records() {
         wait_for_replicas(&client, &replicas).await;
     }
     // Kill the leader while its replica is being removed.
-    let leader = partition(&client).await.leader_node.expect("it is written to");
+    let leader = partition(&client)
+        .await
+        .leader_node
+        .expect("it is written to");
     let mut others = vec![4];
     others.extend([1, 2, 3].into_iter().filter(|node| *node != leader));
     go(&others).await;
@@ -79,13 +94,26 @@ async fn a_partition_is_reassigned_under_load_without_losing_records() {
     assert!(count > 0);
 
     let mut consumer = client.consumer(ConsumerConfig::default());
-    consumer.assign_topic(TOPIC, StartAt::Start).await.expect("the topic is there");
+    consumer
+        .assign_topic(TOPIC, StartAt::Start)
+        .await
+        .expect("the topic is there");
     for number in 0..count {
         let record = consumer.next().await.expect("it is there");
-        assert_eq!(record.value.as_deref(), Some(number.to_string().as_bytes()), "in order, once");
+        assert_eq!(
+            record.value.as_deref(),
+            Some(number.to_string().as_bytes()),
+            "in order, once"
+        );
     }
     // The broker that was down during its removal must delete its files after restarting.
     let group = partition(&client).await.group;
-    let dir = cluster.data_dir(NodeId(leader)).join("groups").join(group.to_string());
-    wait_for("the old replica's end", async || (!dir.exists()).then_some(())).await;
+    let dir = cluster
+        .data_dir(NodeId(leader))
+        .join("groups")
+        .join(group.to_string());
+    wait_for("the old replica's end", async || {
+        (!dir.exists()).then_some(())
+    })
+    .await;
 }

@@ -7,7 +7,9 @@ use crate::clock;
 use crate::global_options::GlobalOptions;
 use anyhow::bail;
 use clap::Args;
-use raftline_client::{Client, ConsumedRecord, ConsumerConfig, GroupConsumer, GroupConsumerConfig, StartAt};
+use raftline_client::{
+    Client, ConsumedRecord, ConsumerConfig, GroupConsumer, GroupConsumerConfig, StartAt,
+};
 use raftline_proto::ids::{Offset, PartitionIndex};
 use serde_json::json;
 use std::sync::Arc;
@@ -61,17 +63,31 @@ struct GroupProgress {
 impl ReadTotals {
     fn progress(&self) -> Arc<GroupProgress> {
         let next = self.ends.iter().map(|_| AtomicU64::new(0)).collect();
-        Arc::new(GroupProgress { next, records: AtomicU64::new(0), is_done: watch::Sender::new(false) })
+        Arc::new(GroupProgress {
+            next,
+            records: AtomicU64::new(0),
+            is_done: watch::Sender::new(false),
+        })
     }
 
     /// Counts a consumed record, and returns true if its consumer group has more to read.
     fn count(&self, group: &GroupProgress, record: &ConsumedRecord) -> bool {
         let (partition, offset) = (record.partition.get() as usize, record.offset.get());
-        let is_new = self.ends.get(partition).is_some_and(|end| record.offset < *end)
+        let is_new = self
+            .ends
+            .get(partition)
+            .is_some_and(|end| record.offset < *end)
             && group.next[partition].fetch_max(offset + 1, Ordering::Relaxed) <= offset;
-        let before = group.records.fetch_add(u64::from(is_new), Ordering::Relaxed);
+        let before = group
+            .records
+            .fetch_add(u64::from(is_new), Ordering::Relaxed);
         if is_new && before < self.wanted {
-            let bytes: usize = record.key.iter().chain(&record.value).map(|bytes| bytes.len()).sum();
+            let bytes: usize = record
+                .key
+                .iter()
+                .chain(&record.value)
+                .map(|bytes| bytes.len())
+                .sum();
             self.records.fetch_add(1, Ordering::Relaxed);
             self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         }
@@ -104,7 +120,12 @@ pub async fn run(common: &GlobalOptions, args: &ConsumeBenchArgs) -> anyhow::Res
         );
     }
     let ends = ranges.iter().map(|(.., end)| *end).collect();
-    let reading = Arc::new(ReadTotals { ends, wanted, records: Arc::default(), bytes: AtomicU64::new(0) });
+    let reading = Arc::new(ReadTotals {
+        ends,
+        wanted,
+        records: Arc::default(),
+        bytes: AtomicU64::new(0),
+    });
     let config = ConsumerConfig::default().prefetch_bytes(args.prefetch_bytes);
     let time = Duration::from_secs_f64(args.duration);
     let bar = tokio::spawn(show_progress(time, Arc::clone(&reading.records)));
@@ -115,8 +136,11 @@ pub async fn run(common: &GlobalOptions, args: &ConsumeBenchArgs) -> anyhow::Res
             .join_timeout(common.timeout());
         read_in_groups(&client, args, groups, &config, &reading).await?
     } else {
-        let (mut consumer, progress, began) =
-            (client.consumer(config), reading.progress(), clock::monotonic());
+        let (mut consumer, progress, began) = (
+            client.consumer(config),
+            reading.progress(),
+            clock::monotonic(),
+        );
         for (partition, start, _) in ranges.iter().filter(|(_, start, end)| start < end) {
             consumer.assign(args.topic.as_str(), *partition, StartAt::Offset(*start));
         }
@@ -135,8 +159,21 @@ pub async fn run(common: &GlobalOptions, args: &ConsumeBenchArgs) -> anyhow::Res
         "groups": args.groups,
         "members": args.groups.map(|_| args.members),
     });
-    let (records, bytes) = (reading.records.load(Ordering::Relaxed), reading.bytes.load(Ordering::Relaxed));
-    print_result(common, "consume", settings, &BenchResult { records, bytes, time, ..BenchResult::default() })
+    let (records, bytes) = (
+        reading.records.load(Ordering::Relaxed),
+        reading.bytes.load(Ordering::Relaxed),
+    );
+    print_result(
+        common,
+        "consume",
+        settings,
+        &BenchResult {
+            records,
+            bytes,
+            time,
+            ..BenchResult::default()
+        },
+    )
 }
 
 /// Reads the topic with several groups, and returns the time until the last one finished.
@@ -148,14 +185,24 @@ async fn read_in_groups(
     reading: &Arc<ReadTotals>,
 ) -> anyhow::Result<Duration> {
     let run: u32 = rand::random();
-    let names: Vec<_> = (1..=groups).map(|nth| format!("bench-{run:08x}-{nth}")).collect();
-    let (mut members, began, time) =
-        (JoinSet::new(), clock::monotonic(), Duration::from_secs_f64(args.duration));
+    let names: Vec<_> = (1..=groups)
+        .map(|nth| format!("bench-{run:08x}-{nth}"))
+        .collect();
+    let (mut members, began, time) = (
+        JoinSet::new(),
+        clock::monotonic(),
+        Duration::from_secs_f64(args.duration),
+    );
     for name in &names {
         let progress = reading.progress();
         for _ in 0..args.members {
             let member = client.group_consumer(name, [args.topic.as_str()], config.clone());
-            members.spawn(read_as_member(member, Arc::clone(reading), Arc::clone(&progress), time));
+            members.spawn(read_as_member(
+                member,
+                Arc::clone(reading),
+                Arc::clone(&progress),
+                time,
+            ));
         }
     }
     let mut done = Vec::new();

@@ -31,7 +31,12 @@ pub struct BrokerCosts {
 
 /// Samples the resource usage at the start and end of the measurement, and returns the difference.
 pub async fn measure(client: Client, schedule: Schedule) -> Costs {
-    let brokers = client.admin().cluster(Vec::new()).await.map(|cluster| cluster.brokers).unwrap_or_default();
+    let brokers = client
+        .admin()
+        .cluster(Vec::new())
+        .await
+        .map(|cluster| cluster.brokers)
+        .unwrap_or_default();
     let nodes: Vec<NodeId> = brokers.iter().map(|broker| NodeId(broker.node)).collect();
     let sample = async |at: std::time::Instant| {
         tokio::time::sleep_until(at.into()).await;
@@ -42,20 +47,30 @@ pub async fn measure(client: Client, schedule: Schedule) -> Costs {
         }
         (own, told)
     };
-    let (before, after) = (sample(schedule.measure_from).await, sample(schedule.end).await);
-    let brokers = between(before.1.into_values().zip(after.1.into_values())).filter(|_| !nodes.is_empty());
-    Costs { load_cpu_seconds: after.0.saturating_sub(before.0).as_secs_f64(), brokers }
+    let (before, after) = (
+        sample(schedule.measure_from).await,
+        sample(schedule.end).await,
+    );
+    let brokers =
+        between(before.1.into_values().zip(after.1.into_values())).filter(|_| !nodes.is_empty());
+    Costs {
+        load_cpu_seconds: after.0.saturating_sub(before.0).as_secs_f64(),
+        brokers,
+    }
 }
 
 fn between(mut told: impl Iterator<Item = (Option<Spent>, Option<Spent>)>) -> Option<BrokerCosts> {
     told.try_fold(BrokerCosts::default(), |sum, (before, after)| {
-        let (before, after) = before.zip(after).filter(|(before, after)| before.boot == after.boot)?;
+        let (before, after) = before
+            .zip(after)
+            .filter(|(before, after)| before.boot == after.boot)?;
         Some(BrokerCosts {
             cpu_seconds: sum.cpu_seconds
                 + Duration::from_micros(after.cpu_us.checked_sub(before.cpu_us)?).as_secs_f64(),
             sync_rounds: sum.sync_rounds + after.sync_rounds.checked_sub(before.sync_rounds)?,
             synced_files: sum.synced_files + after.synced_files.checked_sub(before.synced_files)?,
-            appended_bytes: sum.appended_bytes + after.appended_bytes.checked_sub(before.appended_bytes)?,
+            appended_bytes: sum.appended_bytes
+                + after.appended_bytes.checked_sub(before.appended_bytes)?,
         })
     })
 }
@@ -98,9 +113,24 @@ mod tests {
                     .appended_bytes(3 * count),
             )
         };
-        let sum = BrokerCosts { cpu_seconds: 5.0, sync_rounds: 5, synced_files: 10, appended_bytes: 15 };
-        assert_eq!(between([(at(1, 1), at(1, 3)), (at(2, 7), at(2, 10))].into_iter()), Some(sum));
-        assert_eq!(between([(at(1, 1), at(1, 3)), (at(2, 7), None)].into_iter()), None);
-        assert_eq!(between([(at(1, 1), at(9, 3))].into_iter()), None, "another process");
+        let sum = BrokerCosts {
+            cpu_seconds: 5.0,
+            sync_rounds: 5,
+            synced_files: 10,
+            appended_bytes: 15,
+        };
+        assert_eq!(
+            between([(at(1, 1), at(1, 3)), (at(2, 7), at(2, 10))].into_iter()),
+            Some(sum)
+        );
+        assert_eq!(
+            between([(at(1, 1), at(1, 3)), (at(2, 7), None)].into_iter()),
+            None
+        );
+        assert_eq!(
+            between([(at(1, 1), at(9, 3))].into_iter()),
+            None,
+            "another process"
+        );
     }
 }

@@ -25,8 +25,12 @@ pub struct DiskRate {
 /// # Errors
 /// The folder is not writable.
 pub fn measure(folder: &Path) -> anyhow::Result<DiskRate> {
-    let file = tempfile::tempfile_in(folder)
-        .with_context(|| format!("cannot write to {} (the --disk-dir folder)", folder.display()))?;
+    let file = tempfile::tempfile_in(folder).with_context(|| {
+        format!(
+            "cannot write to {} (the --disk-dir folder)",
+            folder.display()
+        )
+    })?;
     let mut times = time_syncs(&file).with_context(|| {
         format!(
             "cannot write and fsync a test file in {} (the --disk-dir folder). Check that disk. The system \
@@ -88,13 +92,19 @@ mod tests {
     #[test]
     fn error_names_a_missing_folder() {
         let error = measure(Path::new("/nowhere/at/all")).expect_err("it is not there");
-        assert!(format!("{error:#}").contains("/nowhere/at/all"), "{error:#}");
+        assert!(
+            format!("{error:#}").contains("/nowhere/at/all"),
+            "{error:#}"
+        );
     }
 
     #[test]
     fn syncs_are_counted() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let rate = measure(folder.path()).expect("it can be written to");
-        assert!(rate.syncs_per_second > 0.0 && rate.sync_us_p50 <= rate.sync_us_p99, "{rate:?}");
+        assert!(
+            rate.syncs_per_second > 0.0 && rate.sync_us_p50 <= rate.sync_us_p99,
+            "{rate:?}"
+        );
     }
 }

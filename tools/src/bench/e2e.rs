@@ -43,7 +43,10 @@ pub async fn run(common: &GlobalOptions, args: LoadArgs) -> anyhow::Result<()> {
     for (topic, count) in args.targets().topics.iter().zip(&partitions) {
         for partition in (0..*count).map(PartitionIndex) {
             // Resolve the end offset now, so that no record is missed while the subscription starts.
-            let end = client.admin().offset(topic, partition, StartAt::End).await?;
+            let end = client
+                .admin()
+                .offset(topic, partition, StartAt::End)
+                .await?;
             consumer.assign(&**topic, partition, StartAt::Offset(end));
         }
     }
@@ -52,17 +55,35 @@ pub async fn run(common: &GlobalOptions, args: LoadArgs) -> anyhow::Result<()> {
     let arrived = Arc::new(AtomicU64::new(0));
     let bar = tokio::spawn(show_progress(time, arrived.clone()));
     let (total, expected) = watch::channel(None);
-    let reader = tokio::spawn(read(consumer, run, schedule, arrived.clone(), expected, log.clone()));
+    let reader = tokio::spawn(read(
+        consumer,
+        run,
+        schedule,
+        arrived.clone(),
+        expected,
+        log.clone(),
+    ));
     let costs = tokio::spawn(costs::measure(client.clone(), schedule));
     let mut tasks = Vec::new();
     for _ in 0..args.producers {
-        let producer = common.client().await?.producer(args.producer_config(common));
+        let producer = common
+            .client()
+            .await?
+            .producer(args.producer_config(common));
         let mut values = values.clone();
         let value = move |due: Instant| marked(run, due - schedule.start, &values.take());
         let acknowledged = Arc::new(AtomicU64::new(0));
-        let load = load::run(producer, args.targets(), schedule, value, acknowledged.clone(), log.clone());
+        let load = load::run(
+            producer,
+            args.targets(),
+            schedule,
+            value,
+            acknowledged.clone(),
+            log.clone(),
+        );
         tasks.push(tokio::spawn(async move {
-            load.await.map(|settled| (settled, acknowledged.load(Ordering::Relaxed)))
+            load.await
+                .map(|settled| (settled, acknowledged.load(Ordering::Relaxed)))
         }));
     }
     let mut settled = LoadResult::default();
@@ -98,14 +119,23 @@ pub async fn run(common: &GlobalOptions, args: LoadArgs) -> anyhow::Result<()> {
         latencies: Some(latencies),
         disk,
     };
-    print_result(common, "e2e", settings(&args, partitions[0], rate), &measured)?;
+    print_result(
+        common,
+        "e2e",
+        settings(&args, partitions[0], rate),
+        &measured,
+    )?;
     log.flush()
 }
 
 fn marked(run: u64, due: Duration, filling: &[u8]) -> Bytes {
     let mut value = BytesMut::with_capacity(MARK_BYTES + filling.len());
     value.extend_from_slice(&run.to_le_bytes());
-    value.extend_from_slice(&u64::try_from(due.as_nanos()).unwrap_or(u64::MAX).to_le_bytes());
+    value.extend_from_slice(
+        &u64::try_from(due.as_nanos())
+            .unwrap_or(u64::MAX)
+            .to_le_bytes(),
+    );
     value.extend_from_slice(filling);
     value.freeze()
 }
@@ -141,7 +171,9 @@ async fn read(
                 continue;
             }
         };
-        let Some(due) = record.value.as_deref().and_then(|value| due(run, value)) else { continue };
+        let Some(due) = record.value.as_deref().and_then(|value| due(run, value)) else {
+            continue;
+        };
         let due = schedule.start + due;
         arrived.fetch_add(1, Ordering::Relaxed);
         if due >= schedule.measure_from {

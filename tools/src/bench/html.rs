@@ -8,16 +8,31 @@ use std::fmt::Write as _;
 pub fn render(bench: &str, settings: &Value, figures: &str, measured: &BenchResult) -> String {
     let ms = |us: u64| us as f64 / 1000.0;
     let over_time = |figure: &dyn Fn(&Span) -> f64| -> Vec<(String, f64)> {
-        measured.timeline.iter().map(|span| (format!("{:.1} s", span.from_second), figure(span))).collect()
+        measured
+            .timeline
+            .iter()
+            .map(|span| (format!("{:.1} s", span.from_second), figure(span)))
+            .collect()
     };
-    let percentiles = measured.latencies.iter().flat_map(|latencies| latencies.curve());
+    let percentiles = measured
+        .latencies
+        .iter()
+        .flat_map(|latencies| latencies.curve());
     let curves = [
         curve(
             "Latency by percentile, ms",
-            &percentiles.map(|(rank, us)| (format!("p{rank}"), ms(us))).collect::<Vec<_>>(),
+            &percentiles
+                .map(|(rank, us)| (format!("p{rank}"), ms(us)))
+                .collect::<Vec<_>>(),
         ),
-        curve("Records acknowledged per second", &over_time(&|span| span.records_per_second)),
-        curve("p99 acknowledgement latency over time, ms", &over_time(&|span| ms(span.p99_us))),
+        curve(
+            "Records acknowledged per second",
+            &over_time(&|span| span.records_per_second),
+        ),
+        curve(
+            "p99 acknowledgement latency over time, ms",
+            &over_time(&|span| ms(span.p99_us)),
+        ),
     ];
     let settings = serde_json::to_string_pretty(settings).unwrap_or_default();
     format!(
@@ -41,27 +56,39 @@ const LABELS_MAX: usize = 10;
 
 /// Draws labelled points as a line chart whose scale starts at zero.
 fn curve(title: &str, points: &[(String, f64)]) -> String {
-    let most = points.iter().map(|(_, value)| *value).fold(f64::MIN_POSITIVE, f64::max);
+    let most = points
+        .iter()
+        .map(|(_, value)| *value)
+        .fold(f64::MIN_POSITIVE, f64::max);
     let y = |value: f64| TOP + HEIGHT * (1.0 - value / most);
     let (mut marks, mut line) = (String::new(), String::new());
     let digits = if most < 100.0 { 2 } else { 0 };
     for value in [0.0, most / 2.0, most] {
         let (y, right) = (y(value), LEFT + WIDTH);
-        let _ = write!(marks, r#"<line x1="{LEFT}" x2="{right}" y1="{y:.1}" y2="{y:.1}"/>"#);
+        let _ = write!(
+            marks,
+            r#"<line x1="{LEFT}" x2="{right}" y1="{y:.1}" y2="{y:.1}"/>"#
+        );
         let _ = write!(
             marks,
             r#"<text x="{LEFT}" dx="-8" y="{y:.1}" dy="4" text-anchor="end">{value:.digits$}</text>"#
         );
     }
     for (nth, (name, value)) in points.iter().enumerate() {
-        let (x, y) = (LEFT + WIDTH * nth as f64 / points.len().saturating_sub(1).max(1) as f64, y(*value));
+        let (x, y) = (
+            LEFT + WIDTH * nth as f64 / points.len().saturating_sub(1).max(1) as f64,
+            y(*value),
+        );
         let _ = write!(line, "{x:.1},{y:.1} ");
         let _ = write!(
             marks,
             r#"<circle cx="{x:.1}" cy="{y:.1}" r="3"><title>{name}: {value:.digits$}</title></circle>"#
         );
         if nth % points.len().div_ceil(LABELS_MAX) == 0 {
-            let _ = write!(marks, r#"<text x="{x:.1}" y="230" text-anchor="middle">{name}</text>"#);
+            let _ = write!(
+                marks,
+                r#"<text x="{x:.1}" y="230" text-anchor="middle">{name}</text>"#
+            );
         }
     }
     format!(

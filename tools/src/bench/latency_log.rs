@@ -26,9 +26,14 @@ impl LatencyLog {
     /// # Errors
     /// The file cannot be written.
     pub fn create(path: Option<&Path>) -> anyhow::Result<Self> {
-        let Some(path) = path else { return Ok(Self::default()) };
+        let Some(path) = path else {
+            return Ok(Self::default());
+        };
         let lines = Mutex::new(File::create(path).map(BufWriter::new));
-        let log = Self(Some(Arc::new(LatencyFile { path: path.to_owned(), lines })));
+        let log = Self(Some(Arc::new(LatencyFile {
+            path: path.to_owned(),
+            lines,
+        })));
         log.write(|lines| writeln!(lines, "due_unix_us,until,latency_us"));
         log.flush().map(|()| log)
     }
@@ -54,7 +59,12 @@ impl LatencyLog {
             .as_ref()
             .map(drop)
             .map_err(|error| anyhow::anyhow!("{error}"))
-            .with_context(|| format!("cannot write {} (the --latency-log file)", file.path.display()))
+            .with_context(|| {
+                format!(
+                    "cannot write {} (the --latency-log file)",
+                    file.path.display()
+                )
+            })
     }
 
     fn write(&self, write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>) {

@@ -41,7 +41,9 @@ impl Schedule {
 
     /// Returns the index of the interval that contains `at`, or `None` outside the measurement.
     fn span_of(&self, at: Instant) -> Option<usize> {
-        let since = at.checked_duration_since(self.measure_from).filter(|_| at < self.end)?;
+        let since = at
+            .checked_duration_since(self.measure_from)
+            .filter(|_| at < self.end)?;
         usize::try_from(since.as_nanos() / self.span().as_nanos()).ok()
     }
 }
@@ -104,7 +106,8 @@ impl LoadResult {
     }
 
     fn span(&mut self, nth: usize) -> &mut (u64, Latencies) {
-        self.spans.resize_with(self.spans.len().max(nth + 1), Default::default);
+        self.spans
+            .resize_with(self.spans.len().max(nth + 1), Default::default);
         &mut self.spans[nth]
     }
 
@@ -113,14 +116,18 @@ impl LoadResult {
     fn count_unsent(&mut self, schedule: &Schedule, sent: u64, now: Instant) {
         let Some(rate) = schedule.rate else { return };
         let due_before = |at: Instant| rounded(((at - schedule.start).as_secs_f64() * rate).ceil());
-        let (mut next, all) = (sent.max(due_before(schedule.measure_from)), due_before(schedule.end));
+        let (mut next, all) = (
+            sent.max(due_before(schedule.measure_from)),
+            due_before(schedule.end),
+        );
         self.unsent = all.saturating_sub(next);
         // Record them in groups, since an unreachable rate can leave billions.
         while next < all {
             let count = self.unsent.div_ceil(10_000).min(all - next);
             next += count;
             let due = schedule.start + Duration::from_secs_f64(to_f64(next - 1) / rate);
-            self.latencies.note_many(now.saturating_duration_since(due), count);
+            self.latencies
+                .note_many(now.saturating_duration_since(due), count);
         }
     }
 
@@ -168,7 +175,11 @@ impl Values {
                 }
             }
         }
-        Self { bytes: bytes.into(), sizes, at: 0 }
+        Self {
+            bytes: bytes.into(),
+            sizes,
+            at: 0,
+        }
     }
 
     /// Returns the next value.
@@ -194,8 +205,13 @@ pub async fn run(
     acknowledged: Arc<AtomicU64>,
     log: LatencyLog,
 ) -> anyhow::Result<LoadResult> {
-    let (mut settlers, settled) =
-        (HashMap::new(), Arc::new(Mutex::new(LoadResult { log, ..LoadResult::default() })));
+    let (mut settlers, settled) = (
+        HashMap::new(),
+        Arc::new(Mutex::new(LoadResult {
+            log,
+            ..LoadResult::default()
+        })),
+    );
     let (mut sent, mut timer) = (0_u64, Timer::new()?);
     for (nth, topic) in targets.topics.iter().enumerate().cycle() {
         let now = clock::monotonic();
@@ -205,11 +221,17 @@ pub async fn run(
         };
         if due.max(now) >= schedule.end {
             if due < schedule.end {
-                settled.lock().unwrap_or_else(PoisonError::into_inner).count_unsent(&schedule, sent, now);
+                settled
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .count_unsent(&schedule, sent, now);
             }
             break;
         }
-        if let Some(early) = due.checked_duration_since(now).filter(|early| !early.is_zero()) {
+        if let Some(early) = due
+            .checked_duration_since(now)
+            .filter(|early| !early.is_zero())
+        {
             timer.sleep(early).await?;
         }
         let value = value(due);
@@ -219,13 +241,19 @@ pub async fn run(
         }
         let ticket = producer.send(record).await?;
         // Use one task per partition, so that a slow partition does not delay the others' acknowledgement times.
-        let settler = settlers.entry((nth, ticket.partition())).or_insert_with(|| {
-            // The producer's in-flight limit bounds this channel.
-            let (tickets, receiver) = mpsc::unbounded_channel();
-            let task =
-                tokio::spawn(collect_results(receiver, schedule, Arc::clone(&settled), acknowledged.clone()));
-            TicketCollector { tickets, task }
-        });
+        let settler = settlers
+            .entry((nth, ticket.partition()))
+            .or_insert_with(|| {
+                // The producer's in-flight limit bounds this channel.
+                let (tickets, receiver) = mpsc::unbounded_channel();
+                let task = tokio::spawn(collect_results(
+                    receiver,
+                    schedule,
+                    Arc::clone(&settled),
+                    acknowledged.clone(),
+                ));
+                TicketCollector { tickets, task }
+            });
         // Cannot fail: the task receives until this sender is dropped.
         let _ = settler.tickets.send((due, bytes, ticket));
         sent += 1;
@@ -234,7 +262,9 @@ pub async fn run(
         drop(tickets);
         task.await?;
     }
-    Ok(std::mem::take(&mut settled.lock().unwrap_or_else(PoisonError::into_inner)))
+    Ok(std::mem::take(
+        &mut settled.lock().unwrap_or_else(PoisonError::into_inner),
+    ))
 }
 
 /// The task that awaits the delivery results of one partition's records. It receives each record's future together with
@@ -284,9 +314,28 @@ mod tests {
         let [measure_from, end] = [1, 11].map(|seconds| start + Duration::from_secs(seconds));
         for (sent, unsent, p50_seconds) in [(700_000, 400_000, 2), (0, 1_000_000, 5)] {
             let mut settled = LoadResult::default();
-            settled.count_unsent(&Schedule { start, measure_from, end, rate: Some(100_000.0) }, sent, end);
-            assert_eq!((settled.unsent, settled.latencies.count()), (unsent, unsent));
-            assert!(settled.latencies.summary().p50.abs_diff(p50_seconds * 1_000_000) < 10_000);
+            settled.count_unsent(
+                &Schedule {
+                    start,
+                    measure_from,
+                    end,
+                    rate: Some(100_000.0),
+                },
+                sent,
+                end,
+            );
+            assert_eq!(
+                (settled.unsent, settled.latencies.count()),
+                (unsent, unsent)
+            );
+            assert!(
+                settled
+                    .latencies
+                    .summary()
+                    .p50
+                    .abs_diff(p50_seconds * 1_000_000)
+                    < 10_000
+            );
         }
     }
 }

@@ -24,7 +24,12 @@ pub async fn run(common: &GlobalOptions, args: &LoadArgs) -> anyhow::Result<()> 
     let partitions = ensure_topics(&client, args).await?[0];
     let mut producers = Vec::new();
     for _ in 0..args.producers {
-        producers.push(common.client().await?.producer(args.producer_config(common)));
+        producers.push(
+            common
+                .client()
+                .await?
+                .producer(args.producer_config(common)),
+        );
     }
     let (schedule, time) = schedule(args, args.rate);
     let costs = tokio::spawn(costs::measure(client, schedule));
@@ -72,7 +77,12 @@ pub async fn run(common: &GlobalOptions, args: &LoadArgs) -> anyhow::Result<()> 
         latencies: Some(settled.latencies),
         disk,
     };
-    print_result(common, "produce", settings(args, partitions, args.rate), &measured)?;
+    print_result(
+        common,
+        "produce",
+        settings(args, partitions, args.rate),
+        &measured,
+    )?;
     log.flush()
 }
 
@@ -82,7 +92,15 @@ pub fn schedule(args: &LoadArgs, rate: Option<f64>) -> (Schedule, Duration) {
     let warmup = Duration::from_secs_f64(args.warmup);
     let time = warmup + Duration::from_secs_f64(args.duration);
     let rate = rate.map(|rate| rate / f64::from(args.producers));
-    (Schedule { start, measure_from: start + warmup, end: start + time, rate }, time)
+    (
+        Schedule {
+            start,
+            measure_from: start + warmup,
+            end: start + time,
+            rate,
+        },
+        time,
+    )
 }
 
 /// Returns the benchmark's settings as JSON, for the report.

@@ -35,7 +35,12 @@ impl Latencies {
 
     /// Records the same latency `count` times.
     pub fn note_many(&mut self, latency: Duration, count: u64) {
-        self.0.saturating_record_n(u64::try_from(latency.as_micros()).unwrap_or(u64::MAX).max(1), count);
+        self.0.saturating_record_n(
+            u64::try_from(latency.as_micros())
+                .unwrap_or(u64::MAX)
+                .max(1),
+            count,
+        );
     }
 
     /// Merges another histogram into this one.
@@ -51,7 +56,9 @@ impl Latencies {
     /// Returns a fixed set of percentiles, each with its latency.
     pub fn curve(&self) -> impl Iterator<Item = (f64, u64)> {
         let ranks = [0.0, 50.0, 75.0, 90.0, 95.0, 99.0, 99.9, 99.99, 100.0];
-        ranks.into_iter().map(|rank| (rank, self.0.value_at_percentile(rank)))
+        ranks
+            .into_iter()
+            .map(|rank| (rank, self.0.value_at_percentile(rank)))
     }
 
     /// Returns the mean, the maximum and the reported percentiles.
@@ -150,7 +157,11 @@ impl BenchResult {
     /// Returns the duration in seconds, the records per second and the megabytes per second.
     fn rates(&self) -> (f64, f64, f64) {
         let seconds = self.time.as_secs_f64().max(f64::MIN_POSITIVE);
-        (seconds, self.records as f64 / seconds, self.bytes as f64 / seconds / 1e6)
+        (
+            seconds,
+            self.records as f64 / seconds,
+            self.bytes as f64 / seconds / 1e6,
+        )
     }
 }
 
@@ -223,7 +234,9 @@ pub(super) fn rounded(rate: f64) -> u64 {
 /// Creates a progress bar that counts seconds, or returns `None` if stderr is not a terminal.
 pub fn progress(time: Duration) -> Option<ProgressBar> {
     let style = ProgressStyle::with_template("{bar:40} {elapsed} of {len} s  {msg}");
-    let bar = std::io::stderr().is_terminal().then(|| ProgressBar::new(time.as_secs().max(1)))?;
+    let bar = std::io::stderr()
+        .is_terminal()
+        .then(|| ProgressBar::new(time.as_secs().max(1)))?;
     Some(match style {
         Ok(style) => bar.with_style(style),
         Err(_) => bar,
@@ -238,8 +251,12 @@ mod tests {
     #[test]
     fn run_with_failed_records_is_an_error() {
         let common = crate::cli::Cli::parse_from(["raftline", "bench", "produce"]).common;
-        let mut measured =
-            BenchResult { records: 9, bytes: 9, time: Duration::from_secs(1), ..BenchResult::default() };
+        let mut measured = BenchResult {
+            records: 9,
+            bytes: 9,
+            time: Duration::from_secs(1),
+            ..BenchResult::default()
+        };
         assert!(print_result(&common, "produce", json!({}), &measured).is_ok());
         (measured.failed, measured.failure) = (1, Some("no answer".into()));
         let error = print_result(&common, "produce", json!({}), &measured).expect_err("one failed");
@@ -261,7 +278,9 @@ mod tests {
         assert_eq!(all.count(), 1000);
         let near = |found: u64, expected: u64| found.abs_diff(expected) <= expected / 500;
         assert!(
-            near(summary.p50, 500_000) && near(summary.p99, 990_000) && near(summary.max, 1_000_000),
+            near(summary.p50, 500_000)
+                && near(summary.p99, 990_000)
+                && near(summary.max, 1_000_000),
             "{summary:?}"
         );
     }

@@ -9,7 +9,9 @@ use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use clap::Args;
 use futures_util::future::try_join_all;
-use raftline_client::{Client, ErrorCode, NewTable, RedisReply, RedisTable, Table, TableError, TableKind};
+use raftline_client::{
+    Client, ErrorCode, NewTable, RedisReply, RedisTable, Table, TableError, TableKind,
+};
 use serde_json::json;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -55,12 +57,20 @@ type KeyOperation<'a> = (String, Option<&'a Bytes>);
 
 pub(super) async fn run(common: &GlobalOptions, args: TableBenchArgs) -> anyhow::Result<()> {
     let client = common.client().await?;
-    let (table, value) = (open(&client, &args).await?, Bytes::from(vec![b'v'; args.size]));
+    let (table, value) = (
+        open(&client, &args).await?,
+        Bytes::from(vec![b'v'; args.size]),
+    );
     let at_once = (FILL_BYTES / args.size).clamp(1, 500);
     for first in (0..args.keys).step_by(at_once) {
-        let writes: Vec<_> =
-            (first..args.keys).take(at_once).map(|number| (key(number), Some(&value))).collect();
-        table.send(&writes).await.context("cannot write the benchmark's initial keys")?;
+        let writes: Vec<_> = (first..args.keys)
+            .take(at_once)
+            .map(|number| (key(number), Some(&value)))
+            .collect();
+        table
+            .send(&writes)
+            .await
+            .context("cannot write the benchmark's initial keys")?;
     }
     let start = clock::monotonic();
     let schedule = Schedule {
@@ -69,7 +79,10 @@ pub(super) async fn run(common: &GlobalOptions, args: TableBenchArgs) -> anyhow:
         end: start + Duration::from_secs_f64(args.duration),
         rate: None,
     };
-    let (costs, mut clients) = (tokio::spawn(costs::measure(client, schedule)), JoinSet::new());
+    let (costs, mut clients) = (
+        tokio::spawn(costs::measure(client, schedule)),
+        JoinSet::new(),
+    );
     for _ in 0..args.clients {
         let (table, value, args) = (table.clone(), value.clone(), args.clone());
         clients.spawn(async move {
@@ -81,7 +94,9 @@ pub(super) async fn run(common: &GlobalOptions, args: TableBenchArgs) -> anyhow:
                         (!rand::random_ratio(args.reads, 100)).then_some(&value),
                     )
                 };
-                table.send(&(0..args.pipeline).map(operation).collect::<Vec<_>>()).await?;
+                table
+                    .send(&(0..args.pipeline).map(operation).collect::<Vec<_>>())
+                    .await?;
                 latencies.note_many(clock::monotonic() - sent, args.pipeline.into());
             }
             anyhow::Ok(latencies)
@@ -92,28 +107,62 @@ pub(super) async fn run(common: &GlobalOptions, args: TableBenchArgs) -> anyhow:
         latencies.add(&done??);
     }
     let (records, time) = (latencies.count(), clock::monotonic() - start);
-    let (bytes, latencies, costs) = (records * args.size as u64, Some(latencies), Some(costs.await?));
-    let TableBenchArgs { table, keys, size, reads, clients, pipeline, .. } = args;
+    let (bytes, latencies, costs) = (
+        records * args.size as u64,
+        Some(latencies),
+        Some(costs.await?),
+    );
+    let TableBenchArgs {
+        table,
+        keys,
+        size,
+        reads,
+        clients,
+        pipeline,
+        ..
+    } = args;
     let settings = json!({ "table": table, "keys": keys, "size": size, "reads": reads, "clients": clients, "pipeline": pipeline });
     print_result(
         common,
         "table",
         settings,
-        &BenchResult { records, bytes, time, latencies, costs, ..BenchResult::default() },
+        &BenchResult {
+            records,
+            bytes,
+            time,
+            latencies,
+            costs,
+            ..BenchResult::default()
+        },
     )
 }
 
 async fn open(client: &Client, args: &TableBenchArgs) -> anyhow::Result<AnyTable> {
-    let kind = if args.redis { TableKind::Redis } else { TableKind::Etcd };
-    match client.admin().create_table(&NewTable::new(&args.table).kind(kind)).await {
-        Err(error) if !matches!(error.code(), Some(ErrorCode::TopicExists | ErrorCode::NotAuthorized)) => {
+    let kind = if args.redis {
+        TableKind::Redis
+    } else {
+        TableKind::Etcd
+    };
+    match client
+        .admin()
+        .create_table(&NewTable::new(&args.table).kind(kind))
+        .await
+    {
+        Err(error)
+            if !matches!(
+                error.code(),
+                Some(ErrorCode::TopicExists | ErrorCode::NotAuthorized)
+            ) =>
+        {
             return Err(super::creation_error("table", error));
         }
         _ => {}
     }
     let (etcd, redis) = (client.table(&args.table), client.redis_table(&args.table));
     match etcd.status().await {
-        Err(TableError::NotATable { .. }) => Ok(redis.status().await.map(|_| AnyTable::Redis(redis))?),
+        Err(TableError::NotATable { .. }) => {
+            Ok(redis.status().await.map(|_| AnyTable::Redis(redis))?)
+        }
         status => Ok(status.map(|_| AnyTable::Etcd(etcd))?),
     }
 }
@@ -135,7 +184,10 @@ impl AnyTable {
                     Some(value) => vec![b"SET", key.as_bytes(), value],
                     None => vec![b"GET", key.as_bytes()],
                 });
-                for reply in table.execute(&commands.collect::<Vec<Vec<&[u8]>>>()).await? {
+                for reply in table
+                    .execute(&commands.collect::<Vec<Vec<&[u8]>>>())
+                    .await?
+                {
                     if let RedisReply::Error(text) = reply {
                         anyhow::ensure!(
                             !text.starts_with("WRONGTYPE"),

@@ -27,8 +27,12 @@ impl Timer {
     /// The duration exceeds the kernel's range.
     pub async fn sleep(&mut self, time: Duration) -> io::Result<()> {
         // A zero duration would disarm the timer.
-        let it_value = Timespec::try_from(time.max(Duration::from_nanos(1))).map_err(io::Error::other)?;
-        let once = Itimerspec { it_interval: Timespec::default(), it_value };
+        let it_value =
+            Timespec::try_from(time.max(Duration::from_nanos(1))).map_err(io::Error::other)?;
+        let once = Itimerspec {
+            it_interval: Timespec::default(),
+            it_value,
+        };
         rustix::time::timerfd_settime(&self.0, TimerfdTimerFlags::empty(), &once)?;
         self.0.read_u64().await.map(drop)
     }

@@ -25,11 +25,24 @@ impl Backlogs {
     /// Asks the brokers how far each replica lags. Sends no request unless a live broker has an out-of-sync replica.
     /// Brokers that respond slowly are left out.
     pub async fn fetch(admin: &Admin, metadata: &ClusterMetadata) -> Self {
-        let is_up = |node: &u32| metadata.brokers.iter().any(|broker| broker.node == *node && broker.alive);
-        let lags = |partition: &PartitionInfo| {
-            partition.replicas.iter().any(|node| !partition.in_sync.contains(node) && is_up(node))
+        let is_up = |node: &u32| {
+            metadata
+                .brokers
+                .iter()
+                .any(|broker| broker.node == *node && broker.alive)
         };
-        if !metadata.topics.iter().flat_map(|topic| &topic.partitions).any(lags) {
+        let lags = |partition: &PartitionInfo| {
+            partition
+                .replicas
+                .iter()
+                .any(|node| !partition.in_sync.contains(node) && is_up(node))
+        };
+        if !metadata
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .any(lags)
+        {
             return Self::default();
         }
         super::query_nodes(admin, metadata.clone(), Instant::now() + WAIT)
@@ -41,17 +54,34 @@ impl Backlogs {
     /// Extracts each lagging replica's remaining bytes and copy rate from the brokers' statuses.
     #[must_use]
     pub fn of(sight: &ClusterSnapshot) -> Self {
-        let partitions = sight.metadata.topics.iter().flat_map(|topic| &topic.partitions);
-        let in_sync: BTreeMap<u64, &[u32]> =
-            partitions.map(|partition| (partition.group, &partition.in_sync[..])).collect();
+        let partitions = sight
+            .metadata
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions);
+        let in_sync: BTreeMap<u64, &[u32]> = partitions
+            .map(|partition| (partition.group, &partition.in_sync[..]))
+            .collect();
         let mut backlogs = BTreeMap::new();
-        for leader in sight.nodes.values().flatten().flat_map(|status| &status.replicas) {
-            for follower in
-                leader.followers.iter().filter(|follower| follower.alive && follower.bytes_behind > 0)
+        for leader in sight
+            .nodes
+            .values()
+            .flatten()
+            .flat_map(|status| &status.replicas)
+        {
+            for follower in leader
+                .followers
+                .iter()
+                .filter(|follower| follower.alive && follower.bytes_behind > 0)
             {
-                if in_sync.get(&leader.group).is_some_and(|nodes| !nodes.contains(&follower.node)) {
-                    let backlog =
-                        Backlog { bytes: follower.bytes_behind, bytes_per_second: follower.bytes_per_second };
+                if in_sync
+                    .get(&leader.group)
+                    .is_some_and(|nodes| !nodes.contains(&follower.node))
+                {
+                    let backlog = Backlog {
+                        bytes: follower.bytes_behind,
+                        bytes_per_second: follower.bytes_per_second,
+                    };
                     backlogs.insert((leader.group, follower.node), backlog);
                 }
             }
@@ -70,9 +100,10 @@ impl Backlogs {
         &self,
         partitions: impl IntoIterator<Item = &'p PartitionInfo>,
     ) -> Option<Backlog> {
-        sum(partitions
-            .into_iter()
-            .flat_map(|partition| self.0.range((partition.group, 0)..=(partition.group, u32::MAX))))
+        sum(partitions.into_iter().flat_map(|partition| {
+            self.0
+                .range((partition.group, 0)..=(partition.group, u32::MAX))
+        }))
     }
 }
 
@@ -87,7 +118,9 @@ fn sum<'b>(backlogs: impl Iterator<Item = (&'b (u64, u32), &'b Backlog)>) -> Opt
 /// Formats the bytes left to copy as a parenthesised suffix for a sentence. Returns an empty string for `None`.
 #[must_use]
 pub fn backlog_suffix(backlog: Option<Backlog>) -> String {
-    backlog.map(|backlog| format!(" ({backlog})")).unwrap_or_default()
+    backlog
+        .map(|backlog| format!(" ({backlog})"))
+        .unwrap_or_default()
 }
 
 impl Backlog {
@@ -107,7 +140,11 @@ impl fmt::Display for Backlog {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{} left to copy", output::bytes(self.bytes))?;
         self.seconds_left().map_or(Ok(()), |seconds| {
-            write!(formatter, " at {}/s, about {seconds} s remaining", output::bytes(self.bytes_per_second))
+            write!(
+                formatter,
+                " at {}/s, about {seconds} s remaining",
+                output::bytes(self.bytes_per_second)
+            )
         })
     }
 }

@@ -36,7 +36,11 @@ pub(super) async fn health(common: &GlobalOptions, node: NodeId) -> anyhow::Resu
         "not_safe_to_stop": judged.not_safe_to_stop,
         "problems": judged.problems,
     });
-    Ok(HealthReport { is_healthy: judged.is_healthy(), text: judged.text(node), document })
+    Ok(HealthReport {
+        is_healthy: judged.is_healthy(),
+        text: judged.text(node),
+        document,
+    })
 }
 
 #[derive(Debug, Default)]
@@ -58,7 +62,12 @@ impl BrokerChecks {
                     vec!["the broker does not answer, so the effect of stopping it is unknown. See `raftline cluster \
                      health`".into()];
                 let (not_live, not_ready) = (silent.clone(), silent);
-                return Self { not_live, not_ready, not_safe_to_stop: unknown, ..Self::default() };
+                return Self {
+                    not_live,
+                    not_ready,
+                    not_safe_to_stop: unknown,
+                    ..Self::default()
+                };
             }
         };
         let problems = Health::of_broker(&status);
@@ -76,7 +85,11 @@ impl BrokerChecks {
                      cluster health` without --broker prints `healthy`",
                     status.version
                 );
-                Self { not_safe_to_stop: vec![older], problems, ..Self::default() }
+                Self {
+                    not_safe_to_stop: vec![older],
+                    problems,
+                    ..Self::default()
+                }
             }
         }
     }
@@ -86,16 +99,25 @@ impl BrokerChecks {
     }
 
     fn text(&self, node: NodeId) -> String {
-        let mut text =
-            format!("broker {node} is {}\n", if self.is_healthy() { "healthy" } else { "not healthy" });
+        let mut text = format!(
+            "broker {node} is {}\n",
+            if self.is_healthy() {
+                "healthy"
+            } else {
+                "not healthy"
+            }
+        );
         // The reasons for not being live are also reasons for not being ready. Print them only once.
         let mut not_ready = self.not_ready.clone();
         not_ready.retain(|reason| !self.not_live.contains(reason));
         if not_ready.len() < self.not_ready.len() {
             not_ready.insert(0, "the broker is not live".to_owned());
         }
-        let judgements =
-            [("live", &self.not_live), ("ready", &not_ready), ("safe to stop", &self.not_safe_to_stop)];
+        let judgements = [
+            ("live", &self.not_live),
+            ("ready", &not_ready),
+            ("safe to stop", &self.not_safe_to_stop),
+        ];
         for (what, against) in judgements {
             match against.as_slice() {
                 [] => text.push_str(&format!("  {what}\n")),
@@ -103,7 +125,11 @@ impl BrokerChecks {
             }
         }
         text.extend(self.problems.iter().map(|problem| format!("  {problem}\n")));
-        text.extend(self.warnings.iter().map(|warning| format!("  warning: {warning}\n")));
+        text.extend(
+            self.warnings
+                .iter()
+                .map(|warning| format!("  warning: {warning}\n")),
+        );
         text
     }
 }
@@ -119,11 +145,16 @@ mod tests {
         let last = NodeHealth::default().not_safe_to_stop(vec!["t/0".into()]);
         let judged = BrokerChecks::of(Ok(status(Some(last))));
         assert!(judged.is_healthy());
-        assert_eq!(judged.text(NodeId(3)), "broker 3 is healthy\n  live\n  ready\n  not safe to stop: t/0\n");
+        assert_eq!(
+            judged.text(NodeId(3)),
+            "broker 3 is healthy\n  live\n  ready\n  not safe to stop: t/0\n"
+        );
         let late = NodeHealth::default().not_ready(vec!["behind".into()]);
         assert!(!BrokerChecks::of(Ok(status(Some(late)))).is_healthy());
         assert!(
-            !BrokerChecks::of(Ok(status(None))).not_safe_to_stop.is_empty(),
+            !BrokerChecks::of(Ok(status(None)))
+                .not_safe_to_stop
+                .is_empty(),
             "an older version does not know"
         );
         let silent = BrokerChecks::of(Err("refused".into()));

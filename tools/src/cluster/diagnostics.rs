@@ -45,12 +45,18 @@ pub struct LogLevelArgs {
 /// Lists the connections, starting with the one that has transferred the most bytes. A broker that does not respond only
 /// causes a warning.
 pub(super) async fn clients(common: &GlobalOptions, args: ClientsArgs) -> anyhow::Result<()> {
-    let replies =
-        ask_brokers(common, &args.broker, async |admin, node| admin.node_clients(node).await).await?;
+    let replies = ask_brokers(common, &args.broker, async |admin, node| {
+        admin.node_clients(node).await
+    })
+    .await?;
     let is_wanted = |client: &ClientConnection| {
-        let is_user = |user: &String| client.principal == *user || client.principal == format!("User:{user}");
+        let is_user =
+            |user: &String| client.principal == *user || client.principal == format!("User:{user}");
         args.user.as_ref().is_none_or(is_user)
-            && args.client_id.as_ref().is_none_or(|text| client.client_id.contains(text))
+            && args
+                .client_id
+                .as_ref()
+                .is_none_or(|text| client.client_id.contains(text))
     };
     let mut clients = Vec::new();
     for (node, reply) in replies.answers {
@@ -61,15 +67,31 @@ pub(super) async fn clients(common: &GlobalOptions, args: ClientsArgs) -> anyhow
                 reply.total
             ));
         }
-        clients.extend(reply.connections.into_iter().filter(is_wanted).map(|client| (node, client)));
+        clients.extend(
+            reply
+                .connections
+                .into_iter()
+                .filter(is_wanted)
+                .map(|client| (node, client)),
+        );
     }
-    clients.sort_by_key(|(_, client)| Reverse(client.received_bytes.saturating_add(client.sent_bytes)));
+    clients.sort_by_key(|(_, client)| {
+        Reverse(client.received_bytes.saturating_add(client.sent_bytes))
+    });
     let row = |(node, client): &(u32, ClientConnection)| {
         vec![
             node.to_string(),
             client.address.clone(),
-            format!("{}{}", client.protocol, if client.tls { "+tls" } else { "" }),
-            client.principal.strip_prefix("User:").unwrap_or(&client.principal).to_owned(),
+            format!(
+                "{}{}",
+                client.protocol,
+                if client.tls { "+tls" } else { "" }
+            ),
+            client
+                .principal
+                .strip_prefix("User:")
+                .unwrap_or(&client.principal)
+                .to_owned(),
             units::format_millis(client.age_ms / 1000 * 1000),
             output::bytes(client.received_bytes),
             output::bytes(client.sent_bytes),
@@ -90,7 +112,16 @@ pub(super) async fn clients(common: &GlobalOptions, args: ClientsArgs) -> anyhow
             "sent_bytes": client.sent_bytes,
         })
     };
-    let headings = [">BROKER", "ADDRESS", "API", "USER", ">AGE", ">IN", ">OUT", "CLIENT ID"];
+    let headings = [
+        ">BROKER",
+        "ADDRESS",
+        "API",
+        "USER",
+        ">AGE",
+        ">IN",
+        ">OUT",
+        "CLIENT ID",
+    ];
     common.print(
         &table(&headings, &clients.iter().map(row).collect::<Vec<_>>()),
         &clients.iter().map(document).collect(),
@@ -102,16 +133,30 @@ pub(super) async fn log_level(common: &GlobalOptions, args: LogLevelArgs) -> any
     let is_change = args.reset || args.level.is_some();
     let ask = async |admin: &Admin, node| match is_change {
         true => {
-            admin.set_log_level(node, args.level.as_deref(), args.duration.map(Duration::from_secs)).await
+            admin
+                .set_log_level(
+                    node,
+                    args.level.as_deref(),
+                    args.duration.map(Duration::from_secs),
+                )
+                .await
         }
         false => admin.log_level(node).await,
     };
     let BrokerReplies { answers, failed } = ask_brokers(common, &args.broker, ask).await?;
-    let row =
-        |(node, it): &(u32, LogLevel)| vec![node.to_string(), it.level.clone(), it.configured_level.clone()];
+    let row = |(node, it): &(u32, LogLevel)| {
+        vec![
+            node.to_string(),
+            it.level.clone(),
+            it.configured_level.clone(),
+        ]
+    };
     let document = |(node, it): &(u32, LogLevel)| json!({ "node": node, "level": it.level, "configured_level": it.configured_level });
     common.print(
-        &table(&[">BROKER", "LEVEL", "CONFIGURED"], &answers.iter().map(row).collect::<Vec<_>>()),
+        &table(
+            &[">BROKER", "LEVEL", "CONFIGURED"],
+            &answers.iter().map(row).collect::<Vec<_>>(),
+        ),
         &answers.iter().map(document).collect(),
     )?;
     ensure!(
@@ -144,15 +189,26 @@ async fn ask_brokers<T>(
     let (brokers, admin) = timeouts::bounded(common, connect).await?;
     let mut nodes: Vec<u32> = brokers.iter().map(|broker| broker.node).collect();
     if let Some(unknown) = selected.iter().find(|node| !nodes.contains(node)) {
-        bail!("there is no broker {unknown}: choose from {}", output::nodes(&nodes));
+        bail!(
+            "there is no broker {unknown}: choose from {}",
+            output::nodes(&nodes)
+        );
     }
     nodes.retain(|node| selected.is_empty() || selected.contains(node));
     let ask_in_time = async |node: u32| {
         let reply = timeouts::within(common, ask(&admin, NodeId(node))).await;
-        reply.unwrap_or_else(|| Err(AdminError::NodeSilent { node, reason: "timed out".into() }))
+        reply.unwrap_or_else(|| {
+            Err(AdminError::NodeSilent {
+                node,
+                reason: "timed out".into(),
+            })
+        })
     };
     let (mut answers, mut failures) = (Vec::new(), Vec::new());
-    for (node, reply) in nodes.iter().zip(join_all(nodes.iter().map(|node| ask_in_time(*node))).await) {
+    for (node, reply) in nodes
+        .iter()
+        .zip(join_all(nodes.iter().map(|node| ask_in_time(*node))).await)
+    {
         match reply {
             Ok(answer) => answers.push((*node, answer)),
             Err(error) => failures.push((*node, error)),
@@ -162,7 +218,12 @@ async fn ask_brokers<T>(
         return Err(failures.remove(0).1.into());
     }
     for (node, error) in &failures {
-        note(&format!("warning: broker {node} is missing from the output.\nCause: {error}"));
+        note(&format!(
+            "warning: broker {node} is missing from the output.\nCause: {error}"
+        ));
     }
-    Ok(BrokerReplies { answers, failed: failures.into_iter().map(|(node, _)| node).collect() })
+    Ok(BrokerReplies {
+        answers,
+        failed: failures.into_iter().map(|(node, _)| node).collect(),
+    })
 }

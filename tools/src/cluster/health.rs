@@ -92,25 +92,45 @@ impl Health {
             missing_kafka_listeners(sight),
         ];
         let told = sight.nodes.iter().flat_map(|(node, status)| {
-            let own = status.iter().flat_map(|status| &status.health).flat_map(|health| &health.warnings);
+            let own = status
+                .iter()
+                .flat_map(|status| &status.health)
+                .flat_map(|health| &health.warnings);
             let slow = status
                 .iter()
                 .filter(|it| !it.condition.as_ref().is_some_and(|it| it.disk_slow))
                 .filter_map(slow_sync);
-            own.cloned().chain(slow).map(move |warning| format!("broker {node}: {warning}"))
+            own.cloned()
+                .chain(slow)
+                .map(move |warning| format!("broker {node}: {warning}"))
         });
-        Self { problems, warnings: warnings.into_iter().flatten().chain(told).collect() }
+        Self {
+            problems,
+            warnings: warnings.into_iter().flatten().chain(told).collect(),
+        }
     }
 
     pub(super) fn report(self) -> HealthReport {
         let Self { problems, warnings } = self;
         let is_healthy = problems.is_empty();
-        let mut text = if is_healthy { "healthy\n" } else { "not healthy:\n" }.to_owned();
+        let mut text = if is_healthy {
+            "healthy\n"
+        } else {
+            "not healthy:\n"
+        }
+        .to_owned();
         text.extend(problems.iter().map(|problem| format!("  {problem}\n")));
-        text.extend(warnings.iter().map(|warning| format!("warning: {warning}\n")));
-        let document =
-            serde_json::json!({ "healthy": is_healthy, "problems": problems, "warnings": warnings });
-        HealthReport { is_healthy, text, document }
+        text.extend(
+            warnings
+                .iter()
+                .map(|warning| format!("warning: {warning}\n")),
+        );
+        let document = serde_json::json!({ "healthy": is_healthy, "problems": problems, "warnings": warnings });
+        HealthReport {
+            is_healthy,
+            text,
+            document,
+        }
     }
 
     /// Returns the problems that one broker reports about itself and its replicas.
@@ -161,7 +181,13 @@ fn few_voters(sight: &ClusterSnapshot) -> Option<String> {
 /// Reports a broker's own reasons for not being ready for clients.
 fn unready(status: &NodeStatus) -> Option<String> {
     let reasons = &status.health.as_ref()?.not_ready;
-    (!reasons.is_empty()).then(|| format!("broker {} is not ready: {}", status.node, reasons.join("; ")))
+    (!reasons.is_empty()).then(|| {
+        format!(
+            "broker {} is not ready: {}",
+            status.node,
+            reasons.join("; ")
+        )
+    })
 }
 
 /// The number of free inodes below which the health check may report a disk as running out of them. Each partition
@@ -182,8 +208,10 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
         ));
     } else if free < reserve + reserve / 2 {
         let reserve = output::bytes(reserve);
-        problems
-            .push(format!("{}: it will reject produce requests once less than {reserve} is free", left()));
+        problems.push(format!(
+            "{}: it will reject produce requests once less than {reserve} is free",
+            left()
+        ));
     }
     let (files_free, files_max) = (status.files_free, status.files_max);
     if files_free < FREE_INODES_MIN && files_free * 10 < files_max {
@@ -195,13 +223,17 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     let condition = status.condition.clone().unwrap_or_default();
     if !condition.stuck_shards.is_empty() {
         let what = match condition.stuck_shards.as_slice() {
-            [shard] => format!("a partition thread hangs (shard {shard} is stalled), so its partitions"),
+            [shard] => {
+                format!("a partition thread hangs (shard {shard} is stalled), so its partitions")
+            }
             shards => format!(
                 "partition threads hang (shards {} are stalled), so their partitions",
                 output::nodes(shards)
             ),
         };
-        problems.push(format!("broker {node}: {what} make no progress on this broker. {STALL_ADVICE}"));
+        problems.push(format!(
+            "broker {node}: {what} make no progress on this broker. {STALL_ADVICE}"
+        ));
     }
     if condition.clock_off {
         problems.push(format!(
@@ -211,7 +243,9 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
         ));
     }
     problems.extend(
-        slow_sync(status).filter(|_| condition.disk_slow).map(|text| format!("broker {node}: {text}")),
+        slow_sync(status)
+            .filter(|_| condition.disk_slow)
+            .map(|text| format!("broker {node}: {text}")),
     );
     let (open, max) = (status.descriptors_open, status.descriptors_max);
     if status.descriptors_short {
@@ -249,7 +283,9 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
         } else {
             ". This indicates a bug or corrupt data. Please report it with `raftline debug bundle`"
         };
-        problems.push(format!("broker {node} has raised {raised} since it started{advice}{last}"));
+        problems.push(format!(
+            "broker {node} has raised {raised} since it started{advice}{last}"
+        ));
     }
     problems
 }
@@ -269,12 +305,21 @@ fn slow_sync(status: &NodeStatus) -> Option<String> {
 fn of_peers(sight: &ClusterSnapshot, status: &NodeStatus) -> Vec<String> {
     let node = status.node;
     let answers = |peer: u32| !matches!(sight.nodes.get(&peer), Some(Err(_)));
-    let unheard = status.peers.iter().filter(|peer| !peer.alive && peer.node != node && answers(peer.node));
+    let unheard = status
+        .peers
+        .iter()
+        .filter(|peer| !peer.alive && peer.node != node && answers(peer.node));
     unheard
         .map(|peer| {
-            let why =
-                if peer.last_error.is_empty() { String::new() } else { format!(": {}", peer.last_error) };
-            format!("broker {node} cannot reach broker {} at {}{why}", peer.node, peer.address)
+            let why = if peer.last_error.is_empty() {
+                String::new()
+            } else {
+                format!(": {}", peer.last_error)
+            };
+            format!(
+                "broker {node} cannot reach broker {} at {}{why}",
+                peer.node, peer.address
+            )
         })
         .collect()
 }
@@ -310,8 +355,12 @@ fn closed(status: &NodeStatus) -> Vec<String> {
 /// Reports replicas that may not vote in their Raft group until they have caught up with a leader. They do not count
 /// toward a majority, even if they hold all the data.
 fn joining(status: &NodeStatus) -> Option<String> {
-    let places: Vec<String> =
-        status.replicas.iter().filter(|it| it.role == "joining").map(group_name).collect();
+    let places: Vec<String> = status
+        .replicas
+        .iter()
+        .filter(|it| it.role == "joining")
+        .map(group_name)
+        .collect();
     (!places.is_empty()).then(|| {
         format!(
             "broker {} cannot vote in leader elections for {} until it has caught up with a leader, because \
@@ -325,17 +374,25 @@ fn joining(status: &NodeStatus) -> Option<String> {
 fn partitions(sight: &ClusterSnapshot) -> impl Iterator<Item = (String, &PartitionInfo)> {
     sight.metadata.topics.iter().flat_map(|topic| {
         let name = |partition: &PartitionInfo| format!("{}/{}", topic.name, partition.partition);
-        topic.partitions.iter().map(move |partition| (name(partition), partition))
+        topic
+            .partitions
+            .iter()
+            .map(move |partition| (name(partition), partition))
     })
 }
 
 /// Reports the leaderless partitions. Partitions with the same set of replicas share one line.
 fn leaderless(sight: &ClusterSnapshot) -> Vec<String> {
     let mut among: BTreeMap<(Vec<u32>, Vec<u32>), Vec<String>> = BTreeMap::new();
-    for (place, partition) in partitions(sight).filter(|(_, partition)| partition.leader_node.is_none()) {
+    for (place, partition) in
+        partitions(sight).filter(|(_, partition)| partition.leader_node.is_none())
+    {
         let mut replicas = partition.replicas.clone();
         replicas.sort_unstable();
-        among.entry((replicas, partition.witnesses.clone())).or_default().push(place);
+        among
+            .entry((replicas, partition.witnesses.clone()))
+            .or_default()
+            .push(place);
     }
     let line = |((replicas, witnesses), places): ((Vec<u32>, Vec<u32>), Vec<String>)| {
         let witness = if witnesses.is_empty() {
@@ -368,8 +425,9 @@ fn leaderless(sight: &ClusterSnapshot) -> Vec<String> {
 fn out_of_sync(sight: &ClusterSnapshot) -> Vec<String> {
     let mut lacking: BTreeMap<u32, Vec<String>> = BTreeMap::new();
     for (place, partition) in partitions(sight) {
-        let lacks =
-            |node: &&u32| !partition.in_sync.contains(node) && !is_closed(sight, **node, partition.group);
+        let lacks = |node: &&u32| {
+            !partition.in_sync.contains(node) && !is_closed(sight, **node, partition.group)
+        };
         for node in partition.replicas.iter().filter(lacks) {
             lacking.entry(*node).or_default().push(place.clone());
         }
@@ -378,7 +436,10 @@ fn out_of_sync(sight: &ClusterSnapshot) -> Vec<String> {
     let is_there = |node: u32| sight.nodes.contains_key(&node);
     let line = |(node, places): (u32, Vec<String>)| match (is_there(node), abbreviate(&places)) {
         (true, places) => {
-            format!("broker {node} is not in sync in {places}{}", backlog_suffix(backlogs.of_node(node)))
+            format!(
+                "broker {node} is not in sync in {places}{}",
+                backlog_suffix(backlogs.of_node(node))
+            )
         }
         (false, places) => format!(
             "broker {node} has lost its data, including its replicas of {places}. To rebuild them, start \
@@ -386,17 +447,27 @@ fn out_of_sync(sight: &ClusterSnapshot) -> Vec<String> {
              return, move its replicas to a spare broker (raftline cluster drain {node})"
         ),
     };
-    lacking.into_iter().map(line).chain(last_copies(sight)).collect()
+    lacking
+        .into_iter()
+        .map(line)
+        .chain(last_copies(sight))
+        .collect()
 }
 
 /// Reports partitions whose records are on only one in-sync replica, because the other is a witness, which stores none.
 fn last_copies(sight: &ClusterSnapshot) -> Option<String> {
     let is_at_risk = |partition: &PartitionInfo| {
-        let witnesses = partition.in_sync.iter().filter(|node| partition.witnesses.contains(node)).count();
+        let witnesses = partition
+            .in_sync
+            .iter()
+            .filter(|node| partition.witnesses.contains(node))
+            .count();
         witnesses > 0 && partition.in_sync.len() == witnesses + 1
     };
-    let places: Vec<String> =
-        partitions(sight).filter(|(_, it)| is_at_risk(it)).map(|(place, _)| place).collect();
+    let places: Vec<String> = partitions(sight)
+        .filter(|(_, it)| is_at_risk(it))
+        .map(|(place, _)| place)
+        .collect();
     (!places.is_empty()).then(|| {
         format!(
             "only one broker stores the new records of {}, so one more failure loses data. The other in-sync \
@@ -413,24 +484,39 @@ fn is_closed(sight: &ClusterSnapshot, node: u32, group: u64) -> bool {
 
 pub(crate) fn replica(sight: &ClusterSnapshot, node: u32, group: u64) -> Option<&ReplicaStatus> {
     let status = sight.nodes.get(&node)?.as_ref().ok()?;
-    status.replicas.iter().find(|replica| replica.group == group)
+    status
+        .replicas
+        .iter()
+        .find(|replica| replica.group == group)
 }
 
 /// Joins partition names into a short list, such as `t/0, t/1, t/2 and 9 more`.
 fn abbreviate(places: &[String]) -> String {
     match places.len().checked_sub(PARTITIONS_NAMED_MAX) {
         None | Some(0) => places.join(", "),
-        Some(more) => format!("{} and {more} more", places[..PARTITIONS_NAMED_MAX].join(", ")),
+        Some(more) => format!(
+            "{} and {more} more",
+            places[..PARTITIONS_NAMED_MAX].join(", ")
+        ),
     }
 }
 
 /// Reports replicas that are far behind their leader's commit index. It uses the last index that each replica reports
 /// itself, because the leader's record of a follower's progress may be wrong.
 fn behind(sight: &ClusterSnapshot) -> Vec<String> {
-    let all = || sight.nodes.iter().filter_map(|(node, status)| Some((*node, status.as_ref().ok()?)));
+    let all = || {
+        sight
+            .nodes
+            .iter()
+            .filter_map(|(node, status)| Some((*node, status.as_ref().ok()?)))
+    };
     let mut committed: BTreeMap<u64, u64> = BTreeMap::new();
     for (_, status) in all() {
-        for leader in status.replicas.iter().filter(|replica| replica.role == "leader") {
+        for leader in status
+            .replicas
+            .iter()
+            .filter(|replica| replica.role == "leader")
+        {
             let known = committed.entry(leader.group).or_default();
             *known = leader.commit_index.max(*known);
         }
@@ -472,8 +558,12 @@ fn unfinalized_upgrade(sight: &ClusterSnapshot) -> Option<String> {
 /// Warns if only some brokers serve Kafka clients. Those clients cannot use a partition while one of the others leads it.
 fn missing_kafka_listeners(sight: &ClusterSnapshot) -> Option<String> {
     let brokers = &sight.metadata.brokers;
-    let without = brokers.iter().filter(|broker| broker.kafka_address.is_none());
-    let without: Vec<String> = without.map(|broker| format!("broker {}", broker.node)).collect();
+    let without = brokers
+        .iter()
+        .filter(|broker| broker.kafka_address.is_none());
+    let without: Vec<String> = without
+        .map(|broker| format!("broker {}", broker.node))
+        .collect();
     (!without.is_empty() && without.len() < brokers.len()).then(|| {
         format!(
             "there is no Kafka listener on {}, so Kafka clients cannot use the partitions whose leader is there. \
@@ -485,7 +575,12 @@ fn missing_kafka_listeners(sight: &ClusterSnapshot) -> Option<String> {
 
 /// Warns if leaders are spread unevenly over the responding brokers.
 fn uneven_leaders(sight: &ClusterSnapshot) -> Option<String> {
-    if sight.metadata.brokers.windows(2).any(|pair| pair[0].leader_priority != pair[1].leader_priority) {
+    if sight
+        .metadata
+        .brokers
+        .windows(2)
+        .any(|pair| pair[0].leader_priority != pair[1].leader_priority)
+    {
         // Different priorities mean that the imbalance is intended.
         return None;
     }
@@ -496,15 +591,18 @@ fn uneven_leaders(sight: &ClusterSnapshot) -> Option<String> {
     };
     let mut led: BTreeMap<u32, usize> = BTreeMap::new();
     let mut places = BTreeSet::new();
-    for (node, status) in
-        sight.nodes.iter().filter_map(|(node, status)| Some((*node, status.as_ref().ok().filter(is_fit)?)))
+    for (node, status) in sight
+        .nodes
+        .iter()
+        .filter_map(|(node, status)| Some((*node, status.as_ref().ok().filter(is_fit)?)))
     {
         // A partition with one replica has no other possible leader.
         let movable = |replica: &&ReplicaStatus| {
             replica.group != 0 && replica.role == "leader" && replica.voters.len() > 1
         };
         let movable = status.replicas.iter().filter(movable);
-        *led.entry(node).or_default() += movable.map(|replica| places.insert(replica.group)).count();
+        *led.entry(node).or_default() +=
+            movable.map(|replica| places.insert(replica.group)).count();
     }
     let total: usize = led.values().sum();
     let (most, least) = (led.values().max()?, led.values().min()?);
@@ -519,16 +617,24 @@ fn uneven_leaders(sight: &ClusterSnapshot) -> Option<String> {
         ),
     };
     if led.len() > 1 && total >= led.len() && *most == total {
-        let node = led.iter().find(|(_, count)| *count == most).map_or(0, |(node, _)| *node);
+        let node = led
+            .iter()
+            .find(|(_, count)| *count == most)
+            .map_or(0, |(node, _)| *node);
         return Some(format!(
             "broker {node} leads all {total} replicated partitions, and the other brokers lead none. {hint}"
         ));
     }
     let fair = total / led.len();
     if most - least > (fair / 2).max(2) {
-        let counts: Vec<String> =
-            led.iter().map(|(node, count)| format!("broker {node} leads {count}")).collect();
-        return Some(format!("partition leaders are uneven: {}. {hint}", counts.join(", ")));
+        let counts: Vec<String> = led
+            .iter()
+            .map(|(node, count)| format!("broker {node} leads {count}"))
+            .collect();
+        return Some(format!(
+            "partition leaders are uneven: {}. {hint}",
+            counts.join(", ")
+        ));
     }
     None
 }

@@ -35,7 +35,11 @@ pub(super) async fn run(common: &GlobalOptions, args: &HealthArgs) -> anyhow::Re
         _ => check(common, args).await?,
     };
     common.print(&report.text, &report.document)?;
-    Ok(if report.is_healthy { ExitCode::SUCCESS } else { ExitCode::from(NOT_HEALTHY) })
+    Ok(if report.is_healthy {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::from(NOT_HEALTHY)
+    })
 }
 
 /// Checks repeatedly until the report is healthy or the timeout expires, and returns the last result.
@@ -47,7 +51,9 @@ async fn wait(common: &GlobalOptions, args: &HealthArgs) -> anyhow::Result<Healt
             sleep(PAUSE / 4).await;
             check(&with_fresh_timeout(common), args).await
         };
-        let Ok(answer) = timeout_at(common.deadline(), again).await else { break };
+        let Ok(answer) = timeout_at(common.deadline(), again).await else {
+            break;
+        };
         last = answer;
     }
     last
@@ -56,7 +62,9 @@ async fn wait(common: &GlobalOptions, args: &HealthArgs) -> anyhow::Result<Healt
 async fn watch(common: &GlobalOptions, args: &HealthArgs) -> anyhow::Result<ExitCode> {
     let mut told = None;
     loop {
-        let HealthReport { text, mut document, .. } = match check(&with_fresh_timeout(common), args).await {
+        let HealthReport {
+            text, mut document, ..
+        } = match check(&with_fresh_timeout(common), args).await {
             Err(error) if told.is_some() && !is_access_error(&error) => unreached(error).report(),
             answer => answer?,
         };
@@ -73,7 +81,11 @@ async fn watch(common: &GlobalOptions, args: &HealthArgs) -> anyhow::Result<Exit
 /// Returns a copy of the options whose timeout starts now and is capped. Each check under `--wait` gets such a copy, so
 /// that one unresponsive broker cannot use up the whole wait.
 fn with_fresh_timeout(common: &GlobalOptions) -> GlobalOptions {
-    GlobalOptions { began: Instant::now(), timeout: common.timeout.min(CHECK_SECONDS_MAX), ..common.clone() }
+    GlobalOptions {
+        began: Instant::now(),
+        timeout: common.timeout.min(CHECK_SECONDS_MAX),
+        ..common.clone()
+    }
 }
 
 async fn check(common: &GlobalOptions, args: &HealthArgs) -> anyhow::Result<HealthReport> {
@@ -88,8 +100,10 @@ async fn check(common: &GlobalOptions, args: &HealthArgs) -> anyhow::Result<Heal
 async fn of_cluster(common: &GlobalOptions) -> anyhow::Result<Health> {
     // Reserve time to report the brokers that did not respond.
     let until = common.deadline() - common.time_left() / 6;
-    let looked =
-        timeouts::within(common, async { take_snapshot(&common.client().await?.admin(), until).await }).await;
+    let looked = timeouts::within(common, async {
+        take_snapshot(&common.client().await?.admin(), until).await
+    })
+    .await;
     let looked = looked.unwrap_or_else(|| {
         Err(anyhow::anyhow!(
             "the brokers did not report their health within --timeout {} s: check their \
@@ -105,7 +119,10 @@ async fn of_cluster(common: &GlobalOptions) -> anyhow::Result<Health> {
 }
 
 fn unreached(error: anyhow::Error) -> Health {
-    Health { problems: vec![format!("{error:#}")], ..Health::default() }
+    Health {
+        problems: vec![format!("{error:#}")],
+        ..Health::default()
+    }
 }
 
 const PAUSE: Duration = Duration::from_secs(1);

@@ -19,7 +19,12 @@ use tokio::time::Instant;
 /// # Errors
 /// The request fails.
 pub async fn set_cordoned(common: &GlobalOptions, node: u32, cordoned: bool) -> anyhow::Result<()> {
-    common.client().await?.admin().set_cordoned(NodeId(node), cordoned).await?;
+    common
+        .client()
+        .await?
+        .admin()
+        .set_cordoned(NodeId(node), cordoned)
+        .await?;
     let state = if cordoned {
         "cordoned: no new replicas will be placed on it"
     } else {
@@ -37,7 +42,12 @@ pub async fn set_cordoned(common: &GlobalOptions, node: u32, cordoned: bool) -> 
 /// # Errors
 /// The request fails.
 pub async fn set_priority(common: &GlobalOptions, node: u32, priority: u32) -> anyhow::Result<()> {
-    common.client().await?.admin().set_leader_priority(NodeId(node), priority).await?;
+    common
+        .client()
+        .await?
+        .admin()
+        .set_leader_priority(NodeId(node), priority)
+        .await?;
     let follows = if priority == 0 {
         "it gives up the leadership of every partition that has another available replica"
     } else {
@@ -65,7 +75,11 @@ pub async fn remove(common: &GlobalOptions, node: u32) -> anyhow::Result<()> {
         "Removed broker {node} from the cluster (partitions moved: {moved}). Its process exits by itself. You can \
          then delete its data directory"
     );
-    print_outcome(common, &json!({ "node": node, "removed": true, "moved": moved }), &said)
+    print_outcome(
+        common,
+        &json!({ "node": node, "removed": true, "moved": moved }),
+        &said,
+    )
 }
 
 /// Tells the cluster that a broker's data directory is lost, and waits until the broker's replicas have been copied
@@ -85,11 +99,13 @@ pub async fn replace(
     let alone = only_copies(&metadata, node);
     match find_broker(&metadata, node) {
         // The directory was abandoned earlier and the broker is back, so only the wait remains.
-        Ok(broker) if broker.alive && partitions(&metadata).any(|found| found.adding.contains(&node)) => {}
+        Ok(broker)
+            if broker.alive && partitions(&metadata).any(|found| found.adding.contains(&node)) => {}
         // Ask for confirmation only if accepting the loss is the last unmet condition.
         Ok(broker) => match admin.remove_broker(broker, Removal::Lost).await {
             Err(refused)
-                if removal == Removal::LostWithRecords && refused.to_string().contains("--accept-loss") =>
+                if removal == Removal::LostWithRecords
+                    && refused.to_string().contains("--accept-loss") =>
             {
                 let alone = alone.join(", ");
                 confirm(&format!(
@@ -121,8 +137,13 @@ pub async fn replace(
     let (mut said, mut asked) = (Instant::now(), false);
     loop {
         let metadata = admin.overview(Vec::new()).await?;
-        let is_up = metadata.brokers.iter().any(|broker| broker.node == node && broker.alive);
-        let left = partitions(&metadata).filter(|found| is_rebuilding(found, node)).count();
+        let is_up = metadata
+            .brokers
+            .iter()
+            .any(|broker| broker.node == node && broker.alive);
+        let left = partitions(&metadata)
+            .filter(|found| is_rebuilding(found, node))
+            .count();
         if is_up && left == 0 {
             break;
         }
@@ -134,7 +155,9 @@ pub async fn replace(
             );
         } else if is_up && said.elapsed() >= PROGRESS_INTERVAL {
             said = Instant::now();
-            let held = partitions(&metadata).filter(|found| found.replicas.contains(&node)).count();
+            let held = partitions(&metadata)
+                .filter(|found| found.replicas.contains(&node))
+                .count();
             let backlog = backlog_suffix(Backlogs::fetch(&admin, &metadata).await.of_node(node));
             let _ = writeln!(
                 io::stderr(),
@@ -150,7 +173,9 @@ pub async fn replace(
         &match alone.is_empty() {
             true => format!("broker {node} has all its replicas again"),
             false => {
-                format!("broker {node} has rebuilt every replica that had a copy on another broker{rest}")
+                format!(
+                    "broker {node} has rebuilt every replica that had a copy on another broker{rest}"
+                )
             }
         },
     )
@@ -178,8 +203,13 @@ fn partitions(metadata: &ClusterMetadata) -> impl Iterator<Item = &PartitionInfo
 
 /// Returns the partitions whose only replica is on this node.
 fn only_copies(metadata: &ClusterMetadata, node: u32) -> Vec<String> {
-    let is_alone =
-        |found: &&PartitionInfo| found.replicas.iter().filter(|on| !found.awaited.contains(on)).eq([&node]);
+    let is_alone = |found: &&PartitionInfo| {
+        found
+            .replicas
+            .iter()
+            .filter(|on| !found.awaited.contains(on))
+            .eq([&node])
+    };
     let mut names = Vec::new();
     for topic in &metadata.topics {
         let alone = topic.partitions.iter().filter(is_alone);
@@ -195,7 +225,11 @@ fn is_rebuilding(partition: &PartitionInfo, node: u32) -> bool {
     partition.replicas.contains(&node) && partition.replicas.len() > 1 && !counts
 }
 
-pub(super) fn print_outcome(common: &GlobalOptions, document: &Value, text: &str) -> anyhow::Result<()> {
+pub(super) fn print_outcome(
+    common: &GlobalOptions,
+    document: &Value,
+    text: &str,
+) -> anyhow::Result<()> {
     match common.output {
         OutputFormat::Json => print_json(document)?,
         OutputFormat::Text => print(&format!("{}\n", text.trim_end()))?,

@@ -19,7 +19,12 @@ pub struct Assignment {
 impl Assignment {
     fn of(topic: &TopicInfo, found: &PartitionInfo) -> Self {
         let (topic, witnesses) = (topic.name.clone(), found.witnesses.clone());
-        Self { topic, partition: found.partition, replicas: destination(found), witnesses }
+        Self {
+            topic,
+            partition: found.partition,
+            replicas: destination(found),
+            witnesses,
+        }
     }
 
     /// Returns the destination replicas of each of the topic's partitions that is being reassigned. A partition that is
@@ -31,17 +36,28 @@ impl Assignment {
                 && found.awaited.is_empty()
                 && found.removing.iter().all(|node| !target.contains(node))
         };
-        let topics = metadata.topics.iter().filter(move |topic| topic.name == name);
+        let topics = metadata
+            .topics
+            .iter()
+            .filter(move |topic| topic.name == name);
         topics.flat_map(move |topic| {
-            topic.partitions.iter().filter(is_moved).map(move |found| Self::of(topic, found))
+            topic
+                .partitions
+                .iter()
+                .filter(is_moved)
+                .map(move |found| Self::of(topic, found))
         })
     }
 
     /// Returns the partitions that still have a replica on this broker but are moving off it.
     pub fn leaving(metadata: &ClusterMetadata, node: u32) -> impl Iterator<Item = Self> {
         metadata.topics.iter().flat_map(move |topic| {
-            let held = topic.partitions.iter().filter(move |found| found.replicas.contains(&node));
-            held.map(|found| Self::of(topic, found)).filter(move |placed| !placed.replicas.contains(&node))
+            let held = topic
+                .partitions
+                .iter()
+                .filter(move |found| found.replicas.contains(&node));
+            held.map(|found| Self::of(topic, found))
+                .filter(move |placed| !placed.replicas.contains(&node))
         })
     }
 }
@@ -62,17 +78,25 @@ impl Layout {
     /// destination brokers.
     #[must_use]
     pub fn of(metadata: &ClusterMetadata) -> Self {
-        let partitions = metadata
-            .topics
-            .iter()
-            .flat_map(|topic| topic.partitions.iter().map(|found| Assignment::of(topic, found)));
+        let partitions = metadata.topics.iter().flat_map(|topic| {
+            topic
+                .partitions
+                .iter()
+                .map(|found| Assignment::of(topic, found))
+        });
         let takers = metadata
             .brokers
             .iter()
             .filter(|broker| broker.alive && !broker.cordoned)
             .map(|broker| broker.node);
-        let racks = metadata.brokers.iter().filter_map(|broker| Some((broker.node, broker.rack.clone()?)));
-        Self { racks: racks.collect(), ..Self::new(partitions.collect(), takers.collect()) }
+        let racks = metadata
+            .brokers
+            .iter()
+            .filter_map(|broker| Some((broker.node, broker.rack.clone()?)));
+        Self {
+            racks: racks.collect(),
+            ..Self::new(partitions.collect(), takers.collect())
+        }
     }
 
     fn new(partitions: Vec<Assignment>, takers: BTreeSet<u32>) -> Self {
@@ -80,29 +104,44 @@ impl Layout {
         for node in partitions.iter().flat_map(|placed| &placed.replicas) {
             *held.entry(*node).or_default() += 1;
         }
-        Self { partitions, eligible: takers, held, racks: BTreeMap::new() }
+        Self {
+            partitions,
+            eligible: takers,
+            held,
+            racks: BTreeMap::new(),
+        }
     }
 
     /// Counts how many of a partition's `replicas` are in the same rack as `node`. The replica on broker `goes` is not
     /// counted, because it is being removed.
     fn replicas_in_rack(&self, node: u32, replicas: &[u32], goes: Option<u32>) -> usize {
         let staying = replicas.iter().filter(|other| Some(**other) != goes);
-        staying.filter(|other| self.racks.get(other) == self.racks.get(&node)).count()
+        staying
+            .filter(|other| self.racks.get(other) == self.racks.get(&node))
+            .count()
     }
 
     /// Picks a broker for a new replica of a partition. It prefers the racks that hold the fewest replicas of that
     /// partition, and within those racks the broker with the fewest replicas overall.
     fn pick_broker(
         &self,
-        Assignment { replicas, witnesses, .. }: &Assignment,
+        Assignment {
+            replicas,
+            witnesses,
+            ..
+        }: &Assignment,
         except: Option<u32>,
     ) -> Option<u32> {
-        let others = self
-            .eligible
-            .iter()
-            .filter(|node| !replicas.contains(node) && !witnesses.contains(node) && Some(**node) != except);
+        let others = self.eligible.iter().filter(|node| {
+            !replicas.contains(node) && !witnesses.contains(node) && Some(**node) != except
+        });
         others
-            .min_by_key(|node| (self.replicas_in_rack(**node, replicas, except), self.held.get(node)))
+            .min_by_key(|node| {
+                (
+                    self.replicas_in_rack(**node, replicas, except),
+                    self.held.get(node),
+                )
+            })
             .copied()
     }
 
@@ -122,7 +161,9 @@ impl Layout {
     pub fn plan_drain(mut self, node: u32) -> Result<Vec<Assignment>, Vec<String>> {
         let (mut moves, mut stuck) = (Vec::new(), Vec::new());
         for mut placed in self.partitions.clone() {
-            let Some(at) = placed.replicas.iter().position(|replica| *replica == node) else { continue };
+            let Some(at) = placed.replicas.iter().position(|replica| *replica == node) else {
+                continue;
+            };
             match self.pick_broker(&placed, Some(node)) {
                 Some(taker) => {
                     self.count(Some(node), Some(taker));
@@ -132,7 +173,11 @@ impl Layout {
                 None => stuck.push(format!("{}/{}", placed.topic, placed.partition)),
             }
         }
-        if stuck.is_empty() { Ok(moves) } else { Err(stuck) }
+        if stuck.is_empty() {
+            Ok(moves)
+        } else {
+            Err(stuck)
+        }
     }
 
     /// Plans the moves that give a broker the average number of replicas and of preferred leaders.
@@ -155,22 +200,37 @@ impl Layout {
                 .map(|(other, held)| (*held, *other))
                 .collect();
             donors.sort_unstable_by(|one, other| other.cmp(one));
-            let found = donors.into_iter().filter(|(held, _)| *held > share).find_map(|(_, donor)| {
-                let gives = |Assignment { replicas, witnesses, .. }: &Assignment| {
-                    let beside = |node| self.replicas_in_rack(node, replicas, Some(donor));
-                    !witnesses.contains(&node)
-                        && !witnesses.contains(&donor)
-                        && !replicas.contains(&node)
-                        && replicas.contains(&donor)
-                        && beside(node) <= beside(donor)
-                };
-                let is_led = |placed: &Assignment| placed.replicas.first() == Some(&donor);
-                let wanted = left.iter().position(|placed| gives(placed) && is_led(placed) == (lacks > 0));
-                wanted.or_else(|| left.iter().position(gives)).map(|at| (at, donor))
-            });
+            let found = donors
+                .into_iter()
+                .filter(|(held, _)| *held > share)
+                .find_map(|(_, donor)| {
+                    let gives = |Assignment {
+                                     replicas,
+                                     witnesses,
+                                     ..
+                                 }: &Assignment| {
+                        let beside = |node| self.replicas_in_rack(node, replicas, Some(donor));
+                        !witnesses.contains(&node)
+                            && !witnesses.contains(&donor)
+                            && !replicas.contains(&node)
+                            && replicas.contains(&donor)
+                            && beside(node) <= beside(donor)
+                    };
+                    let is_led = |placed: &Assignment| placed.replicas.first() == Some(&donor);
+                    let wanted = left
+                        .iter()
+                        .position(|placed| gives(placed) && is_led(placed) == (lacks > 0));
+                    wanted
+                        .or_else(|| left.iter().position(gives))
+                        .map(|at| (at, donor))
+                });
             let Some((at, donor)) = found else { break };
             let mut placed = left.swap_remove(at);
-            for replica in placed.replicas.iter_mut().filter(|replica| **replica == donor) {
+            for replica in placed
+                .replicas
+                .iter_mut()
+                .filter(|replica| **replica == donor)
+            {
                 *replica = node;
             }
             lacks = lacks.saturating_sub(usize::from(leads(&placed)));
@@ -187,21 +247,36 @@ impl Layout {
     /// Returns the highest possible count if there are too few brokers.
     pub fn plan_replication(mut self, topic: &str, count: usize) -> Result<Vec<Assignment>, usize> {
         let mut moves = Vec::new();
-        for mut placed in self.partitions.clone().into_iter().filter(|placed| placed.topic == topic) {
-            placed.replicas.retain(|node| !placed.witnesses.contains(node));
+        for mut placed in self
+            .partitions
+            .clone()
+            .into_iter()
+            .filter(|placed| placed.topic == topic)
+        {
+            placed
+                .replicas
+                .retain(|node| !placed.witnesses.contains(node));
             if placed.replicas.len() == count {
                 continue;
             }
             while placed.replicas.len() < count {
-                let taker = self.pick_broker(&placed, None).ok_or(placed.replicas.len())?;
+                let taker = self
+                    .pick_broker(&placed, None)
+                    .ok_or(placed.replicas.len())?;
                 self.count(None, Some(taker));
                 placed.replicas.push(taker);
             }
             while placed.replicas.len() > count.max(1) {
                 let others = placed.replicas.iter().enumerate().skip(1);
-                let crowding =
-                    |node: u32| (self.replicas_in_rack(node, &placed.replicas, None), self.held.get(&node));
-                let Some((at, gone)) = others.max_by_key(|(_, node)| crowding(**node)) else { break };
+                let crowding = |node: u32| {
+                    (
+                        self.replicas_in_rack(node, &placed.replicas, None),
+                        self.held.get(&node),
+                    )
+                };
+                let Some((at, gone)) = others.max_by_key(|(_, node)| crowding(**node)) else {
+                    break;
+                };
                 self.count(Some(*gone), None);
                 placed.replicas.remove(at);
             }
@@ -223,21 +298,37 @@ mod tests {
             partition,
             replicas: replicas.to_vec(),
         };
-        Layout::new(replicas.iter().zip(0..).map(placed).collect(), takers.iter().copied().collect())
+        Layout::new(
+            replicas.iter().zip(0..).map(placed).collect(),
+            takers.iter().copied().collect(),
+        )
     }
 
     fn replicas(moves: Vec<Assignment>) -> Vec<(u32, Vec<u32>)> {
-        moves.into_iter().map(|placed| (placed.partition, placed.replicas)).collect()
+        moves
+            .into_iter()
+            .map(|placed| (placed.partition, placed.replicas))
+            .collect()
     }
 
     #[test]
     fn drain_keeps_a_replica_that_is_being_rebuilt() {
         let (replicas, destination) = (vec![1, 3, 2], vec![1, 2, 3]);
-        let partitions =
-            vec![PartitionInfo::default().replicas(replicas).removing(vec![2]).destination(destination)];
-        let broker = |node| raftline_client::descriptions::BrokerInfo::default().node(node).alive(true);
-        let (brokers, topics) =
-            ((1..=4).map(broker).collect(), vec![TopicInfo::default().partitions(partitions)]);
+        let partitions = vec![
+            PartitionInfo::default()
+                .replicas(replicas)
+                .removing(vec![2])
+                .destination(destination),
+        ];
+        let broker = |node| {
+            raftline_client::descriptions::BrokerInfo::default()
+                .node(node)
+                .alive(true)
+        };
+        let (brokers, topics) = (
+            (1..=4).map(broker).collect(),
+            vec![TopicInfo::default().partitions(partitions)],
+        );
         let moves = Layout::of(&ClusterMetadata::default().brokers(brokers).topics(topics))
             .plan_drain(3)
             .expect("4 takes it");
@@ -247,40 +338,91 @@ mod tests {
     #[test]
     fn drain_moves_replicas_to_the_least_loaded_brokers() {
         let layout = layout(&[&[1, 2], &[2, 3], &[3, 1]], &[1, 2, 3, 4]);
-        assert_eq!(replicas(layout.plan_drain(3).unwrap()), [(1, vec![2, 4]), (2, vec![4, 1])]);
-        let stuck = self::layout(&[&[1, 2, 3], &[1, 2]], &[1, 2, 3]).plan_drain(3).unwrap_err();
+        assert_eq!(
+            replicas(layout.plan_drain(3).unwrap()),
+            [(1, vec![2, 4]), (2, vec![4, 1])]
+        );
+        let stuck = self::layout(&[&[1, 2, 3], &[1, 2]], &[1, 2, 3])
+            .plan_drain(3)
+            .unwrap_err();
         assert_eq!(stuck, ["t/0"]);
         let down = self::layout(&[&[1, 3]], &[1, 3]).plan_drain(3);
-        assert_eq!(down.unwrap_err(), ["t/0"], "an offline broker takes no replicas");
+        assert_eq!(
+            down.unwrap_err(),
+            ["t/0"],
+            "an offline broker takes no replicas"
+        );
     }
 
     #[test]
     fn drain_skips_a_former_witness() {
-        let placed =
-            Assignment { witnesses: vec![3], topic: "t".to_owned(), partition: 0, replicas: vec![1, 2] };
+        let placed = Assignment {
+            witnesses: vec![3],
+            topic: "t".to_owned(),
+            partition: 0,
+            replicas: vec![1, 2],
+        };
         let layout = Layout::new(vec![placed], (1..=4).collect());
         assert_eq!(replicas(layout.plan_drain(2).unwrap()), [(0, vec![1, 4])]);
     }
 
     #[test]
     fn new_broker_gets_exactly_its_share() {
-        let all = [[1, 2, 3], [2, 3, 1], [3, 1, 2], [1, 2, 3], [2, 3, 1], [3, 1, 2], [1, 3, 2], [2, 1, 3]];
+        let all = [
+            [1, 2, 3],
+            [2, 3, 1],
+            [3, 1, 2],
+            [1, 2, 3],
+            [2, 3, 1],
+            [3, 1, 2],
+            [1, 3, 2],
+            [2, 1, 3],
+        ];
         let all: Vec<&[u32]> = all.iter().map(|replicas| &replicas[..]).collect();
         let moves = layout(&all, &[1, 2, 3, 4]).plan_add(4);
         assert_eq!(moves.len(), 6, "of 24 replicas: {moves:?}");
         assert!(moves.iter().all(|placed| placed.replicas.contains(&4)));
-        assert_eq!(moves.iter().filter(|placed| placed.replicas[0] == 4).count(), 2, "of 8 to lead");
-        assert_eq!(layout(&all, &[1, 3, 4]).plan_add(4).len(), 6, "though node 2 is cordoned");
-        assert_eq!(layout(&[&[1], &[2]], &[1, 2, 3]).plan_add(3), [], "there is nothing to share");
+        assert_eq!(
+            moves
+                .iter()
+                .filter(|placed| placed.replicas[0] == 4)
+                .count(),
+            2,
+            "of 8 to lead"
+        );
+        assert_eq!(
+            layout(&all, &[1, 3, 4]).plan_add(4).len(),
+            6,
+            "though node 2 is cordoned"
+        );
+        assert_eq!(
+            layout(&[&[1], &[2]], &[1, 2, 3]).plan_add(3),
+            [],
+            "there is nothing to share"
+        );
     }
 
     #[test]
     fn moves_never_reduce_rack_diversity() {
-        let racks: BTreeMap<u32, String> = (1..).zip(["a", "b", "c", "a", "c"].map(str::to_owned)).collect();
-        let racked = |all: &[&[u32]]| Layout { racks: racks.clone(), ..layout(all, &[1, 2, 3, 4, 5]) };
-        assert_eq!(replicas(racked(&[&[1, 2, 3]]).plan_drain(3).unwrap()), [(0, vec![1, 2, 5])]);
-        assert_eq!(replicas(racked(&[&[1, 2, 3], &[1, 2, 3]]).plan_add(4)), [(0, vec![4, 2, 3])]);
-        assert_eq!(replicas(racked(&[&[1, 4, 2]]).plan_replication("t", 2).unwrap()), [(0, vec![1, 2])]);
+        let racks: BTreeMap<u32, String> = (1..)
+            .zip(["a", "b", "c", "a", "c"].map(str::to_owned))
+            .collect();
+        let racked = |all: &[&[u32]]| Layout {
+            racks: racks.clone(),
+            ..layout(all, &[1, 2, 3, 4, 5])
+        };
+        assert_eq!(
+            replicas(racked(&[&[1, 2, 3]]).plan_drain(3).unwrap()),
+            [(0, vec![1, 2, 5])]
+        );
+        assert_eq!(
+            replicas(racked(&[&[1, 2, 3], &[1, 2, 3]]).plan_add(4)),
+            [(0, vec![4, 2, 3])]
+        );
+        assert_eq!(
+            replicas(racked(&[&[1, 4, 2]]).plan_replication("t", 2).unwrap()),
+            [(0, vec![1, 2])]
+        );
     }
 
     #[test]
@@ -290,7 +432,17 @@ mod tests {
         assert_eq!(three, [(0, vec![1, 2, 4]), (1, vec![2, 3, 1])]);
         let one = replicas(layout(two, &[1, 2, 3]).plan_replication("t", 1).unwrap());
         assert_eq!(one, [(0, vec![1]), (1, vec![2])]);
-        assert_eq!(layout(two, &[1, 2, 3]).plan_replication("t", 4).unwrap_err(), 3);
-        assert_eq!(layout(two, &[1, 2, 3]).plan_replication("other", 3).unwrap(), []);
+        assert_eq!(
+            layout(two, &[1, 2, 3])
+                .plan_replication("t", 4)
+                .unwrap_err(),
+            3
+        );
+        assert_eq!(
+            layout(two, &[1, 2, 3])
+                .plan_replication("other", 3)
+                .unwrap(),
+            []
+        );
     }
 }

@@ -55,9 +55,10 @@ pub async fn run(
             Layout::of(&metadata).plan_add(node),
             format!("broker {node} has its fair share of the replicas"),
         ),
-        Reassignment::Drain => {
-            (checked_drain_plan(&metadata, node)?, format!("broker {node} has no partition replicas"))
-        }
+        Reassignment::Drain => (
+            checked_drain_plan(&metadata, node)?,
+            format!("broker {node} has no partition replicas"),
+        ),
         Reassignment::Cancel => return cancel(common, &admin, &metadata, node).await,
     };
     let mut moved = perform_moves(&admin, moves, no_wait).await?;
@@ -75,15 +76,30 @@ pub async fn run(
 /// # Errors
 /// There is no such broker. The message lists the existing ones.
 pub fn find_broker(metadata: &ClusterMetadata, node: u32) -> anyhow::Result<&BrokerInfo> {
-    metadata.brokers.iter().find(|broker| broker.node == node).ok_or_else(|| {
-        let known: Vec<u32> = metadata.brokers.iter().map(|broker| broker.node).collect();
-        anyhow::anyhow!("the cluster has no broker {node}: its brokers are {}", output::nodes(&known))
-    })
+    metadata
+        .brokers
+        .iter()
+        .find(|broker| broker.node == node)
+        .ok_or_else(|| {
+            let known: Vec<u32> = metadata.brokers.iter().map(|broker| broker.node).collect();
+            anyhow::anyhow!(
+                "the cluster has no broker {node}: its brokers are {}",
+                output::nodes(&known)
+            )
+        })
 }
 
 /// Moves a fair share of the replicas to a broker, and returns the number of partitions moved.
-pub(super) async fn fill(admin: &Admin, metadata: &ClusterMetadata, node: u32) -> anyhow::Result<usize> {
-    Ok(perform_moves(admin, Layout::of(metadata).plan_add(node), false).await?.len())
+pub(super) async fn fill(
+    admin: &Admin,
+    metadata: &ClusterMetadata,
+    node: u32,
+) -> anyhow::Result<usize> {
+    Ok(
+        perform_moves(admin, Layout::of(metadata).plan_add(node), false)
+            .await?
+            .len(),
+    )
 }
 
 /// Moves all replicas off a broker, and returns the number of partitions moved.
@@ -103,7 +119,13 @@ async fn until_empty(admin: &Admin, node: u32) -> anyhow::Result<()> {
     loop {
         let metadata = admin.overview(Vec::new()).await?;
         let mut leaving = Assignment::leaving(&metadata, node);
-        let Some(Assignment { topic, partition, replicas, .. }) = leaving.next() else {
+        let Some(Assignment {
+            topic,
+            partition,
+            replicas,
+            ..
+        }) = leaving.next()
+        else {
             let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
             ensure!(
                 !partitions.any(|found| found.replicas.contains(&node)),
@@ -146,17 +168,30 @@ fn checked_drain_plan(metadata: &ClusterMetadata, node: u32) -> anyhow::Result<V
 /// Returns the partitions on this broker that cannot be moved. Such a partition has no leader and cannot elect one,
 /// because a majority of its replicas is down or no in-sync replica stores records.
 fn without_majority(metadata: &ClusterMetadata, node: u32) -> Vec<String> {
-    let answers = |node: &u32| metadata.brokers.iter().any(|broker| broker.node == *node && broker.alive);
+    let answers = |node: &u32| {
+        metadata
+            .brokers
+            .iter()
+            .any(|broker| broker.node == *node && broker.alive)
+    };
     let is_stuck = |found: &&PartitionInfo| {
-        let voters = found.replicas.iter().filter(|node| !found.adding.contains(node));
+        let voters = found
+            .replicas
+            .iter()
+            .filter(|node| !found.adding.contains(node));
         let is_led = found.leader_node.as_ref().is_some_and(answers);
-        let has_no_copy = found.in_sync.iter().all(|node| found.witnesses.contains(node));
+        let has_no_copy = found
+            .in_sync
+            .iter()
+            .all(|node| found.witnesses.contains(node));
         let are_too_few = voters.clone().filter(|node| answers(node)).count() * 2 <= voters.count();
         found.replicas.contains(&node) && !is_led && (are_too_few || has_no_copy)
     };
     let of_topic = |topic: &TopicInfo| {
         let stuck = topic.partitions.iter().filter(is_stuck);
-        stuck.map(|found| format!("{}/{}", topic.name, found.partition)).collect::<Vec<_>>()
+        stuck
+            .map(|found| format!("{}/{}", topic.name, found.partition))
+            .collect::<Vec<_>>()
     };
     metadata.topics.iter().flat_map(of_topic).collect()
 }
@@ -192,11 +227,18 @@ pub async fn replicate(
     // The layout counts an unfinished move as done. A repeated command has to wait for it.
     let planned: BTreeSet<u32> = moves.iter().map(|placed| placed.partition).collect();
     moves.extend(
-        Assignment::unfinished(&metadata, topic).filter(|placed| !planned.contains(&placed.partition)),
+        Assignment::unfinished(&metadata, topic)
+            .filter(|placed| !planned.contains(&placed.partition)),
     );
     let moved = perform_moves(admin, moves, no_wait).await?;
     let said = format!("each partition of {topic} has {count} replicas");
-    print_moves(common, json!({ "topic": topic, "replication": count }), &moved, no_wait, &said)
+    print_moves(
+        common,
+        json!({ "topic": topic, "replication": count }),
+        &moved,
+        no_wait,
+        &said,
+    )
 }
 
 async fn cancel(
@@ -208,10 +250,15 @@ async fn cancel(
     let (mut taken_back, mut refused) = (Vec::new(), Vec::new());
     for topic in &metadata.topics {
         let of_node = |found: &&PartitionInfo| {
-            [&found.adding, &found.removing, &found.awaited].iter().any(|nodes| nodes.contains(&node))
+            [&found.adding, &found.removing, &found.awaited]
+                .iter()
+                .any(|nodes| nodes.contains(&node))
         };
         for found in topic.partitions.iter().filter(of_node) {
-            match admin.move_partition(&topic.name, PartitionIndex(found.partition), &[]).await {
+            match admin
+                .move_partition(&topic.name, PartitionIndex(found.partition), &[])
+                .await
+            {
                 Ok(()) => taken_back.push(format!("{}/{}", topic.name, found.partition)),
                 Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => {
                     refused.push(error.to_string())
@@ -224,7 +271,9 @@ async fn cancel(
         OutputFormat::Json => print_json(&json!({ "node": node, "taken_back": taken_back }))?,
         OutputFormat::Text if taken_back.is_empty() && !refused.is_empty() => {}
         OutputFormat::Text if taken_back.is_empty() => {
-            print(&format!("Nothing to cancel: no replicas are moving to or from broker {node}\n"))?;
+            print(&format!(
+                "Nothing to cancel: no replicas are moving to or from broker {node}\n"
+            ))?;
         }
         OutputFormat::Text => print(&format!("Cancelled moves: {}\n", taken_back.join(", ")))?,
     }
@@ -245,10 +294,19 @@ async fn perform_moves(
     loop {
         while no_wait || under_way.len() < CONCURRENT_MOVES_MAX {
             let Some(next) = waiting.next() else { break };
-            let Assignment { topic, partition, replicas, .. } = next;
+            let Assignment {
+                topic,
+                partition,
+                replicas,
+                ..
+            } = next;
             let replicas: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
-            let options = MoveOptions::default().witness(None).pinning(Pinning::Unchanged);
-            let asked = admin.move_with(topic, PartitionIndex(*partition), &replicas, options).await;
+            let options = MoveOptions::default()
+                .witness(None)
+                .pinning(Pinning::Unchanged);
+            let asked = admin
+                .move_with(topic, PartitionIndex(*partition), &replicas, options)
+                .await;
             asked.map_err(|error| {
                 anyhow::anyhow!(
                     "failed to move {topic}/{partition}: {error}\n{done} of {} partitions are moved and {} are in \
@@ -263,22 +321,36 @@ async fn perform_moves(
             return Ok(moves);
         }
         tokio::time::sleep(POLL).await;
-        let mut topics: Vec<String> = under_way.iter().map(|placed| placed.topic.clone()).collect();
+        let mut topics: Vec<String> = under_way
+            .iter()
+            .map(|placed| placed.topic.clone())
+            .collect();
         topics.dedup();
         let metadata = admin.overview(topics).await?;
         let find = |placed: &Assignment| {
-            let topic = metadata.topics.iter().find(|topic| topic.name == placed.topic)?;
-            topic.partitions.iter().find(|found| found.partition == placed.partition)
+            let topic = metadata
+                .topics
+                .iter()
+                .find(|topic| topic.name == placed.topic)?;
+            topic
+                .partitions
+                .iter()
+                .find(|found| found.partition == placed.partition)
         };
         for placed in &under_way {
-            find(placed).map_or(Ok(()), |found| check_destination(&placed.topic, found, &placed.replicas))?;
+            find(placed).map_or(Ok(()), |found| {
+                check_destination(&placed.topic, found, &placed.replicas)
+            })?;
         }
         let before = under_way.len();
         // A partition that was deleted meanwhile counts as done.
         under_way.retain(|placed| find(placed).is_some_and(|found| !has_arrived(found)));
         done += before - under_way.len();
         if said.elapsed() >= PROGRESS_INTERVAL && !under_way.is_empty() {
-            for (placed, found) in under_way.iter().filter_map(|placed| Some((placed, find(placed)?))) {
+            for (placed, found) in under_way
+                .iter()
+                .filter_map(|placed| Some((placed, find(placed)?)))
+            {
                 stalled.check(admin, &placed.topic, found).await?;
             }
             let backlog = backlog_suffix(

@@ -36,7 +36,12 @@ impl<'s> Survivors<'s> {
         let is_open = |(_, replica): &(u32, &ReplicaStatus)| {
             replica.role == "voteless" || replica.failure.is_empty() && !replica.voters.is_empty()
         };
-        let mut open: Vec<_> = sight.nodes.keys().filter_map(of_node).filter(is_open).collect();
+        let mut open: Vec<_> = sight
+            .nodes
+            .keys()
+            .filter_map(of_node)
+            .filter(is_open)
+            .collect();
         open.sort_by_key(|(_, replica)| (replica.last_term, replica.last_index));
         Self(open)
     }
@@ -44,7 +49,9 @@ impl<'s> Survivors<'s> {
     /// Returns true if any surviving replica knows a leader, in which case no recovery is needed. The number of
     /// survivors is not used for this decision, because some of them may not be allowed to vote.
     fn has_leader(&self) -> bool {
-        self.0.iter().any(|(_, replica)| replica.leader_node.is_some())
+        self.0
+            .iter()
+            .any(|(_, replica)| replica.leader_node.is_some())
     }
 
     /// Chooses the replica to recover from: the one on broker `to`, or by default the most complete one. Fails if `to`
@@ -60,7 +67,10 @@ impl<'s> Survivors<'s> {
         let is_as_good = |replica: &ReplicaStatus| {
             (replica.last_term, replica.last_index) == (best.last_term, best.last_index)
         };
-        let chosen = self.0.iter().find(|(on, replica)| *on == node && is_as_good(replica));
+        let chosen = self
+            .0
+            .iter()
+            .find(|(on, replica)| *on == node && is_as_good(replica));
         chosen.copied().with_context(|| {
             format!(
                 "--to {node} is not allowed, because broker {most} has the most complete copy of {what}. Use \
@@ -112,14 +122,25 @@ struct Loss<'s> {
 
 impl<'s> Loss<'s> {
     /// Determines, for each selected partition that has no leader, what a recovery may lose.
-    fn all(sight: &'s ClusterSnapshot, Scope { only, to, may_be_empty }: Scope) -> Vec<Self> {
+    fn all(
+        sight: &'s ClusterSnapshot,
+        Scope {
+            only,
+            to,
+            may_be_empty,
+        }: Scope,
+    ) -> Vec<Self> {
         let mut losses = Vec::new();
         for topic in &sight.metadata.topics {
-            for partition in
-                topic.partitions.iter().filter(|partition| only.is_none_or(|group| group == partition.group))
+            for partition in topic
+                .partitions
+                .iter()
+                .filter(|partition| only.is_none_or(|group| group == partition.group))
             {
                 let mut survivors = Survivors::of(sight, partition.group);
-                survivors.0.retain(|(node, _)| !partition.witnesses.contains(node));
+                survivors
+                    .0
+                    .retain(|(node, _)| !partition.witnesses.contains(node));
                 if !survivors.has_leader() {
                     let is_closed = |node: &u32| {
                         let replica = super::health::replica(sight, *node, partition.group);
@@ -127,7 +148,12 @@ impl<'s> Loss<'s> {
                             it.role == "opening" || !it.failure.is_empty() && it.role != "voteless"
                         })
                     };
-                    let closed = partition.replicas.iter().copied().filter(is_closed).collect();
+                    let closed = partition
+                        .replicas
+                        .iter()
+                        .copied()
+                        .filter(is_closed)
+                        .collect();
                     let has_copy = !survivors.0.is_empty();
                     losses.push(Self {
                         recreate_on: pick_empty_broker(sight, partition, to)
@@ -156,7 +182,14 @@ impl<'s> Loss<'s> {
             ),
         };
         match &self.survivor {
-            Ok((node, ReplicaStatus { start_offset, end_offset, .. })) => format!(
+            Ok((
+                node,
+                ReplicaStatus {
+                    start_offset,
+                    end_offset,
+                    ..
+                },
+            )) => format!(
                 "{place}: the copy on broker {node} will be kept (offsets {start_offset} up to {end_offset}). \
                  From offset {} on, this copy may lack acknowledged records. Any that it lacks will be \
                  lost{closed}\n",
@@ -170,9 +203,13 @@ impl<'s> Loss<'s> {
                 ),
                 None if self.has_copy => format!("{place}: {why}{closed}\n"),
                 None if self.may_be_empty => {
-                    format!("{place} has no usable copy, and no broker is available to recreate it{closed}\n")
+                    format!(
+                        "{place} has no usable copy, and no broker is available to recreate it{closed}\n"
+                    )
                 }
-                None => format!("{place} cannot be recovered with its records, because {why}{closed}\n"),
+                None => {
+                    format!("{place} cannot be recovered with its records, because {why}{closed}\n")
+                }
             },
         }
     }
@@ -180,12 +217,19 @@ impl<'s> Loss<'s> {
     /// Returns the offset from which records may be lost: the surviving replica's high watermark. From there on, the
     /// lost replicas may have committed records that the survivor lacks.
     fn unsure_from(&self) -> Option<u64> {
-        self.survivor.as_ref().ok().map(|(_, replica)| replica.high_watermark)
+        self.survivor
+            .as_ref()
+            .ok()
+            .map(|(_, replica)| replica.high_watermark)
     }
 
     fn json(&self) -> Value {
-        let (node, end) =
-            self.survivor.as_ref().ok().map(|(node, replica)| (node, replica.end_offset)).unzip();
+        let (node, end) = self
+            .survivor
+            .as_ref()
+            .ok()
+            .map(|(node, replica)| (node, replica.end_offset))
+            .unzip();
         json!({
             "topic": self.topic, "partition": self.partition.partition, "to": node.or(self.recreate_on.as_ref()), "end_offset": end,
             "may_be_lost_from": self.unsure_from(), "closed_on": self.closed,
@@ -193,29 +237,56 @@ impl<'s> Loss<'s> {
     }
 
     fn plan(&self) -> Option<PlannedRecovery> {
-        let survivor = self.survivor.as_ref().ok().map(|(node, replica)| (*node, replica.term));
+        let survivor = self
+            .survivor
+            .as_ref()
+            .ok()
+            .map(|(node, replica)| (*node, replica.term));
         let (node, term) = survivor.or(self.recreate_on.map(|node| (node, 0)))?;
-        let PartitionInfo { partition, change, .. } = *self.partition;
+        let PartitionInfo {
+            partition, change, ..
+        } = *self.partition;
         let request = PartitionRecovery::default()
             .topic(self.topic.to_owned())
             .partition(partition)
             .node(node)
             .term(term)
             .change(change);
-        Some(PlannedRecovery { request, line: self.line() })
+        Some(PlannedRecovery {
+            request,
+            line: self.line(),
+        })
     }
 }
 
 /// Picks a broker on which to recreate a partition without records. It uses `to` if given, and otherwise prefers a
 /// broker that is waiting for a new replica of the partition. The broker must not already have a replica of it.
-fn pick_empty_broker(sight: &ClusterSnapshot, partition: &PartitionInfo, to: Option<u32>) -> Option<u32> {
-    let answering = sight.nodes.iter().filter(|(_, status)| status.is_ok()).map(|(node, _)| *node);
+fn pick_empty_broker(
+    sight: &ClusterSnapshot,
+    partition: &PartitionInfo,
+    to: Option<u32>,
+) -> Option<u32> {
+    let answering = sight
+        .nodes
+        .iter()
+        .filter(|(_, status)| status.is_ok())
+        .map(|(node, _)| *node);
     let is_free = |node: &u32| {
-        super::health::replica(sight, *node, partition.group).is_none() && !partition.witnesses.contains(node)
+        super::health::replica(sight, *node, partition.group).is_none()
+            && !partition.witnesses.contains(node)
     };
-    let free: Vec<u32> = answering.filter(is_free).filter(|node| to.is_none_or(|to| to == *node)).collect();
+    let free: Vec<u32> = answering
+        .filter(is_free)
+        .filter(|node| to.is_none_or(|to| to == *node))
+        .collect();
     let awaited = free.iter().find(|node| partition.awaited.contains(node));
-    awaited.or(free.get(usize::try_from(partition.group).ok()?.checked_rem(free.len())?)).copied()
+    awaited
+        .or(free.get(
+            usize::try_from(partition.group)
+                .ok()?
+                .checked_rem(free.len())?,
+        ))
+        .copied()
 }
 
 /// Recovers the partition with Raft group `only`, or all leaderless partitions. With `may_be_empty`, also recreates
@@ -235,7 +306,11 @@ pub async fn partitions(
         "partitions cannot be recovered while the metadata group has no leader (controller). Start the \
          brokers that are down. If they are permanently lost, run `raftline cluster recover` first"
     );
-    let scope = Scope { only, to: args.to, may_be_empty };
+    let scope = Scope {
+        only,
+        to: args.to,
+        may_be_empty,
+    };
     let losses = Loss::all(&sight, scope);
     ensure!(
         !losses.is_empty(),
@@ -244,7 +319,9 @@ pub async fn partitions(
     );
     let orders: Vec<PlannedRecovery> = losses.iter().filter_map(Loss::plan).collect();
     let plan: String = losses.iter().map(Loss::line).collect();
-    let lacks_a_copy = losses.iter().any(|loss| !loss.has_copy && loss.recreate_on.is_none());
+    let lacks_a_copy = losses
+        .iter()
+        .any(|loss| !loss.has_copy && loss.recreate_on.is_none());
     let without_copy = match (lacks_a_copy, may_be_empty) {
         (false, _) => "",
         (true, false) => {
@@ -258,11 +335,14 @@ pub async fn partitions(
              partition yet. Add a broker first"
         }
     };
-    ensure!(!orders.is_empty(), "{}", format!("{plan}{without_copy}").trim_end());
+    ensure!(
+        !orders.is_empty(),
+        "{}",
+        format!("{plan}{without_copy}").trim_end()
+    );
     let plan = plan
         + "All other replicas of a recovered partition will be discarded, and later rebuilt from the recovered one.\n";
-    let document =
-        json!({ "partitions": losses.iter().map(Loss::json).collect::<Vec<_>>(), "done": !args.dry_run });
+    let document = json!({ "partitions": losses.iter().map(Loss::json).collect::<Vec<_>>(), "done": !args.dry_run });
     if args.dry_run {
         return print_outcome(common, &document, &plan);
     }
@@ -285,7 +365,9 @@ pub async fn partitions(
     );
     print_outcome(common, &document, &done)?;
     let left = losses.iter().filter(|loss| loss.plan().is_none());
-    let left: Vec<String> = left.map(|loss| format!("{}/{}", loss.topic, loss.partition.partition)).collect();
+    let left: Vec<String> = left
+        .map(|loss| format!("{}/{}", loss.topic, loss.partition.partition))
+        .collect();
     ensure!(
         left.is_empty(),
         "these partitions were not recovered, and still have no leader: {}. Start a broker that has a copy \
@@ -305,12 +387,15 @@ async fn submit_recoveries(
     let admin = common.client().await?.admin();
     let (mut current, mut looked) = (Vec::<PlannedRecovery>::new(), Instant::now());
     for (done, order) in accepted.iter().enumerate() {
-        let PartitionRecovery { topic, partition, .. } = &order.request;
+        let PartitionRecovery {
+            topic, partition, ..
+        } = &order.request;
         let so_far = format!("{done} of {} partitions are recovered", accepted.len());
         let mut looks = 0;
         let request = loop {
-            if let Some(same) =
-                current.iter().find(|it| looked.elapsed() < SNAPSHOT_AGE_MAX && it.has_same_loss(order))
+            if let Some(same) = current
+                .iter()
+                .find(|it| looked.elapsed() < SNAPSHOT_AGE_MAX && it.has_same_loss(order))
             {
                 break &same.request;
             }
@@ -322,8 +407,10 @@ async fn submit_recoveries(
                  Run the command again for a new plan"
             );
             tokio::time::sleep(POLL * looks).await;
-            current =
-                Loss::all(&fresh_snapshot(common).await?, scope).iter().filter_map(Loss::plan).collect();
+            current = Loss::all(&fresh_snapshot(common).await?, scope)
+                .iter()
+                .filter_map(Loss::plan)
+                .collect();
             (looked, looks) = (Instant::now(), looks + 1);
         };
         match admin.recover_partition(request).await {
@@ -348,17 +435,26 @@ async fn submit_recoveries(
 pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Result<()> {
     let sight = fresh_snapshot(common).await?;
     let is_silent = |broker: &&BrokerInfo| sight.nodes.get(&broker.node).is_none_or(Result::is_err);
-    let lost: Vec<BrokerInfo> = sight.metadata.brokers.iter().filter(is_silent).cloned().collect();
+    let lost: Vec<BrokerInfo> = sight
+        .metadata
+        .brokers
+        .iter()
+        .filter(is_silent)
+        .cloned()
+        .collect();
     let survivors = Survivors::of(&sight, 0);
-    let (node, replica) = survivors.choose(args.to.filter(|_| !survivors.has_leader()), "the metadata")?;
+    let (node, replica) =
+        survivors.choose(args.to.filter(|_| !survivors.has_leader()), "the metadata")?;
     if lost.is_empty() || survivors.has_leader() {
         bail!(
             "nothing to recover: a majority of the brokers that store the metadata is reachable. For a lost \
              broker, run `raftline cluster replace NODE`"
         );
     }
-    let (nodes, losses): (Vec<u32>, _) =
-        (lost.iter().map(|broker| broker.node).collect(), Loss::all(&sight, Scope::default()));
+    let (nodes, losses): (Vec<u32>, _) = (
+        lost.iter().map(|broker| broker.node).collect(),
+        Loss::all(&sight, Scope::default()),
+    );
     let unsure = match replica.last_index.saturating_sub(replica.commit_index) {
         0 => String::new(),
         count => format!(
@@ -377,12 +473,18 @@ pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Resu
         losses.iter().map(Loss::line).collect::<String>()
     );
     let partitions: Vec<Value> = losses.iter().map(Loss::json).collect();
-    let document = json!({ "to": node, "given_up": nodes, "partitions": partitions, "done": !args.dry_run });
+    let document =
+        json!({ "to": node, "given_up": nodes, "partitions": partitions, "done": !args.dry_run });
     if args.dry_run {
         return print_outcome(common, &document, &plan);
     }
     confirm(&plan).await?;
-    common.client().await?.admin().recover_metadata(NodeId(node), &lost).await?;
+    common
+        .client()
+        .await?
+        .admin()
+        .recover_metadata(NodeId(node), &lost)
+        .await?;
     let next = "Recovered the metadata. Next, run `raftline partition recover --all`. Then start each lost \
         broker with an \
      empty data directory, with --join and without --peer\n";
@@ -391,7 +493,11 @@ pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Resu
 
 /// Fetches the cluster's state with a fresh timeout, regardless of how long the command has run.
 async fn fresh_snapshot(common: &GlobalOptions) -> anyhow::Result<ClusterSnapshot> {
-    let sight = take_snapshot(&common.client().await?.admin(), Instant::now() + LEADERS_WAIT).await?;
+    let sight = take_snapshot(
+        &common.client().await?.admin(),
+        Instant::now() + LEADERS_WAIT,
+    )
+    .await?;
     ensure_formed(&sight.metadata)?;
     Ok(sight)
 }
@@ -404,7 +510,9 @@ pub(super) async fn confirm(plan: &str) -> anyhow::Result<()> {
          then be lost. Keep that data until every partition has a leader again.\nThis cannot be \
          undone. To continue, type `{CONFIRMATION}`:"
     )?;
-    let typed = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await?.transpose()?;
+    let typed = tokio::task::spawn_blocking(|| io::stdin().lines().next())
+        .await?
+        .transpose()?;
     ensure!(
         typed.as_deref().map(str::trim) == Some(CONFIRMATION),
         "nothing was recovered, because the answer was not `{CONFIRMATION}`. To recover, run the command \

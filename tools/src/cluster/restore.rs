@@ -34,7 +34,10 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
         );
     }
     if !restore.corrupt_metadata_copies.is_empty() {
-        lines.push(format!("Restored the metadata{}", damaged(&restore.corrupt_metadata_copies)));
+        lines.push(format!(
+            "Restored the metadata{}",
+            damaged(&restore.corrupt_metadata_copies)
+        ));
     }
     if restore.nodes.len() < 3 {
         lines.push(
@@ -44,7 +47,13 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
                 .to_owned(),
         );
     }
-    match args.to.as_ref().filter(|_| !args.dry_run).map(std::path::absolute).transpose()? {
+    match args
+        .to
+        .as_ref()
+        .filter(|_| !args.dry_run)
+        .map(std::path::absolute)
+        .transpose()?
+    {
         None => lines.push("Dry run: nothing was written".to_owned()),
         Some(to) => {
             restore.write(&to)?;
@@ -53,8 +62,11 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
                  by that broker's gRPC address:"
                     .to_owned(),
             );
-            let peers: Vec<String> =
-                restore.nodes.keys().map(|node| format!("--peer {node}=HOST:PORT")).collect();
+            let peers: Vec<String> = restore
+                .nodes
+                .keys()
+                .map(|node| format!("--peer {node}=HOST:PORT"))
+                .collect();
             let (name, peers) = (&restore.cluster_name, peers.join(" "));
             lines.extend(restore.nodes.iter().map(|(node, shards)| {
                 let directory = Restore::data_dir(&to, *node);
@@ -87,8 +99,20 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
     )
 }
 
-fn line(RestoredPartition { name, record, source }: &RestoredPartition) -> String {
-    let Some(BestLog { node, offsets, is_truncated: is_cut, corrupt_copies: passed_over, .. }) = source
+fn line(
+    RestoredPartition {
+        name,
+        record,
+        source,
+    }: &RestoredPartition,
+) -> String {
+    let Some(BestLog {
+        node,
+        offsets,
+        is_truncated: is_cut,
+        corrupt_copies: passed_over,
+        ..
+    }) = source
     else {
         return format!(
             "{name}: EMPTY, because none of the given directories has a readable log for this partition"
@@ -113,7 +137,9 @@ fn line(RestoredPartition { name, record, source }: &RestoredPartition) -> Strin
 
 fn damaged(nodes: &[NodeId]) -> String {
     let remark = |node| {
-        format!(". THE COPY OF BROKER {node} IS DAMAGED and was not used, so any newer data in it is missing")
+        format!(
+            ". THE COPY OF BROKER {node} IS DAMAGED and was not used, so any newer data in it is missing"
+        )
     };
     nodes.iter().map(remark).collect()
 }
@@ -122,7 +148,13 @@ fn numbers(nodes: &[NodeId]) -> Vec<u32> {
     nodes.iter().map(|node| node.0).collect()
 }
 
-fn document(RestoredPartition { name, record, source }: &RestoredPartition) -> Value {
+fn document(
+    RestoredPartition {
+        name,
+        record,
+        source,
+    }: &RestoredPartition,
+) -> Value {
     let source = source.as_ref().map(|BestLog { node, offsets, is_truncated: is_cut, corrupt_copies: passed_over, .. }| {
         json!({ "node": node.0, "start_offset": offsets.start.0, "end_offset": offsets.end.0, "cut": is_cut,
             "passed_over": numbers(passed_over) })

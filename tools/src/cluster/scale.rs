@@ -66,7 +66,11 @@ async fn wait_for_brokers(common: &GlobalOptions, count: u32) -> anyhow::Result<
     let mut reported = String::new();
     loop {
         let timeout = common.timeout.min(ATTEMPT_SECONDS_MAX);
-        let attempt = GlobalOptions { began: Instant::now(), timeout, ..common.clone() };
+        let attempt = GlobalOptions {
+            began: Instant::now(),
+            timeout,
+            ..common.clone()
+        };
         let error = match connect_if_up(&attempt, count).await {
             Ok(admin) => return Ok(admin),
             Err(error) if is_access_error(&error) || Instant::now() >= common.deadline() => {
@@ -86,7 +90,12 @@ async fn connect_if_up(common: &GlobalOptions, count: u32) -> anyhow::Result<Adm
     let admin = common.client().await?.admin();
     let metadata = admin.overview(Vec::new()).await?;
     ensure_formed(&metadata)?;
-    let is_up = |node: &u32| metadata.brokers.iter().any(|broker| broker.node == *node && broker.alive);
+    let is_up = |node: &u32| {
+        metadata
+            .brokers
+            .iter()
+            .any(|broker| broker.node == *node && broker.alive)
+    };
     let missing: Vec<u32> = (1..=count).filter(|node| !is_up(node)).collect();
     anyhow::ensure!(
         missing.is_empty(),
@@ -100,7 +109,11 @@ async fn connect_if_up(common: &GlobalOptions, count: u32) -> anyhow::Result<Adm
 /// drained, so a failed drain leaves the cluster at its old size.
 async fn remove_above(admin: &Admin, count: u32) -> anyhow::Result<Vec<u32>> {
     let metadata = admin.overview(Vec::new()).await?;
-    let leaving: Vec<_> = metadata.brokers.iter().filter(|broker| broker.node > count).collect();
+    let leaving: Vec<_> = metadata
+        .brokers
+        .iter()
+        .filter(|broker| broker.node > count)
+        .collect();
     anyhow::ensure!(
         leaving.len() < metadata.brokers.len(),
         "nothing was removed: `cluster scale {count}` removes the brokers with an id above {count}, and that \
@@ -119,7 +132,11 @@ async fn remove_above(admin: &Admin, count: u32) -> anyhow::Result<Vec<u32>> {
     };
     if let Err(error) = drained.await {
         for broker in leaving.iter().filter(|broker| !broker.cordoned) {
-            if admin.set_cordoned(NodeId(broker.node), false).await.is_err() {
+            if admin
+                .set_cordoned(NodeId(broker.node), false)
+                .await
+                .is_err()
+            {
                 note(&format!(
                     "warning: broker {0} may still be cordoned (closed to new replicas) after the error \
                      below. To undo that, run `raftline cluster uncordon {0}`",
@@ -141,7 +158,10 @@ fn needs_replicas(metadata: &ClusterMetadata, node: u32) -> bool {
     let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
     let replicas = partitions.flat_map(|partition| &partition.replicas);
     let held = replicas.clone().filter(|on| **on == node).count();
-    metadata.brokers.iter().any(|broker| broker.node == node && !broker.cordoned)
+    metadata
+        .brokers
+        .iter()
+        .any(|broker| broker.node == node && !broker.cordoned)
         && held * 2 * metadata.brokers.len() < replicas.count()
 }
 

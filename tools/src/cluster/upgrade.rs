@@ -40,11 +40,17 @@ impl Levels {
     /// Extracts the feature levels from the brokers' statuses. Returns `None` if no broker responded.
     #[must_use]
     pub fn of(sight: &ClusterSnapshot) -> Option<Self> {
-        let told = sight.nodes.values().filter_map(|status| status.as_ref().ok());
+        let told = sight
+            .nodes
+            .values()
+            .filter_map(|status| status.as_ref().ok());
         let now = told.map(|status| status.feature_level.max(1)).max()?;
         let known = |status: &Result<NodeStatus, _>| status.as_ref().ok().map(max_level);
         let known: Option<Vec<u32>> = sight.nodes.values().map(known).collect();
-        Some(Self { now, known_by_all: known.and_then(|known| known.into_iter().min()) })
+        Some(Self {
+            now,
+            known_by_all: known.and_then(|known| known.into_iter().min()),
+        })
     }
 
     /// Returns the feature level to which the cluster could be raised now, if any.
@@ -66,8 +72,14 @@ pub(super) async fn finalize(common: &GlobalOptions, to: Option<u32>) -> anyhow:
     match common.output {
         OutputFormat::Json => print_json(&json!({ "feature_level": level }))?,
         OutputFormat::Text => {
-            let highest = if to.is_none() { ", the highest that all its brokers support" } else { "" };
-            print(&format!("the cluster is at feature level {level}{highest}\n"))?;
+            let highest = if to.is_none() {
+                ", the highest that all its brokers support"
+            } else {
+                ""
+            };
+            print(&format!(
+                "the cluster is at feature level {level}{highest}\n"
+            ))?;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -107,10 +119,17 @@ pub(super) fn show(sight: &ClusterSnapshot, output: OutputFormat) -> anyhow::Res
         (None, Some(_)) => "this is the highest level that all brokers support".to_owned(),
     };
     let rows = sight.nodes.iter().map(|(node, status)| match status {
-        Ok(status) => vec![node.to_string(), status.version.clone(), max_level(status).to_string()],
+        Ok(status) => vec![
+            node.to_string(),
+            status.version.clone(),
+            max_level(status).to_string(),
+        ],
         Err(_) => vec![node.to_string(), "-".into(), "DOWN".into()],
     });
     let rows: Vec<Vec<String>> = rows.collect();
     let brokers = table(&[">NODE", "VERSION", ">MAX LEVEL"], &rows);
-    Ok(print(&format!("the cluster is at feature level {}; {hint}\n\n{brokers}", levels.now))?)
+    Ok(print(&format!(
+        "the cluster is at feature level {}; {hint}\n\n{brokers}",
+        levels.now
+    ))?)
 }

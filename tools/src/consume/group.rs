@@ -35,7 +35,10 @@ pub(super) async fn run(
         let matched = args.topics.find(&admin).await?;
         let all = matched.partitions();
         // Find the ends from the start of the log, regardless of the group's offsets.
-        let from_start = all.iter().map(|partition| (partition.clone(), StartAt::Start)).collect();
+        let from_start = all
+            .iter()
+            .map(|partition| (partition.clone(), StartAt::Start))
+            .collect();
         let end = EndOffsets::find(&admin, &args, &from_start).await?;
         Ok((matched, all, end))
     };
@@ -56,11 +59,15 @@ pub(super) async fn run(
         starts(&admin, &all, &args).await?;
     }
     let reading = ConsumerConfig::default().isolation(args.isolation());
-    let config =
-        GroupConsumerConfig::default().consumer(reading).start(args.from).join_timeout(common.time_left());
+    let config = GroupConsumerConfig::default()
+        .consumer(reading)
+        .start(args.from)
+        .join_timeout(common.time_left());
     let mut consumer = client.group_consumer(group, topics, config);
     let mut printer = Printer::new(common, &mut args);
-    let mut schemas = args.schema.then(|| SchemaReader::new(client.admin(), args.skip_unreadable));
+    let mut schemas = args
+        .schema
+        .then(|| SchemaReader::new(client.admin(), args.skip_unreadable));
     let mut stops = StopSignals::new()?;
     let own = OwnedPartitions::new(common, group, &args.topics.to_string());
     let source = || Source::Group(group.to_owned(), own.partitions.borrow().clone());
@@ -161,7 +168,10 @@ impl OwnedPartitions {
         let text = format!(
             "all partitions of `{topic}` are assigned to other members of group `{group}`: waiting for an assignment"
         );
-        Self { partitions: RefCell::default(), idle: RefCell::new(Notice::new(common, text)) }
+        Self {
+            partitions: RefCell::default(),
+            idle: RefCell::new(Notice::new(common, text)),
+        }
     }
 
     fn note(&self, assignment: Option<&BTreeSet<TopicPartition>>) {
@@ -169,7 +179,9 @@ impl OwnedPartitions {
         if !partitions.clone().eq(&*self.partitions.borrow()) {
             self.partitions.replace(partitions.cloned().collect());
         }
-        self.idle.borrow_mut().update(assignment.is_some_and(BTreeSet::is_empty));
+        self.idle
+            .borrow_mut()
+            .update(assignment.is_some_and(BTreeSet::is_empty));
     }
 }
 
@@ -182,7 +194,11 @@ struct Notice {
 
 impl Notice {
     fn new(common: &GlobalOptions, text: String) -> Self {
-        Self { text: Some(text), patience: common.timeout(), since: None }
+        Self {
+            text: Some(text),
+            patience: common.timeout(),
+            since: None,
+        }
     }
 
     fn update(&mut self, is_so: bool) {
@@ -210,20 +226,35 @@ struct GroupEnd {
 }
 
 impl GroupEnd {
-    fn new(common: &GlobalOptions, admin: Admin, group: &str, EndOffsets { missing }: EndOffsets) -> Self {
+    fn new(
+        common: &GlobalOptions,
+        admin: Admin,
+        group: &str,
+        EndOffsets { missing }: EndOffsets,
+    ) -> Self {
         let text = format!(
             "this consumer has read its partitions to the end. --until-end is waiting for the other members \
              of group `{group}` to finish and commit theirs"
         );
         let others_are_late = Notice::new(common, text);
-        Self { admin, group: group.to_owned(), missing, needs_check: true, asked: None, others_are_late }
+        Self {
+            admin,
+            group: group.to_owned(),
+            missing,
+            needs_check: true,
+            asked: None,
+            others_are_late,
+        }
     }
 
     /// Notes a consumed record. If it is the last one to read in its partition, schedules a check of whether the whole
     /// group has finished.
     fn note(&mut self, record: &ConsumedRecord) {
         let partition = TopicPartition::new(record.topic.clone(), record.partition);
-        self.needs_check = self.missing.get(&partition).is_none_or(|end| record.offset.next() >= *end);
+        self.needs_check = self
+            .missing
+            .get(&partition)
+            .is_none_or(|end| record.offset.next() >= *end);
     }
 
     /// Returns true if this member has read its partitions to their end, and the other members have committed the end
@@ -233,24 +264,37 @@ impl GroupEnd {
         if !std::mem::take(&mut self.needs_check) {
             return false;
         }
-        let Some(own) = consumer.assignment() else { return false };
+        let Some(own) = consumer.assignment() else {
+            return false;
+        };
         let position = |of: &TopicPartition| consumer.position(&of.topic, of.partition);
-        let (own, others): (Vec<_>, Vec<_>) = self.missing.iter().partition(|(of, _)| own.contains(*of));
-        if own.iter().any(|(of, end)| position(of).is_none_or(|position| position < **end)) {
+        let (own, others): (Vec<_>, Vec<_>) =
+            self.missing.iter().partition(|(of, _)| own.contains(*of));
+        if own
+            .iter()
+            .any(|(of, end)| position(of).is_none_or(|position| position < **end))
+        {
             return false;
         }
         if others.is_empty() {
             return true;
         }
-        if self.asked.is_some_and(|asked| asked.elapsed() < END_CHECK_INTERVAL) {
+        if self
+            .asked
+            .is_some_and(|asked| asked.elapsed() < END_CHECK_INTERVAL)
+        {
             return false;
         }
         self.asked = Some(clock::monotonic());
-        let others: Vec<(TopicPartition, Offset)> =
-            others.into_iter().map(|(of, end)| (of.clone(), *end)).collect();
+        let others: Vec<(TopicPartition, Offset)> = others
+            .into_iter()
+            .map(|(of, end)| (of.clone(), *end))
+            .collect();
         let partitions: Vec<TopicPartition> = others.iter().map(|(of, _)| of.clone()).collect();
         // A failed request is retried at the next check.
-        let Ok(found) = self.admin.committed_offsets(&self.group, &partitions).await else { return false };
+        let Ok(found) = self.admin.committed_offsets(&self.group, &partitions).await else {
+            return false;
+        };
         let read = |(found, (_, end)): (&CommittedOffset, (TopicPartition, Offset))| {
             found.offset.is_some_and(|offset| offset >= end.get())
         };

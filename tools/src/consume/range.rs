@@ -18,28 +18,57 @@ pub(super) async fn starts(
     args: &ConsumeArgs,
 ) -> anyhow::Result<BTreeMap<TopicPartition, StartAt>> {
     // `--last` counts back from the end that the reader sees, but an offset is valid up to the high watermark.
-    let admin = &args.last.map_or_else(|| admin.clone(), |_| admin.clone().with_isolation(args.isolation()));
-    let ranges =
-        async { anyhow::Ok(partitions.iter().cloned().zip(offset_ranges(admin, partitions).await?)) };
+    let admin = &args.last.map_or_else(
+        || admin.clone(),
+        |_| admin.clone().with_isolation(args.isolation()),
+    );
+    let ranges = async {
+        anyhow::Ok(
+            partitions
+                .iter()
+                .cloned()
+                .zip(offset_ranges(admin, partitions).await?),
+        )
+    };
     if let Some(count) = args.last {
-        let start =
-            |first: Offset, end: Offset| StartAt::Offset(first.max(Offset(end.get().saturating_sub(count))));
-        return Ok(ranges.await?.map(|(partition, (first, end))| (partition, start(first, end))).collect());
+        let start = |first: Offset, end: Offset| {
+            StartAt::Offset(first.max(Offset(end.get().saturating_sub(count))))
+        };
+        return Ok(ranges
+            .await?
+            .map(|(partition, (first, end))| (partition, start(first, end)))
+            .collect());
     }
     let StartAt::Offset(asked) = args.from else {
-        return Ok(partitions.iter().map(|partition| (partition.clone(), args.from)).collect());
+        return Ok(partitions
+            .iter()
+            .map(|partition| (partition.clone(), args.from))
+            .collect());
     };
-    let (inside, outside): (Vec<_>, Vec<_>) =
-        ranges.await?.partition(|(_, (first, end))| (*first..=*end).contains(&asked));
+    let (inside, outside): (Vec<_>, Vec<_>) = ranges
+        .await?
+        .partition(|(_, (first, end))| (*first..=*end).contains(&asked));
     if inside.is_empty()
-        && let Some((partition, (start, high_watermark))) = outside.iter().max_by_key(|(_, (_, end))| *end)
+        && let Some((partition, (start, high_watermark))) =
+            outside.iter().max_by_key(|(_, (_, end))| *end)
     {
         let (topic, partition) = (partition.topic.to_string(), partition.partition);
         let (start, high_watermark) = (*start, *high_watermark);
-        return Err(ConsumeError::OffsetOutOfRange { topic, partition, asked, start, high_watermark }.into());
+        return Err(ConsumeError::OffsetOutOfRange {
+            topic,
+            partition,
+            asked,
+            start,
+            high_watermark,
+        }
+        .into());
     }
     for (partition, (first, end)) in &outside {
-        let (how, start) = if asked > *end { ("ends before", "end") } else { ("begins after", "beginning") };
+        let (how, start) = if asked > *end {
+            ("ends before", "end")
+        } else {
+            ("begins after", "beginning")
+        };
         // Print the records even if stderr is closed.
         let _ = writeln!(
             io::stderr(),
@@ -80,14 +109,22 @@ impl EndOffsets {
         }
         let mut missing = BTreeMap::new();
         for ((partition, from), end) in starts.iter().zip(ends) {
-            if admin.offset(&partition.topic, partition.partition, *from).await? < end {
+            if admin
+                .offset(&partition.topic, partition.partition, *from)
+                .await?
+                < end
+            {
                 missing.insert(partition.clone(), end);
             }
         }
-        if missing.is_empty() && matches!(args.from, StartAt::Timestamp(_)) && args.until.is_none() {
+        if missing.is_empty() && matches!(args.from, StartAt::Timestamp(_)) && args.until.is_none()
+        {
             // A closed stderr does not change the result.
-            let _ =
-                writeln!(io::stderr(), "{}: there is no record at or after that time (--from)", args.topics);
+            let _ = writeln!(
+                io::stderr(),
+                "{}: there is no record at or after that time (--from)",
+                args.topics
+            );
         }
         Ok(Some(Self { missing }))
     }
@@ -95,7 +132,9 @@ impl EndOffsets {
     /// Notes a consumed record. Returns true if it lies before its partition's end offset, and so should be printed.
     pub(super) fn note(&mut self, record: &ConsumedRecord) -> bool {
         let partition = TopicPartition::new(record.topic.clone(), record.partition);
-        let Some(end) = self.missing.get(&partition).copied() else { return false };
+        let Some(end) = self.missing.get(&partition).copied() else {
+            return false;
+        };
         if record.offset.next() >= end {
             self.missing.remove(&partition);
         }
@@ -105,7 +144,9 @@ impl EndOffsets {
     /// Returns true if the consumer's position has reached the end offset in every partition. This can happen without a
     /// final record, if the last offsets hold transaction markers, or compacted or aborted records.
     pub(super) fn is_passed_by(&self, consumer: &Consumer) -> bool {
-        self.missing.iter().all(|(of, end)| consumer.position(&of.topic, of.partition) >= Some(*end))
+        self.missing
+            .iter()
+            .all(|(of, end)| consumer.position(&of.topic, of.partition) >= Some(*end))
     }
 
     pub(super) fn reached(&self) -> bool {

@@ -46,7 +46,10 @@ pub(super) async fn run(
     let (admin, stops) = (client.admin(), StopSignals::new()?);
     let joining = async {
         let partitions = args.topics.find(&admin).await?.partitions();
-        let topics: BTreeSet<&str> = partitions.iter().map(|partition| &*partition.topic).collect();
+        let topics: BTreeSet<&str> = partitions
+            .iter()
+            .map(|partition| &*partition.topic)
+            .collect();
         let mut config = QueueConsumerConfig::default();
         let number = args.number.and_then(|number| usize::try_from(number).ok());
         config.in_flight_max = config.in_flight_max.min(number.unwrap_or(usize::MAX));
@@ -61,21 +64,33 @@ pub(super) async fn run(
         Ok((partitions, consumer))
     };
     let (partitions, mut consumer) = timeouts::bounded(common, joining).await?;
-    let printed = print_all(common, &admin, (group, &partitions), &mut consumer, args, stops).await;
+    let printed = print_all(
+        common,
+        &admin,
+        (group, &partitions),
+        &mut consumer,
+        args,
+        stops,
+    )
+    .await;
     let closed = timeout(common.timeout(), consumer.close()).await;
     printed?;
     let unconfirmed = "the last records were printed, but may be delivered again, because the broker did \
         not confirm this consumer's acknowledgements";
     closed
         .ok()
-        .with_context(|| format!("{unconfirmed} within --timeout. Check `raftline cluster health`"))?
+        .with_context(|| {
+            format!("{unconfirmed} within --timeout. Check `raftline cluster health`")
+        })?
         .map_err(|error| anyhow::anyhow!("{unconfirmed}.\nCause: {}", cause(&error)))
 }
 
 /// Returns the reason why an acknowledgement failed, without the outcome.
 fn cause(error: &AcknowledgeError) -> String {
     match error {
-        AcknowledgeError::LockLost { reason } | AcknowledgeError::OutcomeUnknown { reason } => reason.clone(),
+        AcknowledgeError::LockLost { reason } | AcknowledgeError::OutcomeUnknown { reason } => {
+            reason.clone()
+        }
         other => other.to_string(),
     }
 }
@@ -89,7 +104,9 @@ async fn print_all(
     mut stops: StopSignals,
 ) -> anyhow::Result<()> {
     let mut printer = Printer::new(common, &mut args);
-    let mut schemas = args.schema.then(|| SchemaReader::new(admin.clone(), args.skip_unreadable));
+    let mut schemas = args
+        .schema
+        .then(|| SchemaReader::new(admin.clone(), args.skip_unreadable));
     let (mut printed, mut since, mut unconfirmed) = (0, common.began, FuturesUnordered::new());
     let (source, mut has_warned) = (|| Source::Partitions(partitions.to_vec()), false);
     while args.number != Some(printed) {
@@ -144,9 +161,14 @@ impl ShareArgs {
 
 /// Returns true if the group does not exist yet and would skip the existing records, as far as the user may know that.
 async fn starts_at_end(admin: &Admin, group: &str) -> bool {
-    admin.describe_share_group(group).await.is_err_and(|error| error.code() == Some(ErrorCode::GroupNotFound))
+    admin
+        .describe_share_group(group)
+        .await
+        .is_err_and(|error| error.code() == Some(ErrorCode::GroupNotFound))
         && admin.group_configs(group).await.is_ok_and(|configs| {
-            configs.iter().any(|config| config.name == "share.auto.offset.reset" && config.is_default)
+            configs
+                .iter()
+                .any(|config| config.name == "share.auto.offset.reset" && config.is_default)
         })
 }
 
@@ -155,10 +177,18 @@ async fn wait_until_drained(admin: &Admin, group: &str, partitions: &[TopicParti
     loop {
         sleep(END_CHECK_INTERVAL).await;
         // A failed request is retried at the next check.
-        let Ok(described) = admin.describe_share_group(group).await else { continue };
-        let drained = described.partitions.iter().filter(|found| found.backlog == Some(0));
+        let Ok(described) = admin.describe_share_group(group).await else {
+            continue;
+        };
+        let drained = described
+            .partitions
+            .iter()
+            .filter(|found| found.backlog == Some(0));
         let drained: BTreeSet<_> = drained.map(|found| &found.partition).collect();
-        if partitions.iter().all(|partition| drained.contains(partition)) {
+        if partitions
+            .iter()
+            .all(|partition| drained.contains(partition))
+        {
             return;
         }
     }

@@ -49,23 +49,31 @@ impl TopicsArgs {
     }
 
     pub(super) async fn lookup(&self, admin: &Admin) -> anyhow::Result<Matched> {
-        let (ClusterMetadata { topics, applied, .. }, mut topic_ids) =
-            (self.metadata(admin).await?, BTreeMap::new());
+        let (
+            ClusterMetadata {
+                topics, applied, ..
+            },
+            mut topic_ids,
+        ) = (self.metadata(admin).await?, BTreeMap::new());
         for topic in topics {
             if let Some(error) = topic.error {
                 bail!("{}", error.message);
             }
-            let (name, count) = (Arc::<str>::from(topic.name), u32::try_from(topic.partitions.len())?);
+            let (name, count) = (
+                Arc::<str>::from(topic.name),
+                u32::try_from(topic.partitions.len())?,
+            );
             if let Some(absent) = self.partition.iter().find(|partition| **partition >= count) {
                 bail!("topic `{name}` has no partition {absent}: it has {count}, numbered from 0");
             }
-            let wanted =
-                (0..count).filter(|index| self.partition.is_empty() || self.partition.contains(index));
-            topic_ids.extend(
-                wanted.map(|index| {
-                    (TopicPartition::new(name.clone(), PartitionIndex(index)), topic.id.clone())
-                }),
-            );
+            let wanted = (0..count)
+                .filter(|index| self.partition.is_empty() || self.partition.contains(index));
+            topic_ids.extend(wanted.map(|index| {
+                (
+                    TopicPartition::new(name.clone(), PartitionIndex(index)),
+                    topic.id.clone(),
+                )
+            }));
         }
         Ok(Matched { topic_ids, applied })
     }
@@ -75,7 +83,10 @@ impl TopicsArgs {
     pub(super) fn watch(&self, admin: &Admin, mut known: Matched) -> mpsc::Receiver<Matched> {
         let (this, admin, (sender, changes)) = (self.clone(), admin.clone(), mpsc::channel(1));
         tokio::spawn(async move {
-            while tokio::time::timeout(REFRESH_INTERVAL, sender.closed()).await.is_err() {
+            while tokio::time::timeout(REFRESH_INTERVAL, sender.closed())
+                .await
+                .is_err()
+            {
                 // Ignore errors: the consumer detects cluster problems itself.
                 if let Ok(found) = this.lookup(&admin).await
                     && found.topic_ids != known.topic_ids
@@ -94,7 +105,9 @@ impl TopicsArgs {
         }
         let patterns = TopicPatterns::new(&self.names)?;
         let mut metadata = admin.cluster(Vec::new()).await?;
-        metadata.topics.retain(|topic| patterns.matches(&topic.name));
+        metadata
+            .topics
+            .retain(|topic| patterns.matches(&topic.name));
         Ok(metadata)
     }
 }
@@ -111,7 +124,12 @@ impl Matched {
             return None;
         }
         *self = now;
-        Some(self.topic_ids.keys().map(|partition| &*partition.topic).collect())
+        Some(
+            self.topic_ids
+                .keys()
+                .map(|partition| &*partition.topic)
+                .collect(),
+        )
     }
 
     /// Changes the consumer's assignment to the partitions in `now`. New partitions are read from their start. Returns

@@ -19,7 +19,10 @@ pub fn read(path: &Path) -> anyhow::Result<Vec<Bytes>> {
     let lines: Result<Vec<Bytes>, _> = Lines::new(file).collect();
     let lines = lines.with_context(|| format!("cannot read {}", path.display()))?;
     if lines.is_empty() {
-        bail!("{} has no lines: use a non-empty file, or omit it to generate lines", path.display());
+        bail!(
+            "{} has no lines: use a non-empty file, or omit it to generate lines",
+            path.display()
+        );
     }
     Ok(lines)
 }
@@ -40,7 +43,14 @@ fn line(rng: &mut Random, seconds: u64) -> String {
     let mut line = String::with_capacity(200);
     let client = rng.below(4096);
     let method = rng.pick(&["GET", "GET", "GET", "GET", "POST", "HEAD"]);
-    let section = rng.pick(&["", "products/", "products/", "basket/", "static/img/", "api/v1/orders/"]);
+    let section = rng.pick(&[
+        "",
+        "products/",
+        "products/",
+        "basket/",
+        "static/img/",
+        "api/v1/orders/",
+    ]);
     let page = rng.below(20_000);
     let status = rng.pick(&[200, 200, 200, 200, 200, 301, 304, 404, 500]);
     let size = rng.below(60_000);
@@ -78,7 +88,8 @@ impl Random {
     }
 
     fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
-        let index = usize::try_from(self.below(choices.len() as u64)).expect("an index of the slice");
+        let index =
+            usize::try_from(self.below(choices.len() as u64)).expect("an index of the slice");
         choices[index]
     }
 }
@@ -91,8 +102,15 @@ mod tests {
     fn generated_lines_are_deterministic() {
         let lines = generate(1000);
         assert_eq!(lines, generate(1000));
-        assert!(lines.iter().all(|line| line.len() > 60 && !line.contains(&b'\n')));
+        assert!(
+            lines
+                .iter()
+                .all(|line| line.len() > 60 && !line.contains(&b'\n'))
+        );
         let text = String::from_utf8(lines[0].to_vec()).expect("text");
-        assert!(text.starts_with("10.") && text.contains("HTTP/1.1"), "{text}");
+        assert!(
+            text.starts_with("10.") && text.contains("HTTP/1.1"),
+            "{text}"
+        );
     }
 }

@@ -47,12 +47,18 @@ pub struct Counts {
 impl Counts {
     /// Returns the number of acknowledged lines across all partitions.
     pub fn acknowledged(&self) -> u64 {
-        self.acknowledged.iter().map(|count| count.load(Ordering::Relaxed)).sum()
+        self.acknowledged
+            .iter()
+            .map(|count| count.load(Ordering::Relaxed))
+            .sum()
     }
 
     /// Returns the partition with the most acknowledgements.
     pub fn busiest(&self) -> PartitionIndex {
-        let counts = self.acknowledged.iter().map(|count| count.load(Ordering::Relaxed));
+        let counts = self
+            .acknowledged
+            .iter()
+            .map(|count| count.load(Ordering::Relaxed));
         let busiest = (0..).zip(counts).max_by_key(|(_, count)| *count);
         PartitionIndex(busiest.map_or(0, |(partition, _)| partition))
     }
@@ -76,8 +82,17 @@ impl Load {
         spread: Duration,
     ) -> Self {
         let acknowledged = (0..partitions).map(|_| AtomicU64::new(0)).collect();
-        let counts = Arc::new(Counts { sent: AtomicU64::new(0), acknowledged });
-        let task = tokio::spawn(write(producer, Arc::from(topic), lines, spread, counts.clone()));
+        let counts = Arc::new(Counts {
+            sent: AtomicU64::new(0),
+            acknowledged,
+        });
+        let task = tokio::spawn(write(
+            producer,
+            Arc::from(topic),
+            lines,
+            spread,
+            counts.clone(),
+        ));
         Self { counts, task }
     }
 
@@ -96,7 +111,10 @@ impl Load {
 
     /// Updates the progress display.
     pub fn show(&self, progress: &Progress) {
-        progress.update(self.counts.sent.load(Ordering::Relaxed), self.counts.acknowledged());
+        progress.update(
+            self.counts.sent.load(Ordering::Relaxed),
+            self.counts.acknowledged(),
+        );
     }
 }
 
@@ -126,7 +144,9 @@ async fn write(
         }
         let key = number.to_string();
         let partition = partition_of_key(key.as_bytes(), partitions);
-        let ticket = producer.send(Record::to(topic.clone()).key(key).value(line.clone())).await?;
+        let ticket = producer
+            .send(Record::to(topic.clone()).key(key).value(line.clone()))
+            .await?;
         // Cannot fail: the collector receives until this sender is dropped.
         let _ = collectors[partition.get() as usize].send((number, ticket));
         counts.sent.store(number as u64 + 1, Ordering::Relaxed);
@@ -168,7 +188,9 @@ async fn collect(
                 counts.acknowledged[partition].fetch_add(1, Ordering::Relaxed);
                 LineResult::Stored(delivery.offset)
             }
-            Err(error) if error.outcome() == Outcome::Unknown => LineResult::Unknown(error.to_string()),
+            Err(error) if error.outcome() == Outcome::Unknown => {
+                LineResult::Unknown(error.to_string())
+            }
             Err(error) => LineResult::NotStored(error.to_string()),
         };
         history.sent.push((number, fate));

@@ -18,7 +18,10 @@ pub struct Narrator {
 impl Narrator {
     /// Starts the clock for the messages' timestamps.
     pub fn new(output: OutputFormat) -> Self {
-        Self { output, began: clock::monotonic() }
+        Self {
+            output,
+            began: clock::monotonic(),
+        }
     }
 
     /// Prints a message with the time since the start.
@@ -48,11 +51,18 @@ impl Progress {
     /// Creates the display for `total` lines.
     pub fn new(total: u64) -> Self {
         let style = ProgressStyle::with_template("         {bar:40} {percent}%  {msg}");
-        let bar = io::stderr().is_terminal().then(|| ProgressBar::new(total)).map(|bar| match style {
-            Ok(style) => bar.with_style(style),
-            Err(_) => bar,
-        });
-        Self { bar, total, last: Mutex::new(clock::monotonic()) }
+        let bar = io::stderr()
+            .is_terminal()
+            .then(|| ProgressBar::new(total))
+            .map(|bar| match style {
+                Ok(style) => bar.with_style(style),
+                Err(_) => bar,
+            });
+        Self {
+            bar,
+            total,
+            last: Mutex::new(clock::monotonic()),
+        }
     }
 
     /// Shows the current counts.
@@ -64,7 +74,9 @@ impl Progress {
             return;
         }
         const EVERY: Duration = Duration::from_secs(1);
-        let Ok(mut last) = self.last.lock() else { return };
+        let Ok(mut last) = self.last.lock() else {
+            return;
+        };
         if last.elapsed() >= EVERY {
             *last = clock::monotonic();
             let _ = writeln!(io::stderr(), "          {text} of {}", count(self.total));

@@ -32,8 +32,17 @@ pub struct Findings {
 impl Findings {
     /// Returns true if no guarantee was violated.
     pub fn good(&self) -> bool {
-        let Self { lost, duplicated, reordered, altered, unexpected, .. } = self;
-        [lost, duplicated, reordered, altered, unexpected].into_iter().all(|count| *count == 0)
+        let Self {
+            lost,
+            duplicated,
+            reordered,
+            altered,
+            unexpected,
+            ..
+        } = self;
+        [lost, duplicated, reordered, altered, unexpected]
+            .into_iter()
+            .all(|count| *count == 0)
     }
 
     fn example(&mut self, text: impl FnOnce() -> String) {
@@ -57,8 +66,15 @@ pub struct ReadBack {
 
 impl From<ConsumedRecord> for ReadBack {
     fn from(record: ConsumedRecord) -> Self {
-        let line = record.key.as_deref().and_then(|key| std::str::from_utf8(key).ok()?.parse().ok());
-        Self { offset: record.offset, line, value: record.value }
+        let line = record
+            .key
+            .as_deref()
+            .and_then(|key| std::str::from_utf8(key).ok()?.parse().ok());
+        Self {
+            offset: record.offset,
+            line,
+            value: record.value,
+        }
     }
 }
 
@@ -71,20 +87,36 @@ pub async fn read_back(
     topic: &str,
     partition: PartitionIndex,
 ) -> anyhow::Result<Vec<ReadBack>> {
-    let end = client.admin().offset(topic, partition, StartAt::End).await?;
+    let end = client
+        .admin()
+        .offset(topic, partition, StartAt::End)
+        .await?;
     let mut consumer = client.consumer(ConsumerConfig::default());
     consumer.assign(topic, partition, StartAt::Start);
     let mut found = Vec::new();
-    while found.last().is_none_or(|last: &ReadBack| last.offset.next() < end) && end > Offset::ZERO {
+    while found
+        .last()
+        .is_none_or(|last: &ReadBack| last.offset.next() < end)
+        && end > Offset::ZERO
+    {
         found.push(ReadBack::from(consumer.next().await?));
     }
     Ok(found)
 }
 
 /// Compares the records read from one partition with the lines sent to it, and adds any violations to `findings`.
-pub fn compare(history: &PartitionHistory, found: &[ReadBack], lines: &[Bytes], findings: &mut Findings) {
-    let places: HashMap<usize, usize> =
-        history.sent.iter().enumerate().map(|(place, (line, _))| (*line, place)).collect();
+pub fn compare(
+    history: &PartitionHistory,
+    found: &[ReadBack],
+    lines: &[Bytes],
+    findings: &mut Findings,
+) {
+    let places: HashMap<usize, usize> = history
+        .sent
+        .iter()
+        .enumerate()
+        .map(|(place, (line, _))| (*line, place))
+        .collect();
     let mut seen = HashSet::new();
     let mut furthest = None;
     findings.read += found.len() as u64;
@@ -99,7 +131,10 @@ pub fn compare(history: &PartitionHistory, found: &[ReadBack], lines: &[Bytes], 
                 )
             });
         }
-        let Some((line, place)) = record.line.and_then(|line| Some((line, *places.get(&line)?))) else {
+        let Some((line, place)) = record
+            .line
+            .and_then(|line| Some((line, *places.get(&line)?)))
+        else {
             findings.unexpected += 1;
             findings.example(|| {
                 format!("the record at offset {offset} is unexpected: it was never sent to that partition")
@@ -171,7 +206,9 @@ mod tests {
     use super::*;
 
     fn lines() -> Vec<Bytes> {
-        (0..5).map(|number| Bytes::from(format!("line {number}"))).collect()
+        (0..5)
+            .map(|number| Bytes::from(format!("line {number}")))
+            .collect()
     }
 
     fn stored(offset: u64) -> LineResult {
@@ -179,11 +216,18 @@ mod tests {
     }
 
     fn found(offset: u64, line: usize) -> ReadBack {
-        ReadBack { offset: Offset(offset), line: Some(line), value: Some(lines()[line].clone()) }
+        ReadBack {
+            offset: Offset(offset),
+            line: Some(line),
+            value: Some(lines()[line].clone()),
+        }
     }
 
     fn check(sent: Vec<(usize, LineResult)>, found: &[ReadBack]) -> Findings {
-        let history = PartitionHistory { sent, ..PartitionHistory::default() };
+        let history = PartitionHistory {
+            sent,
+            ..PartitionHistory::default()
+        };
         let mut findings = Findings::default();
         compare(&history, found, &lines(), &mut findings);
         findings
@@ -192,27 +236,38 @@ mod tests {
     #[test]
     fn correct_log_has_no_findings() {
         let unknown = || LineResult::Unknown("no answer".into());
-        let findings =
-            check(vec![(0, stored(0)), (2, unknown()), (4, stored(1))], &[found(0, 0), found(1, 4)]);
+        let findings = check(
+            vec![(0, stored(0)), (2, unknown()), (4, stored(1))],
+            &[found(0, 0), found(1, 4)],
+        );
         assert!(findings.good(), "{findings:?}");
         let findings = check(
             vec![(0, stored(0)), (2, unknown()), (4, stored(2))],
             &[found(0, 0), found(1, 2), found(2, 4)],
         );
-        assert!(findings.good() && findings.unacknowledged_found == 1, "{findings:?}");
+        assert!(
+            findings.good() && findings.unacknowledged_found == 1,
+            "{findings:?}"
+        );
     }
 
     #[test]
     fn every_kind_of_violation_is_found() {
         let both = || vec![(0, stored(0)), (1, stored(1))];
         assert_eq!(check(both(), &[found(0, 0)]).lost, 1);
-        assert_eq!(check(both(), &[found(0, 0), found(1, 1), found(2, 1)]).duplicated, 1);
+        assert_eq!(
+            check(both(), &[found(0, 0), found(1, 1), found(2, 1)]).duplicated,
+            1
+        );
         assert_eq!(check(both(), &[found(0, 1), found(1, 0)]).reordered, 1);
         assert_eq!(check(both(), &[found(0, 0), found(5, 1)]).altered, 2);
         let mut altered = found(1, 1);
         altered.value = Some(Bytes::from_static(b"line X"));
         assert_eq!(check(both(), &[found(0, 0), altered]).altered, 1);
-        assert_eq!(check(both(), &[found(0, 0), found(1, 1), found(2, 3)]).unexpected, 1);
+        assert_eq!(
+            check(both(), &[found(0, 0), found(1, 1), found(2, 3)]).unexpected,
+            1
+        );
         let refused = vec![(0, LineResult::NotStored("too large".into()))];
         assert_eq!(check(refused, &[found(0, 0)]).unexpected, 1);
     }

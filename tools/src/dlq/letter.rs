@@ -14,16 +14,38 @@ impl Origin {
     /// Returns `None` if the record lacks the headers of a dead letter.
     pub fn of(letter: &ConsumedRecord) -> Option<Self> {
         let index = PartitionIndex(header(letter, "partition")?.parse().ok()?);
-        let offset = Offset(header(letter, "offset")?.parse::<i64>().ok()?.try_into().ok()?);
-        Some(Self { partition: TopicPartition::new(header(letter, "topic")?, index), offset })
+        let offset = Offset(
+            header(letter, "offset")?
+                .parse::<i64>()
+                .ok()?
+                .try_into()
+                .ok()?,
+        );
+        Some(Self {
+            partition: TopicPartition::new(header(letter, "topic")?, index),
+            offset,
+        })
     }
 
     /// Builds the record to append to the source partition, from the original or from a letter with a copy. It gets a
     /// new timestamp, because retention and the group's age limit would otherwise remove it again.
-    pub fn record(&self, ConsumedRecord { key, value, mut headers, .. }: ConsumedRecord) -> Record {
+    pub fn record(
+        &self,
+        ConsumedRecord {
+            key,
+            value,
+            mut headers,
+            ..
+        }: ConsumedRecord,
+    ) -> Record {
         headers.retain(|header| !header.name.starts_with(HEADER_PREFIX));
         let blank = Record::to(self.partition.topic.clone()).partition(self.partition.partition);
-        Record { key, value, headers, ..blank }
+        Record {
+            key,
+            value,
+            headers,
+            ..blank
+        }
     }
 }
 
@@ -35,8 +57,10 @@ impl fmt::Display for Origin {
 
 /// Returns the text of the last header that is named `__dlq.errors.` and `name`.
 pub(super) fn header<'a>(letter: &'a ConsumedRecord, name: &str) -> Option<&'a str> {
-    let found =
-        letter.headers.iter().rfind(|header| header.name.strip_prefix(HEADER_PREFIX) == Some(name))?;
+    let found = letter
+        .headers
+        .iter()
+        .rfind(|header| header.name.strip_prefix(HEADER_PREFIX) == Some(name))?;
     std::str::from_utf8(found.value.as_deref()?).ok()
 }
 
@@ -44,7 +68,10 @@ pub(super) fn header<'a>(letter: &'a ConsumedRecord, name: &str) -> Option<&'a s
 pub(super) fn has_copy(letter: &ConsumedRecord) -> bool {
     letter.key.is_some()
         || letter.value.is_some()
-        || letter.headers.iter().any(|header| !header.name.starts_with(HEADER_PREFIX))
+        || letter
+            .headers
+            .iter()
+            .any(|header| !header.name.starts_with(HEADER_PREFIX))
 }
 
 const HEADER_PREFIX: &str = "__dlq.errors.";

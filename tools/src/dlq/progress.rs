@@ -27,8 +27,12 @@ pub(super) struct LetterPartition {
 
 impl RedriveProgress {
     pub async fn create_topic(client: &Client) -> anyhow::Result<()> {
-        let (admin, topic) =
-            (client.admin(), NewTopic::new(TOPIC).partitions(1).config("cleanup.policy", "compact"));
+        let (admin, topic) = (
+            client.admin(),
+            NewTopic::new(TOPIC)
+                .partitions(1)
+                .config("cleanup.policy", "compact"),
+        );
         if admin.describe_topic(TOPIC).await.is_ok() {
             return Ok(());
         }
@@ -44,7 +48,9 @@ impl RedriveProgress {
     /// Reads the progress, which is empty before the first redrive.
     pub async fn read(common: &GlobalOptions, client: &Client) -> anyhow::Result<Self> {
         match client.admin().describe_topic(TOPIC).await {
-            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => Ok(Self::default()),
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+                Ok(Self::default())
+            }
             Ok(_) | Err(_) => Self::read_existing(common, client).await,
         }
     }
@@ -52,11 +58,22 @@ impl RedriveProgress {
     /// Reads up to the high watermark, and so waits for the transactions of earlier redrives to end. Fails if the topic
     /// seems absent, because a broker with outdated metadata must not cause a second redrive.
     pub async fn read_existing(common: &GlobalOptions, client: &Client) -> anyhow::Result<Self> {
-        let (admin, partition) = (client.admin(), TopicPartition::new(TOPIC, PartitionIndex(0)));
-        let unreadable = || format!("cannot read topic {TOPIC}, which stores the progress of `dlq redrive`");
-        let (start, end) =
-            offset_ranges(&admin, std::slice::from_ref(&partition)).await.with_context(unreadable)?[0];
-        let mut reader = RangeReader::new(common, client, &partition, start..end, Isolation::ReadCommitted);
+        let (admin, partition) = (
+            client.admin(),
+            TopicPartition::new(TOPIC, PartitionIndex(0)),
+        );
+        let unreadable =
+            || format!("cannot read topic {TOPIC}, which stores the progress of `dlq redrive`");
+        let (start, end) = offset_ranges(&admin, std::slice::from_ref(&partition))
+            .await
+            .with_context(unreadable)?[0];
+        let mut reader = RangeReader::new(
+            common,
+            client,
+            &partition,
+            start..end,
+            Isolation::ReadCommitted,
+        );
         let mut progress = Self::default();
         while let Some(record) = reader.next().await.with_context(unreadable)? {
             let key = String::from_utf8_lossy(&record.key.unwrap_or_default()).into_owned();
@@ -64,7 +81,9 @@ impl RedriveProgress {
                 progress.0.remove(&key);
                 continue;
             };
-            let next = std::str::from_utf8(&value).ok().and_then(|text| text.parse().ok());
+            let next = std::str::from_utf8(&value)
+                .ok()
+                .and_then(|text| text.parse().ok());
             let malformed = || {
                 format!(
                     "{}. Its record at offset {} was not written by `dlq redrive`. To continue, delete that \
@@ -73,24 +92,47 @@ impl RedriveProgress {
                     record.offset
                 )
             };
-            progress.0.insert(key, Offset(next.with_context(malformed)?));
+            progress
+                .0
+                .insert(key, Offset(next.with_context(malformed)?));
         }
         Ok(progress)
     }
 
     /// Looks up the current offsets of a dead-letter topic.
-    pub async fn partitions(&self, client: &Client, topic: &str) -> anyhow::Result<Vec<LetterPartition>> {
+    pub async fn partitions(
+        &self,
+        client: &Client,
+        topic: &str,
+    ) -> anyhow::Result<Vec<LetterPartition>> {
         check_name(topic)?;
         let admin = client.admin();
         let described = admin.describe_topic(topic).await?.topic.unwrap_or_default();
-        let indexes = described.partitions.iter().map(|found| PartitionIndex(found.partition));
-        let partitions: Vec<_> = indexes.map(|index| TopicPartition::new(topic, index)).collect();
+        let indexes = described
+            .partitions
+            .iter()
+            .map(|found| PartitionIndex(found.partition));
+        let partitions: Vec<_> = indexes
+            .map(|index| TopicPartition::new(topic, index))
+            .collect();
         let ranges = offset_ranges(&admin, &partitions).await?;
-        let partitions = partitions.into_iter().zip(ranges).map(|(partition, (start, end))| {
-            let key = format!("{}/{}", described.id, partition.partition);
-            let next = self.0.get(&key).map_or(start, |next| *next.max(&start).min(&end));
-            LetterPartition { partition, start, next, end, key }
-        });
+        let partitions = partitions
+            .into_iter()
+            .zip(ranges)
+            .map(|(partition, (start, end))| {
+                let key = format!("{}/{}", described.id, partition.partition);
+                let next = self
+                    .0
+                    .get(&key)
+                    .map_or(start, |next| *next.max(&start).min(&end));
+                LetterPartition {
+                    partition,
+                    start,
+                    next,
+                    end,
+                    key,
+                }
+            });
         Ok(partitions.collect())
     }
 }
@@ -98,7 +140,10 @@ impl RedriveProgress {
 impl LetterPartition {
     /// Returns the record that marks the letters below `next` as handled.
     pub fn progress_record(&self, next: Offset) -> Record {
-        Record::to(TOPIC).partition(PartitionIndex(0)).key(self.key.clone()).value(next.to_string())
+        Record::to(TOPIC)
+            .partition(PartitionIndex(0))
+            .key(self.key.clone())
+            .value(next.to_string())
     }
 }
 

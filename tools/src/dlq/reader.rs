@@ -3,7 +3,8 @@
 use crate::global_options::GlobalOptions;
 use anyhow::ensure;
 use raftline_client::{
-    Client, ConsumedRecord, Consumer, ConsumerConfig, Isolation, Offset, OutOfRange, StartAt, TopicPartition,
+    Client, ConsumedRecord, Consumer, ConsumerConfig, Isolation, Offset, OutOfRange, StartAt,
+    TopicPartition,
 };
 use std::ops::Range;
 use std::time::Duration;
@@ -25,12 +26,24 @@ impl RangeReader {
         offsets: Range<Offset>,
         isolation: Isolation,
     ) -> Self {
-        let mut consumer =
-            client.consumer(ConsumerConfig::default().out_of_range(OutOfRange::Fail).isolation(isolation));
+        let mut consumer = client.consumer(
+            ConsumerConfig::default()
+                .out_of_range(OutOfRange::Fail)
+                .isolation(isolation),
+        );
         if !offsets.is_empty() {
-            consumer.assign(partition.topic.clone(), partition.partition, StartAt::Offset(offsets.start));
+            consumer.assign(
+                partition.topic.clone(),
+                partition.partition,
+                StartAt::Offset(offsets.start),
+            );
         }
-        Self { consumer, partition: partition.clone(), unread: offsets, patience: common.timeout() }
+        Self {
+            consumer,
+            partition: partition.clone(),
+            unread: offsets,
+            patience: common.timeout(),
+        }
     }
 
     /// Returns the next record, or `None` at the end of the range. Fails if none arrives within `--timeout`.
@@ -43,7 +56,10 @@ impl RangeReader {
                 return Ok(Some(record).filter(|record| record.offset < self.unread.end));
             }
             // The last offsets may hold transaction markers, or compacted or aborted records.
-            self.unread.start = self.consumer.position(topic, *partition).unwrap_or(self.unread.start);
+            self.unread.start = self
+                .consumer
+                .position(topic, *partition)
+                .unwrap_or(self.unread.start);
             ensure!(
                 self.unread.is_empty() || began.elapsed() < self.patience,
                 "offset {} of {} could not be read within --timeout. Check with `raftline cluster health` \

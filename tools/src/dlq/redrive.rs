@@ -59,7 +59,11 @@ struct Totals {
     missing: u64,
 }
 
-pub(super) async fn run(common: &GlobalOptions, client: &Client, args: RedriveArgs) -> anyhow::Result<()> {
+pub(super) async fn run(
+    common: &GlobalOptions,
+    client: &Client,
+    args: RedriveArgs,
+) -> anyhow::Result<()> {
     progress::check_name(&args.topic)?;
     client.admin().describe_topic(&args.topic).await?;
     let mut redrive = Redrive {
@@ -76,21 +80,38 @@ pub(super) async fn run(common: &GlobalOptions, client: &Client, args: RedriveAr
         RedriveProgress::create_topic(client).await?;
         let sending = ProducerConfig::default().delivery_timeout(common.timeout());
         let id = format!("raftline-redrive-{}", args.topic);
-        redrive.producer =
-            Some(client.transactional_producer(id, TransactionConfig::default().producer(sending)).await?);
+        redrive.producer = Some(
+            client
+                .transactional_producer(id, TransactionConfig::default().producer(sending))
+                .await?,
+        );
     }
-    let result = redrive.all().await.map_err(|error| match error.downcast_ref() {
-        Some(TransactionError::Fenced { .. }) => {
-            anyhow!("another `dlq redrive` of {} was started, and has taken over from this one", args.topic)
-        }
-        _ => error,
-    });
-    let Redrive { producer, committed, .. } = redrive;
+    let result = redrive
+        .all()
+        .await
+        .map_err(|error| match error.downcast_ref() {
+            Some(TransactionError::Fenced { .. }) => {
+                anyhow!(
+                    "another `dlq redrive` of {} was started, and has taken over from this one",
+                    args.topic
+                )
+            }
+            _ => error,
+        });
+    let Redrive {
+        producer,
+        committed,
+        ..
+    } = redrive;
     if let Some(producer) = producer {
         // This only aborts a failed transaction, which the next redrive would do too.
         drop(producer.close().await);
     }
-    let done = if args.dry_run { "would be redriven" } else { "were redriven" };
+    let done = if args.dry_run {
+        "would be redriven"
+    } else {
+        "were redriven"
+    };
     result.with_context(|| format!("stopped after {} records {done}", count(committed.total())))?;
     committed.print(common, &args)
 }
@@ -109,7 +130,8 @@ impl Redrive<'_> {
             let mut reader = self.reader(&found.partition, found.start..found.next);
             while let Some(letter) = reader.next().await? {
                 let copy = self.hash_of_copy(&letter);
-                self.handled.extend(Origin::of(&letter).map(|origin| (origin, copy)));
+                self.handled
+                    .extend(Origin::of(&letter).map(|origin| (origin, copy)));
             }
         }
         for found in &partitions {
@@ -117,7 +139,9 @@ impl Redrive<'_> {
             while self.args.number != Some(self.committed.total()) {
                 let (mut letters, mut bytes) = (Vec::new(), 0);
                 while letters.len() < TRANSACTION_LETTERS_MAX && bytes < TRANSACTION_BYTES {
-                    let Some(letter) = reader.next().await? else { break };
+                    let Some(letter) = reader.next().await? else {
+                        break;
+                    };
                     bytes += letter.value.as_ref().map_or(0, |value| value.len());
                     letters.push(letter);
                 }
@@ -131,7 +155,11 @@ impl Redrive<'_> {
     }
 
     /// Redrives consecutive letters in one transaction. If one cannot be redriven, commits those before it and fails.
-    async fn some(&mut self, found: &LetterPartition, letters: Vec<ConsumedRecord>) -> anyhow::Result<()> {
+    async fn some(
+        &mut self,
+        found: &LetterPartition,
+        letters: Vec<ConsumedRecord>,
+    ) -> anyhow::Result<()> {
         let mut originals = self.originals(&letters).await?;
         let (mut totals, mut records, mut next, mut failure) =
             (self.committed.clone(), Vec::new(), None, None);
@@ -139,11 +167,17 @@ impl Redrive<'_> {
             if self.args.number == Some(totals.total()) {
                 break;
             }
-            let (offset, copy, origin) = (letter.offset, self.hash_of_copy(&letter), Origin::of(&letter));
+            let (offset, copy, origin) = (
+                letter.offset,
+                self.hash_of_copy(&letter),
+                Origin::of(&letter),
+            );
             // A crash can duplicate a letter, and several groups can give up on one record. Copies that differ are
             // from a topic that was deleted and created again.
             let earlier = origin.as_ref().and_then(|origin| self.handled.get(origin));
-            if earlier.is_some_and(|earlier| earlier.zip(copy).is_none_or(|(one, other)| one == other)) {
+            if earlier
+                .is_some_and(|earlier| earlier.zip(copy).is_none_or(|(one, other)| one == other))
+            {
                 totals.duplicates += 1;
             } else {
                 match self.record(letter, &mut originals) {
@@ -188,18 +222,32 @@ impl Redrive<'_> {
         letter: ConsumedRecord,
         originals: &mut HashMap<Origin, ConsumedRecord>,
     ) -> Result<Record, String> {
-        let origin = Origin::of(&letter).ok_or("it lacks the headers that identify the original record")?;
-        if self.sources.get(&origin.partition).is_none_or(Option::is_none) {
-            return Err(format!("its source partition {} does not exist", origin.partition));
+        let origin =
+            Origin::of(&letter).ok_or("it lacks the headers that identify the original record")?;
+        if self
+            .sources
+            .get(&origin.partition)
+            .is_none_or(Option::is_none)
+        {
+            return Err(format!(
+                "its source partition {} does not exist",
+                origin.partition
+            ));
         }
-        let content = if letter::has_copy(&letter) { Some(letter) } else { originals.remove(&origin) };
+        let content = if letter::has_copy(&letter) {
+            Some(letter)
+        } else {
+            originals.remove(&origin)
+        };
         let gone = || {
             format!(
                 "it only points to offset {} of {}, and that original record is no longer in the log",
                 origin.offset, origin.partition
             )
         };
-        content.map(|content| origin.record(content)).ok_or_else(gone)
+        content
+            .map(|content| origin.record(content))
+            .ok_or_else(gone)
     }
 
     /// Looks up the letters' source partitions, and reads the records of which the letters have no copy.
@@ -209,7 +257,10 @@ impl Redrive<'_> {
     ) -> anyhow::Result<HashMap<Origin, ConsumedRecord>> {
         let (admin, mut wanted) = (self.client.admin(), Vec::new());
         self.sources.clear();
-        for (origin, letter) in letters.iter().filter_map(|letter| Some((Origin::of(letter)?, letter))) {
+        for (origin, letter) in letters
+            .iter()
+            .filter_map(|letter| Some((Origin::of(letter)?, letter)))
+        {
             let partition = &origin.partition;
             if !self.sources.contains_key(partition) {
                 let exists = match admin.describe_topic(&partition.topic).await {
@@ -219,11 +270,16 @@ impl Redrive<'_> {
                         .is_some_and(|it| it.partitions.len() > partition.partition.0 as usize),
                 };
                 let partitions = Vec::from_iter(exists.then(|| partition.clone()));
-                let offsets = offset_ranges(&admin, &partitions).await?.pop().map(|(start, end)| start..end);
+                let offsets = offset_ranges(&admin, &partitions)
+                    .await?
+                    .pop()
+                    .map(|(start, end)| start..end);
                 self.sources.insert(partition.clone(), offsets);
             }
             if !letter::has_copy(letter)
-                && self.sources[partition].as_ref().is_some_and(|it| it.contains(&origin.offset))
+                && self.sources[partition]
+                    .as_ref()
+                    .is_some_and(|it| it.contains(&origin.offset))
             {
                 wanted.push(origin);
             }
@@ -235,7 +291,8 @@ impl Redrive<'_> {
         };
         for run in wanted.chunk_by(is_near) {
             let partition = &run[0].partition;
-            let mut reader = self.reader(partition, run[0].offset..run[run.len() - 1].offset.next());
+            let mut reader =
+                self.reader(partition, run[0].offset..run[run.len() - 1].offset.next());
             while let Some(record) = reader.next().await? {
                 if let Ok(at) = run.binary_search_by_key(&record.offset, |origin| origin.offset) {
                     originals.insert(run[at].clone(), record);
@@ -246,7 +303,13 @@ impl Redrive<'_> {
     }
 
     fn reader(&self, partition: &TopicPartition, offsets: Range<Offset>) -> RangeReader {
-        RangeReader::new(self.common, self.client, partition, offsets, Isolation::ReadUncommitted)
+        RangeReader::new(
+            self.common,
+            self.client,
+            partition,
+            offsets,
+            Isolation::ReadUncommitted,
+        )
     }
 
     fn hash_of_copy(&self, letter: &ConsumedRecord) -> Option<u64> {
@@ -260,24 +323,40 @@ impl Totals {
     }
 
     fn print(&self, common: &GlobalOptions, args: &RedriveArgs) -> anyhow::Result<()> {
-        let (verb, skip) =
-            if args.dry_run { ("Would redrive", "Would skip") } else { ("Redrove", "Skipped") };
-        let counted =
-            |number, noun| format!("{} {noun}{}", count(number), if number == 1 { "" } else { "s" });
+        let (verb, skip) = if args.dry_run {
+            ("Would redrive", "Would skip")
+        } else {
+            ("Redrove", "Skipped")
+        };
+        let counted = |number, noun| {
+            format!(
+                "{} {noun}{}",
+                count(number),
+                if number == 1 { "" } else { "s" }
+            )
+        };
         let mut lines = Vec::new();
         for (topic, records) in &self.records {
             lines.push(format!("{verb} {} to {topic}", counted(*records, "record")));
         }
         for (number, why) in [
             (self.duplicates, "that duplicated records already redriven"),
-            (self.missing, "that cannot be redriven: the warnings above say why"),
+            (
+                self.missing,
+                "that cannot be redriven: the warnings above say why",
+            ),
         ] {
             lines.extend(
-                (number > 0).then(|| format!("{skip} {} {why}", counted(number, "dead-letter record"))),
+                (number > 0)
+                    .then(|| format!("{skip} {} {why}", counted(number, "dead-letter record"))),
             );
         }
         if lines.is_empty() {
-            let why = if args.number == Some(0) { "" } else { ", because none are waiting" };
+            let why = if args.number == Some(0) {
+                ""
+            } else {
+                ", because none are waiting"
+            };
             lines.push(format!("No records were redriven from {}{why}", args.topic));
         }
         let topics: Vec<_> = self

@@ -47,14 +47,23 @@ pub(super) async fn explain(
                  The likely cause is this cluster problem: {}",
                 found.sentence
             );
-            return Ok(Explanation { cause: "no-coordinator", sentence, ..found });
+            return Ok(Explanation {
+                cause: "no-coordinator",
+                sentence,
+                ..found
+            });
         }
         described => (described?, Instant::now()),
     };
-    if let Some(GroupPartition { partition, .. }) = before.partitions.iter().find(|it| it.end.is_none()) {
+    if let Some(GroupPartition { partition, .. }) =
+        before.partitions.iter().find(|it| it.end.is_none())
+    {
         let found = of_partition(common, admin, &partition.topic, partition.partition.0).await?;
         return Ok(Explanation {
-            sentence: format!("Group {name} cannot read all its partitions. {}", found.sentence),
+            sentence: format!(
+                "Group {name} cannot read all its partitions. {}",
+                found.sentence
+            ),
             ..found
         });
     }
@@ -67,22 +76,30 @@ pub(super) async fn explain(
     };
     let (mut paces, seconds) = (paces(&before, &after), began.elapsed().as_secs_f64());
     let has_only_markers = discount_markers(common, &mut paces).await;
-    let evidence = paces.iter().take(PARTITIONS_SHOWN).filter(|it| it.lag > 0).map(|it| {
-        let (lag, member) =
-            (records(it.lag), crate::output::printable(it.now.member_id.as_deref().unwrap_or("nobody")));
-        let pace = if is_plain {
-            String::new()
-        } else {
-            format!(
-                "; in {seconds:.0} s, {} records were produced and the group committed {}",
-                count(it.produced),
-                count(it.read)
-            )
-        };
-        format!("{}: {lag} behind, read by {member}{pace}", it.now.partition)
-    });
-    let (mut evidence, total): (Vec<_>, _) =
-        (evidence.collect(), records(paces.iter().map(|it| it.lag).sum()));
+    let evidence = paces
+        .iter()
+        .take(PARTITIONS_SHOWN)
+        .filter(|it| it.lag > 0)
+        .map(|it| {
+            let (lag, member) = (
+                records(it.lag),
+                crate::output::printable(it.now.member_id.as_deref().unwrap_or("nobody")),
+            );
+            let pace = if is_plain {
+                String::new()
+            } else {
+                format!(
+                    "; in {seconds:.0} s, {} records were produced and the group committed {}",
+                    count(it.produced),
+                    count(it.read)
+                )
+            };
+            format!("{}: {lag} behind, read by {member}{pace}", it.now.partition)
+        });
+    let (mut evidence, total): (Vec<_>, _) = (
+        evidence.collect(),
+        records(paces.iter().map(|it| it.lag).sum()),
+    );
     let (mut cause, mut why) = cause(&before, &after, &paces, seconds);
     if has_only_markers && cause == "none" {
         why =
@@ -90,10 +107,17 @@ pub(super) async fn explain(
              never delivered"
                 .to_owned();
     }
-    for pace in paces.iter().filter(|it| it.is_behind).take(PARTITIONS_SHOWN) {
+    for pace in paces
+        .iter()
+        .filter(|it| it.is_behind)
+        .take(PARTITIONS_SHOWN)
+    {
         let partition = &pace.now.partition;
-        let Some(Blocker { last_stable_offset, name, remedy }) =
-            open_transaction::find(admin, partition, pace.first_end).await
+        let Some(Blocker {
+            last_stable_offset,
+            name,
+            remedy,
+        }) = open_transaction::find(admin, partition, pace.first_end).await
         else {
             continue;
         };
@@ -101,13 +125,17 @@ pub(super) async fn explain(
             "{name} holds back read_committed consumers of {partition} at offset {last_stable_offset}"
         );
         let committed = position(pace.now);
-        let is_waiting =
-            committed <= last_stable_offset && last_stable_offset.since(committed) <= MARKERS_SKIPPED_MAX;
-        if is_waiting && pace.now.member_id.is_some() && matches!(cause, "stuck" | "too-slow" | "catching-up")
+        let is_waiting = committed <= last_stable_offset
+            && last_stable_offset.since(committed) <= MARKERS_SKIPPED_MAX;
+        if is_waiting
+            && pace.now.member_id.is_some()
+            && matches!(cause, "stuck" | "too-slow" | "catching-up")
         {
             (cause, why) = ("open-transaction", format!("{held}. {remedy}"));
         } else if is_waiting && cause == "no-members" {
-            why = format!("the group has no members, so start its consumers. In addition, {held}. {remedy}");
+            why = format!(
+                "the group has no members, so start its consumers. In addition, {held}. {remedy}"
+            );
         }
         evidence.push(held);
     }
@@ -116,22 +144,33 @@ pub(super) async fn explain(
     } else {
         format!("is {total} behind")
     };
-    Ok(Explanation { cause, sentence: format!("Group {name} {state}: {why}"), evidence })
+    Ok(Explanation {
+        cause,
+        sentence: format!("Group {name} {state}: {why}"),
+        evidence,
+    })
 }
 
 /// Marks the partitions that lag only by transaction markers as not behind. Returns whether there are any.
 async fn discount_markers(common: &GlobalOptions, paces: &mut [PartitionPace<'_>]) -> bool {
-    let is_close =
-        |it: &&PartitionPace<'_>| it.is_behind && it.first_end.since(position(it.now)) <= MARKERS_SKIPPED_MAX;
-    let ranges =
-        paces.iter().filter(is_close).map(|it| (it.now.partition.clone(), position(it.now)..it.first_end));
+    let is_close = |it: &&PartitionPace<'_>| {
+        it.is_behind && it.first_end.since(position(it.now)) <= MARKERS_SKIPPED_MAX
+    };
+    let ranges = paces
+        .iter()
+        .filter(is_close)
+        .map(|it| (it.now.partition.clone(), position(it.now)..it.first_end));
     let ranges: BTreeMap<_, _> = ranges.collect();
     if ranges.is_empty() {
         return false;
     }
-    let Ok(client) = common.client().await else { return false };
+    let Ok(client) = common.client().await else {
+        return false;
+    };
     let empty = open_transaction::without_records(&client, ranges).await;
-    paces.iter_mut().for_each(|pace| pace.is_behind &= !empty.contains(&pace.now.partition));
+    paces
+        .iter_mut()
+        .for_each(|pace| pace.is_behind &= !empty.contains(&pace.now.partition));
     !empty.is_empty()
 }
 
@@ -142,7 +181,11 @@ fn position(of: &GroupPartition) -> Offset {
 }
 
 fn records(number: u64) -> String {
-    format!("{} record{}", count(number), if number == 1 { "" } else { "s" })
+    format!(
+        "{} record{}",
+        count(number),
+        if number == 1 { "" } else { "s" }
+    )
 }
 
 fn lag(of: &GroupPartition) -> u64 {
@@ -150,11 +193,17 @@ fn lag(of: &GroupPartition) -> u64 {
 }
 
 fn paces<'a>(before: &GroupDescription, after: &'a GroupDescription) -> Vec<PartitionPace<'a>> {
-    let earlier: BTreeMap<_, _> = before.partitions.iter().map(|it| (&it.partition, it)).collect();
+    let earlier: BTreeMap<_, _> = before
+        .partitions
+        .iter()
+        .map(|it| (&it.partition, it))
+        .collect();
     let paces = after.partitions.iter().map(|now| {
         let then = earlier.get(&now.partition).copied().unwrap_or(now);
-        let (end, read) =
-            (then.end.unwrap_or_default(), now.committed.unwrap_or_default().since(position(then)));
+        let (end, read) = (
+            then.end.unwrap_or_default(),
+            now.committed.unwrap_or_default().since(position(then)),
+        );
         PartitionPace {
             now,
             lag: lag(now),
@@ -175,8 +224,15 @@ fn cause(
     paces: &[PartitionPace<'_>],
     seconds: f64,
 ) -> (&'static str, String) {
-    if let Some(GroupPartition { partition, committed: Some(committed), end: Some(end), .. }) =
-        after.partitions.iter().find(|it| it.end.is_some() && it.committed > it.end)
+    if let Some(GroupPartition {
+        partition,
+        committed: Some(committed),
+        end: Some(end),
+        ..
+    }) = after
+        .partitions
+        .iter()
+        .find(|it| it.end.is_some() && it.committed > it.end)
     {
         return (
             "out-of-range",
@@ -188,7 +244,8 @@ fn cause(
         );
     }
     let behind: Vec<_> = paces.iter().filter(|it| it.is_behind).collect();
-    let sum = |of: fn(&PartitionPace<'_>) -> u64| behind.iter().map(|it| of(it)).sum::<u64>() as f64;
+    let sum =
+        |of: fn(&PartitionPace<'_>) -> u64| behind.iter().map(|it| of(it)).sum::<u64>() as f64;
     let (came, read) = (sum(|it| it.produced) / seconds, sum(|it| it.read) / seconds);
     let rates = format!(
         "the lagging partitions receive {came:.0} records per second, and the group commits {read:.0} per second"

@@ -62,7 +62,9 @@ pub(super) async fn explain(
             ("round trip to other brokers", ROUND_TRIP, None),
         ]
         .into_iter()
-        .filter_map(|(what, name, label)| Some(format!("{what} {}", milliseconds(it.mean(name, label)?))))
+        .filter_map(|(what, name, label)| {
+            Some(format!("{what} {}", milliseconds(it.mean(name, label)?)))
+        })
         .collect();
         if averages.is_empty() {
             format!("broker {node} measured nothing")
@@ -101,7 +103,11 @@ pub(super) async fn explain(
             )
         }
     };
-    Ok(Explanation { cause, sentence, evidence: evidence.collect() })
+    Ok(Explanation {
+        cause,
+        sentence,
+        evidence: evidence.collect(),
+    })
 }
 
 fn cause(
@@ -114,22 +120,38 @@ fn cause(
     // A commit waits for the slowest member of the fastest majority. Returns that time, and the brokers that are about
     // as slow.
     let of_majority = |time: &dyn Fn(u32) -> Option<f64>| {
-        let mut times: Vec<(f64, u32)> =
-            replicas.iter().filter_map(|node| Some((time(*node)?, *node))).collect();
+        let mut times: Vec<(f64, u32)> = replicas
+            .iter()
+            .filter_map(|node| Some((time(*node)?, *node)))
+            .collect();
         times.sort_by(|one, other| one.0.total_cmp(&other.0));
-        let decisive = times.get(replicas.len() / 2).or(times.last()).map_or(0.0, |it| it.0);
-        let mut slow: Vec<u32> = times.iter().filter(|it| it.0 >= decisive / 2.0).map(|it| it.1).collect();
+        let decisive = times
+            .get(replicas.len() / 2)
+            .or(times.last())
+            .map_or(0.0, |it| it.0);
+        let mut slow: Vec<u32> = times
+            .iter()
+            .filter(|it| it.0 >= decisive / 2.0)
+            .map(|it| it.1)
+            .collect();
         slow.sort_unstable();
         (decisive, brokers(&slow))
     };
     let (sync, disks) = of_majority(&|node| seen.get(&node)?.mean(SYNC, None));
     let (trip, far) = of_majority(&|node| {
-        if node == leader { Some(0.0) } else { own.mean(ROUND_TRIP, Some(&node.to_string())) }
+        if node == leader {
+            Some(0.0)
+        } else {
+            own.mean(ROUND_TRIP, Some(&node.to_string()))
+        }
     });
     // Use the busiest shard: a partition runs on one shard, and idle ones do not help it.
     let busiest = |node| {
         let it = seen.get(&node)?;
-        it.after.labels(BUSY).map(|shard| it.rate(BUSY, Some(shard))).reduce(f64::max)
+        it.after
+            .labels(BUSY)
+            .map(|shard| it.rate(BUSY, Some(shard)))
+            .reduce(f64::max)
     };
     let (busy, threads) = match busiest(leader) {
         Some(share) if share > BUSY_SHARE_MIN => (share, brokers(&[leader])),
@@ -165,7 +187,10 @@ fn cause(
     } else if sync >= trip {
         (
             "disk",
-            format!("the write mostly waits for disks. An fsync takes {} on {disks}", milliseconds(sync)),
+            format!(
+                "the write mostly waits for disks. An fsync takes {} on {disks}",
+                milliseconds(sync)
+            ),
         )
     } else {
         (

@@ -12,8 +12,15 @@ struct PartitionView<'a> {
 }
 
 pub(super) fn explain(sight: &ClusterSnapshot, topic: &str, info: &PartitionInfo) -> Explanation {
-    let (seen, name) = (PartitionView { sight, info }, format!("{topic}/{}", info.partition));
-    let hindered: Vec<String> = info.replicas.iter().filter_map(|node| seen.problem(*node)).collect();
+    let (seen, name) = (
+        PartitionView { sight, info },
+        format!("{topic}/{}", info.partition),
+    );
+    let hindered: Vec<String> = info
+        .replicas
+        .iter()
+        .filter_map(|node| seen.problem(*node))
+        .collect();
     let (cause, what) = match info.leader_node {
         None => ("no-leader", seen.without_leader()),
         Some(leader) if seen.status(leader).is_some_and(is_full) => (
@@ -28,7 +35,10 @@ pub(super) fn explain(sight: &ClusterSnapshot, topic: &str, info: &PartitionInfo
             let rest: String = hindered.iter().map(|line| format!("; {line}")).collect();
             (
                 "moving",
-                format!("is led by broker {leader}, and is moving to {}{rest}", brokers(&info.destination)),
+                format!(
+                    "is led by broker {leader}, and is moving to {}{rest}",
+                    brokers(&info.destination)
+                ),
             )
         }
         Some(leader) if !hindered.is_empty() => (
@@ -52,15 +62,21 @@ pub(super) fn explain(sight: &ClusterSnapshot, topic: &str, info: &PartitionInfo
     Explanation {
         cause,
         sentence: format!("{name} {what}"),
-        evidence: info.replicas.iter().map(|node| seen.evidence(*node)).collect(),
+        evidence: info
+            .replicas
+            .iter()
+            .map(|node| seen.evidence(*node))
+            .collect(),
     }
 }
 
 /// Shortens a replica's error message to its first sentence, without the file path. The full message is printed
 /// separately as evidence.
 fn gist(failure: &str) -> &str {
-    let after_path =
-        failure.split_once(": ").filter(|(path, _)| path.contains('/')).map_or(failure, |(_, rest)| rest);
+    let after_path = failure
+        .split_once(": ")
+        .filter(|(path, _)| path.contains('/'))
+        .map_or(failure, |(_, rest)| rest);
     after_path.split(". ").next().unwrap_or_default()
 }
 
@@ -74,7 +90,10 @@ impl PartitionView<'_> {
     }
 
     fn replicas(&self) -> impl Iterator<Item = &ReplicaStatus> {
-        self.info.replicas.iter().filter_map(|node| replica(self.sight, *node, self.info.group))
+        self.info
+            .replicas
+            .iter()
+            .filter_map(|node| replica(self.sight, *node, self.info.group))
     }
 
     fn without_leader(&self) -> String {
@@ -83,7 +102,8 @@ impl PartitionView<'_> {
             .replicas()
             .filter(|it| it.leaderless_ms.is_some())
             .max_by_key(|it| (it.last_leader_node.is_some(), it.term, it.leaderless_ms));
-        let (since, last) = longest.map_or((None, None), |it| (it.leaderless_ms, it.last_leader_node));
+        let (since, last) =
+            longest.map_or((None, None), |it| (it.leaderless_ms, it.last_leader_node));
         let how_long = match (since, last) {
             (Some(ms), Some(_)) => format!("has had no leader for {} s", ms / 1000),
             (Some(ms @ 1000..), None) => format!("has had no leader for at least {} s", ms / 1000),
@@ -118,22 +138,28 @@ impl PartitionView<'_> {
                  rebuild it, start that broker with an empty data directory and --join HOST:PORT"
             ));
         }
-        let Some(status) = self.status(node) else { return Some(format!("broker {node} is down")) };
+        let Some(status) = self.status(node) else {
+            return Some(format!("broker {node} is down"));
+        };
         let Some(own) = replica(self.sight, node, self.info.group)
             .filter(|it| it.role != "opening" || !it.failure.is_empty())
         else {
             return Some(format!("broker {node} has not loaded its replica yet"));
         };
         let unheard = status.peers.iter().filter(|peer| {
-            !peer.alive && self.info.replicas.contains(&peer.node) && self.status(peer.node).is_some()
+            !peer.alive
+                && self.info.replicas.contains(&peer.node)
+                && self.status(peer.node).is_some()
         });
         let unheard: Vec<u32> = unheard.map(|peer| peer.node).collect();
         let committed = self.replicas().map(|it| it.commit_index).max().unwrap_or(0);
         let is_in_sync = self.info.leader_node.is_some() && self.info.in_sync.contains(&node);
         let but = match &*own.role {
-            "voteless" | "joining" => "its replica is new or rebuilt, and cannot vote in elections until it \
+            "voteless" | "joining" => {
+                "its replica is new or rebuilt, and cannot vote in elections until it \
              has caught up with a leader"
-                .to_owned(),
+                    .to_owned()
+            }
             _ if !own.failure.is_empty() => {
                 return Some(format!(
                     "broker {node}'s replica is offline after a storage error: {}. See `raftline cluster \
@@ -155,9 +181,11 @@ impl PartitionView<'_> {
             _ if own.last_index < committed => {
                 format!("is {} log entries behind", committed - own.last_index)
             }
-            _ if self.info.leader_node.is_some() => "is not in sync yet. It has all committed entries, so \
+            _ if self.info.leader_node.is_some() => {
+                "is not in sync yet. It has all committed entries, so \
                 check again shortly"
-                .to_owned(),
+                    .to_owned()
+            }
             _ if self.info.witnesses.contains(&node) => {
                 "is a witness, which never leads because it stores no records".to_owned()
             }
@@ -167,18 +195,41 @@ impl PartitionView<'_> {
     }
 
     fn evidence(&self, node: u32) -> String {
-        match (self.sight.nodes.get(&node), replica(self.sight, node, self.info.group)) {
+        match (
+            self.sight.nodes.get(&node),
+            replica(self.sight, node, self.info.group),
+        ) {
             (Some(Err(error @ AdminError::NodeSilent { .. })), _) => error.to_string(),
             (Some(Err(error)), _) => format!("broker {node}: {error}"),
             (None, None) => format!("broker {node}: its replica was lost with its data directory"),
-            (_, None) => format!("broker {node}: its assigned replica is not created or loaded yet"),
-            (_, Some(it)) if !it.failure.is_empty() => format!("broker {node}: offline: {}", it.failure),
+            (_, None) => {
+                format!("broker {node}: its assigned replica is not created or loaded yet")
+            }
+            (_, Some(it)) if !it.failure.is_empty() => {
+                format!("broker {node}: offline: {}", it.failure)
+            }
             (_, Some(it)) if matches!(&*it.role, "stuck" | "busy") => {
-                let cause = if it.role == "stuck" { "hangs, possibly on its disk" } else { "is overloaded" };
-                format!("broker {node}: its replica did not report its state, because the broker {cause}")
+                let cause = if it.role == "stuck" {
+                    "hangs, possibly on its disk"
+                } else {
+                    "is overloaded"
+                };
+                format!(
+                    "broker {node}: its replica did not report its state, because the broker {cause}"
+                )
             }
             (_, Some(it)) if it.term == 0 => format!("broker {node}: {}", it.role),
-            (_, Some(ReplicaStatus { role, term, last_index, durable_index, commit_index, .. })) => format!(
+            (
+                _,
+                Some(ReplicaStatus {
+                    role,
+                    term,
+                    last_index,
+                    durable_index,
+                    commit_index,
+                    ..
+                }),
+            ) => format!(
                 "broker {node}: {role} in term {term}; last log entry {last_index}, last fsynced \
                  {durable_index}, last committed {commit_index}"
             ),

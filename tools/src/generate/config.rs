@@ -8,7 +8,9 @@ pub(super) fn sample() -> String {
     let head = "# Configuration of raftlined. Flags and RAFTLINE_* variables override this file.\n# \
         node-id, cluster and data-dir are required. Validate the file with `raftlined --config FILE \
         --check`.\n# Values are the defaults, or placeholders in capitals.\n";
-    let entries = KEYS.iter().map(|key| format!("\n# {}\n#{} = {}\n", key.help, key.name, written(key)));
+    let entries = KEYS
+        .iter()
+        .map(|key| format!("\n# {}\n#{} = {}\n", key.help, key.name, written(key)));
     head.to_owned() + &entries.collect::<String>()
 }
 
@@ -38,9 +40,17 @@ pub(super) fn reference() -> String {
             Arity::One => code(Some(key.value)),
             Arity::Many => code(Some(key.value)) + ", repeated",
         };
-        let cells =
-            [code(Some(key.name)), value, code(key.default), code(key.dev_default), key.help.to_owned()];
-        format!("| {} |\n", cells.map(|cell| cell.replace('|', r"\|")).join(" | "))
+        let cells = [
+            code(Some(key.name)),
+            value,
+            code(key.default),
+            code(key.dev_default),
+            key.help.to_owned(),
+        ];
+        format!(
+            "| {} |\n",
+            cells.map(|cell| cell.replace('|', r"\|")).join(" | ")
+        )
     });
     head.to_owned() + &rows.collect::<String>()
 }

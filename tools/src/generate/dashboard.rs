@@ -23,12 +23,20 @@ pub(super) fn document() -> Value {
             json!({ "type": "row", "title": title, "gridPos": { "x": 0, "y": top, "w": COLUMNS, "h": 1 } }),
         );
         for (index, shown) in row.iter().enumerate() {
-            let (x, y) = (index * width % COLUMNS, top + 1 + index * width / COLUMNS * height);
-            panels.push(panel(*shown, &json!({ "x": x, "y": y, "w": width, "h": height })));
+            let (x, y) = (
+                index * width % COLUMNS,
+                top + 1 + index * width / COLUMNS * height,
+            );
+            panels.push(panel(
+                *shown,
+                &json!({ "x": x, "y": y, "w": width, "h": height }),
+            ));
         }
         top += 1 + (row.len() * width).div_ceil(COLUMNS) * height;
     }
-    (1..).zip(&mut panels).for_each(|(id, panel)| panel["id"] = json!(id));
+    (1..)
+        .zip(&mut panels)
+        .for_each(|(id, panel)| panel["id"] = json!(id));
     let variables = json!([
         { "name": "source", "type": "datasource", "query": "prometheus" },
         { "name": "job", "type": "query", "datasource": source(), "query": "label_values(raftline_build_info, job)", "refresh": 2 },
@@ -46,9 +54,15 @@ fn panel((title, unit, query): Panel, place: &Value) -> Value {
         Sum(..) => format!("sum by ({by}) ({metric}{JOB})"),
         Max(..) => format!("max by ({by}) ({metric}{JOB})"),
         Rate(..) => format!("sum by ({by}) ({})", rate("")),
-        P99(..) => format!("histogram_quantile(0.99, sum by (le, {by}) ({}))", rate("_bucket")),
+        P99(..) => format!(
+            "histogram_quantile(0.99, sum by (le, {by}) ({}))",
+            rate("_bucket")
+        ),
     };
-    let legend: Vec<_> = by.split_terminator(", ").map(|label| ["{{", label, "}}"].concat()).collect();
+    let legend: Vec<_> = by
+        .split_terminator(", ")
+        .map(|label| ["{{", label, "}}"].concat())
+        .collect();
     json!({
         "type": if by.is_empty() { "stat" } else { "timeseries" }, "title": title, "gridPos": place, "datasource": source(),
         "fieldConfig": { "defaults": { "unit": unit, "min": 0, "color": { "mode": "palette-classic" } } },
@@ -73,20 +87,52 @@ const ROWS: [(&str, (usize, usize), &[Panel]); 4] = [
         &[
             ("Brokers ready", "none", Sum("raftline_ready", "")),
             ("Partitions", "none", Max("raftline_partitions", "")),
-            ("Leaderless partitions", "none", Max("raftline_partitions_leaderless", "")),
-            ("Under-replicated", "none", Sum("raftline_partitions_under_replicated", "")),
-            ("Offline replicas", "none", Sum("raftline_replicas_closed", "")),
-            ("Failed internal checks", "none", Sum("raftline_alarms_total", "")),
+            (
+                "Leaderless partitions",
+                "none",
+                Max("raftline_partitions_leaderless", ""),
+            ),
+            (
+                "Under-replicated",
+                "none",
+                Sum("raftline_partitions_under_replicated", ""),
+            ),
+            (
+                "Offline replicas",
+                "none",
+                Sum("raftline_replicas_closed", ""),
+            ),
+            (
+                "Failed internal checks",
+                "none",
+                Sum("raftline_alarms_total", ""),
+            ),
         ],
     ),
     (
         "Clients",
         (8, 7),
         &[
-            ("Produced", "Bps", Rate("raftline_received_bytes_total", "topic")),
-            ("Consumed", "Bps", Rate("raftline_sent_bytes_total", "topic")),
-            ("Consumer lag, in records", "short", Sum("raftline_group_lag_records", "group")),
-            ("Requests", "reqps", Rate("raftline_request_duration_seconds_count", "door, work")),
+            (
+                "Produced",
+                "Bps",
+                Rate("raftline_received_bytes_total", "topic"),
+            ),
+            (
+                "Consumed",
+                "Bps",
+                Rate("raftline_sent_bytes_total", "topic"),
+            ),
+            (
+                "Consumer lag, in records",
+                "short",
+                Sum("raftline_group_lag_records", "group"),
+            ),
+            (
+                "Requests",
+                "reqps",
+                Rate("raftline_request_duration_seconds_count", "door, work"),
+            ),
             (
                 "Rejected produce, fetch and delete requests, by reason",
                 "reqps",
@@ -97,7 +143,11 @@ const ROWS: [(&str, (usize, usize), &[Panel]); 4] = [
                 "s",
                 P99("raftline_request_duration_seconds", "work"),
             ),
-            ("Errors", "reqps", Rate("raftline_api_errors_total", "door, api")),
+            (
+                "Errors",
+                "reqps",
+                Rate("raftline_api_errors_total", "door, api"),
+            ),
             (
                 "Latency from produce to Raft commit, p99",
                 "s",
@@ -110,44 +160,88 @@ const ROWS: [(&str, (usize, usize), &[Panel]); 4] = [
             ),
             ("Connections", "short", Sum("raftline_connections", "door")),
             ("Logins", "ops", Rate("raftline_logins_total", "outcome")),
-            ("Requests denied by ACLs", "reqps", Rate("raftline_requests_denied_total", "door")),
+            (
+                "Requests denied by ACLs",
+                "reqps",
+                Rate("raftline_requests_denied_total", "door"),
+            ),
         ],
     ),
     (
         "Replication",
         (6, 7),
         &[
-            ("Partitions led", "short", Sum("raftline_partitions_led", "instance")),
-            ("Elections", "ops", Rate("raftline_elections_total", "instance")),
+            (
+                "Partitions led",
+                "short",
+                Sum("raftline_partitions_led", "instance"),
+            ),
+            (
+                "Elections",
+                "ops",
+                Rate("raftline_elections_total", "instance"),
+            ),
             (
                 "Follower lag behind leaders, in record batches",
                 "short",
                 Sum("raftline_peer_lag_entries", "peer"),
             ),
-            ("Broker round trip, p99", "s", P99("raftline_peer_round_trip_seconds", "peer")),
+            (
+                "Broker round trip, p99",
+                "s",
+                P99("raftline_peer_round_trip_seconds", "peer"),
+            ),
         ],
     ),
     (
         "Machines",
         (8, 7),
         &[
-            ("Disk free", "bytes", Sum("raftline_disk_free_bytes", "instance")),
+            (
+                "Disk free",
+                "bytes",
+                Sum("raftline_disk_free_bytes", "instance"),
+            ),
             (
                 "Bytes written to partition logs per second",
                 "Bps",
                 Rate("raftline_log_appended_bytes_total", "instance"),
             ),
-            ("Fsync time, p99", "s", P99("raftline_sync_duration_seconds", "instance")),
-            ("Topic size, all replicas", "bytes", Sum("raftline_topic_size_bytes", "topic")),
+            (
+                "Fsync time, p99",
+                "s",
+                P99("raftline_sync_duration_seconds", "instance"),
+            ),
+            (
+                "Topic size, all replicas",
+                "bytes",
+                Sum("raftline_topic_size_bytes", "topic"),
+            ),
             (
                 "Bytes read from disk per second",
                 "Bps",
                 Rate("raftline_page_cache_missed_bytes_total", "instance"),
             ),
-            ("Memory by purpose", "bytes", Max("raftline_memory_budget_used_bytes", "budget")),
-            ("CPU cores in use", "short", Rate("process_cpu_seconds_total", "instance")),
-            ("Resident memory", "bytes", Sum("process_resident_memory_bytes", "instance")),
-            ("Event loop iteration time, p99", "s", P99("raftline_shard_turn_duration_seconds", "instance")),
+            (
+                "Memory by purpose",
+                "bytes",
+                Max("raftline_memory_budget_used_bytes", "budget"),
+            ),
+            (
+                "CPU cores in use",
+                "short",
+                Rate("process_cpu_seconds_total", "instance"),
+            ),
+            (
+                "Resident memory",
+                "bytes",
+                Sum("process_resident_memory_bytes", "instance"),
+            ),
+            (
+                "Event loop iteration time, p99",
+                "s",
+                P99("raftline_shard_turn_duration_seconds", "instance"),
+            ),
         ],
     ),
 ];

@@ -15,8 +15,11 @@ const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
 /// Parses exported offsets as CSV or JSON, and fails if there are none. Errors name the line, or the entry of a JSON
 /// list.
 pub(super) fn parse(text: &str) -> anyhow::Result<Offsets> {
-    let offsets =
-        if text.trim_start().starts_with(['[', '{']) { parse_json(text)? } else { parse_csv(text)? };
+    let offsets = if text.trim_start().starts_with(['[', '{']) {
+        parse_json(text)?
+    } else {
+        parse_csv(text)?
+    };
     ensure!(
         !offsets.is_empty(),
         "nothing to import: expected lines in the format of `raftline group export GROUP`"
@@ -40,14 +43,17 @@ fn parse_json(text: &str) -> anyhow::Result<Offsets> {
             Value::String(text) => text.clone(),
             other => other.to_string(),
         });
-        insert(&mut offsets, [&topic, &partition, &offset]).with_context(|| format!("entry {number}"))?;
+        insert(&mut offsets, [&topic, &partition, &offset])
+            .with_context(|| format!("entry {number}"))?;
     }
     Ok(offsets)
 }
 
 fn parse_csv(text: &str) -> anyhow::Result<Offsets> {
-    let is_blank =
-        |line: &str| line.chars().all(|c| c.is_whitespace() || c == '"' || SEPARATORS.contains(&c));
+    let is_blank = |line: &str| {
+        line.chars()
+            .all(|c| c.is_whitespace() || c == '"' || SEPARATORS.contains(&c))
+    };
     // Excel starts a file with `sep=;` to name its separator.
     let is_comment = |line: &str| line.starts_with('#') || line.starts_with("sep=");
     let mut lines: Vec<(usize, &str)> = (1..)
@@ -62,10 +68,17 @@ fn parse_csv(text: &str) -> anyhow::Result<Offsets> {
     let titles = lines.iter().take_while(|(_, line)| {
         let fields = fields_of(line);
         header_columns(&fields).is_none()
-            && fields.iter().filter(|field| field.parse::<f64>().is_ok()).count() < 2
+            && fields
+                .iter()
+                .filter(|field| field.parse::<f64>().is_ok())
+                .count()
+                < 2
     });
     let titles = titles.count();
-    if lines.get(titles).is_some_and(|(_, line)| header_columns(&fields_of(line)).is_some()) {
+    if lines
+        .get(titles)
+        .is_some_and(|(_, line)| header_columns(&fields_of(line)).is_some())
+    {
         lines.drain(..titles);
     }
     let separator = lines.first().map_or(',', |(_, line)| separator_of(line));
@@ -100,7 +113,9 @@ fn split(line: &str, separator: char) -> Vec<&str> {
         is_quoted ^= character == '"';
         character == separator && !is_quoted
     });
-    fields.map(|field| field.trim().trim_matches('"').trim()).collect()
+    fields
+        .map(|field| field.trim().trim_matches('"').trim())
+        .collect()
 }
 
 /// Returns the position of each of the required [`COLUMNS`] among `fields`, or `None` if the fields are not a header
@@ -120,18 +135,27 @@ fn header_columns(fields: &[&str]) -> Option<[usize; 3]> {
 }
 
 fn insert(offsets: &mut Offsets, fields: [&str; 3]) -> anyhow::Result<()> {
-    if let Some((column, _)) = COLUMNS.iter().zip(fields).find(|(_, field)| field.is_empty()) {
+    if let Some((column, _)) = COLUMNS
+        .iter()
+        .zip(fields)
+        .find(|(_, field)| field.is_empty())
+    {
         bail!("the {column} is missing");
     }
     let [topic, partition, offset] = fields;
     ensure!(
-        topic.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-')),
+        topic
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-')),
         "`{}` is not a topic name: use letters, digits, dots, underscores and dashes",
         topic.escape_default()
     );
     let partition = TopicPartition::new(topic, PartitionIndex(number("partition", partition)?));
     let offset = Offset(number("offset", offset)?);
-    ensure!(offsets.insert(partition.clone(), offset).is_none(), "{partition} is listed twice");
+    ensure!(
+        offsets.insert(partition.clone(), offset).is_none(),
+        "{partition} is listed twice"
+    );
     Ok(())
 }
 
@@ -152,7 +176,10 @@ mod tests {
     #[test]
     fn spreadsheet_and_json_forms_give_the_same_offsets() {
         let expected = parse("off,0,4\noff,1,1200\n").unwrap();
-        assert_eq!(expected.values().collect::<Vec<_>>(), [&Offset(4), &Offset(1200)]);
+        assert_eq!(
+            expected.values().collect::<Vec<_>>(),
+            [&Offset(4), &Offset(1200)]
+        );
         for text in [
             "topic,partition,offset\r\noff,0,4\r\noff,1,1200\r\n,,\r\n",
             "Offsets of billing;;\nMonday, 2026\ntopic;partition;offset\noff;0.0;4.0\noff;1.0;1200.0\n",
@@ -170,13 +197,28 @@ mod tests {
     #[test]
     fn ambiguous_input_is_rejected_with_its_line_and_cause() {
         for (text, expected) in [
-            ("off,0,4\noff,1,1,200\n", "line 2 is not TOPIC,PARTITION,OFFSET: expected 3 fields, found 4"),
-            ("off,0,4\noff,1,\"1,200\"\n", "line 2: the offset `1,200` is not a whole number"),
+            (
+                "off,0,4\noff,1,1,200\n",
+                "line 2 is not TOPIC,PARTITION,OFFSET: expected 3 fields, found 4",
+            ),
+            (
+                "off,0,4\noff,1,\"1,200\"\n",
+                "line 2: the offset `1,200` is not a whole number",
+            ),
             ("off;1;1.200\n", "line 1: the offset `1.200`"),
             ("off,0,4\n\noff,0,5\n", "line 3: off/0 is listed twice"),
-            ("off\u{200b},0,4\n", r"line 1: `off\u{200b}` is not a topic name"),
-            ("[\n{\"topic\": \"off\"},\n]", "invalid JSON: trailing comma at line 2"),
-            (r#"[{"partition": 0, "offset": 4}]"#, "entry 1: the topic is missing"),
+            (
+                "off\u{200b},0,4\n",
+                r"line 1: `off\u{200b}` is not a topic name",
+            ),
+            (
+                "[\n{\"topic\": \"off\"},\n]",
+                "invalid JSON: trailing comma at line 2",
+            ),
+            (
+                r#"[{"partition": 0, "offset": 4}]"#,
+                "entry 1: the topic is missing",
+            ),
             ("topic,partition,offset\n", "nothing to import"),
         ] {
             let message = format!("{:#}", parse(text).expect_err(text));

@@ -20,7 +20,12 @@ pub struct ResetArgs {
     #[command(flatten)]
     change: OffsetChange,
     /// Topic whose offsets to reset. May be repeated.
-    #[arg(long, value_name = "TOPIC", value_delimiter = ',', required_unless_present = "all_topics")]
+    #[arg(
+        long,
+        value_name = "TOPIC",
+        value_delimiter = ',',
+        required_unless_present = "all_topics"
+    )]
     topic: Vec<String>,
     /// Every topic in which the group has offsets.
     #[arg(long, conflicts_with_all = ["topic", "partition"])]
@@ -75,17 +80,37 @@ struct ResetTarget {
     shift_by: Option<i64>,
 }
 
-pub(super) async fn reset(common: &GlobalOptions, admin: &Admin, args: ResetArgs) -> anyhow::Result<()> {
-    let ResetArgs { change, topic, all_topics, partition, to } = args;
+pub(super) async fn reset(
+    common: &GlobalOptions,
+    admin: &Admin,
+    args: ResetArgs,
+) -> anyhow::Result<()> {
+    let ResetArgs {
+        change,
+        topic,
+        all_topics,
+        partition,
+        to,
+    } = args;
     change.check_group(admin).await?;
     let (group, mut topics) = (&change.group, BTreeSet::from_iter(topic));
     if all_topics {
-        topics.extend(admin.committed_offsets(group, &[]).await?.into_iter().map(|offset| offset.topic));
+        topics.extend(
+            admin
+                .committed_offsets(group, &[])
+                .await?
+                .into_iter()
+                .map(|offset| offset.topic),
+        );
     }
     let partitions: Vec<PartitionIndex> = partition.into_iter().map(PartitionIndex).collect();
     let mut resets = Vec::new();
     for topic in &topics {
-        resets.extend(admin.plan_reset(group, topic, &partitions, to.start_at()).await?);
+        resets.extend(
+            admin
+                .plan_reset(group, topic, &partitions, to.start_at())
+                .await?,
+        );
     }
     if let Some(count) = to.shift_by {
         resets = shifted(admin, resets, count).await?;
@@ -93,12 +118,20 @@ pub(super) async fn reset(common: &GlobalOptions, admin: &Admin, args: ResetArgs
     ensure!(
         !resets.is_empty(),
         "group `{group}` has no offsets in the selected partitions{}: see `raftline group describe {group}`",
-        if to.shift_by.is_some() { ", so --shift-by has nothing to shift" } else { "" }
+        if to.shift_by.is_some() {
+            ", so --shift-by has nothing to shift"
+        } else {
+            ""
+        }
     );
     change.commit(common, admin, &resets).await
 }
 
-pub(super) async fn export(common: &GlobalOptions, admin: &Admin, group: &str) -> anyhow::Result<()> {
+pub(super) async fn export(
+    common: &GlobalOptions,
+    admin: &Admin,
+    group: &str,
+) -> anyhow::Result<()> {
     admin.group_members(group).await?;
     let committed = admin.committed_offsets(group, &[]).await?;
     let told = committed.iter().filter_map(|found| {
@@ -120,7 +153,10 @@ pub(super) async fn import(
     let name = input::name(&file);
     let text = tokio::task::spawn_blocking(move || input::read_text(&file)).await??;
     let offsets = offset_file::parse(&text).with_context(|| format!("cannot import {name}"))?;
-    let common = &GlobalOptions { began: tokio::time::Instant::now(), ..common.clone() };
+    let common = &GlobalOptions {
+        began: tokio::time::Instant::now(),
+        ..common.clone()
+    };
     crate::timeouts::bounded(common, set(common, admin, &change, offsets)).await
 }
 
@@ -132,19 +168,26 @@ async fn set(
 ) -> anyhow::Result<()> {
     change.check_group(admin).await?;
     let partitions: Vec<_> = offsets.keys().cloned().collect();
-    for ((partition, offset), (first, end)) in offsets.iter().zip(offset_ranges(admin, &partitions).await?) {
+    for ((partition, offset), (first, end)) in
+        offsets.iter().zip(offset_ranges(admin, &partitions).await?)
+    {
         ensure!(
             (first..=end).contains(offset),
             "{partition} has no offset {offset}: choose one from {first} through {end}"
         );
     }
     let committed = admin.committed_offsets(&change.group, &partitions).await?;
-    let resets = offsets.into_iter().zip(committed).map(|((partition, to), now)| OffsetReset {
-        partition,
-        from: now.offset.map(Offset),
-        to,
-    });
-    change.commit(common, admin, &resets.collect::<Vec<_>>()).await
+    let resets = offsets
+        .into_iter()
+        .zip(committed)
+        .map(|((partition, to), now)| OffsetReset {
+            partition,
+            from: now.offset.map(Offset),
+            to,
+        });
+    change
+        .commit(common, admin, &resets.collect::<Vec<_>>())
+        .await
 }
 
 impl OffsetChange {
@@ -153,12 +196,16 @@ impl OffsetChange {
         if self.new {
             return Ok(());
         }
-        admin.group_members(&self.group).await.map(drop).map_err(|error| match error.code() {
-            Some(ErrorCode::GroupNotFound) => {
-                anyhow!("{error}. To create the group with these offsets, add --new")
-            }
-            _ => error.into(),
-        })
+        admin
+            .group_members(&self.group)
+            .await
+            .map(drop)
+            .map_err(|error| match error.code() {
+                Some(ErrorCode::GroupNotFound) => {
+                    anyhow!("{error}. To create the group with these offsets, add --new")
+                }
+                _ => error.into(),
+            })
     }
 
     async fn commit(
@@ -169,13 +216,17 @@ impl OffsetChange {
     ) -> anyhow::Result<()> {
         let Self { group, dry_run, .. } = self;
         if !dry_run {
-            let offsets = resets.iter().map(|reset| (reset.partition.clone(), reset.to)).collect();
+            let offsets = resets
+                .iter()
+                .map(|reset| (reset.partition.clone(), reset.to))
+                .collect();
             admin.commit_offsets(group, &offsets).await?;
         }
         let topics: BTreeSet<&str> = resets.iter().map(|reset| &*reset.partition.topic).collect();
         let only = topics.first().filter(|_| topics.len() == 1);
         let partitions: Vec<Value> = resets.iter().map(reset_json).collect();
-        let document = json!({ "group": group, "topic": only, "reset": !dry_run, "partitions": partitions });
+        let document =
+            json!({ "group": group, "topic": only, "reset": !dry_run, "partitions": partitions });
         common.print(&reset_text(group, resets, *dry_run), &document)
     }
 }
@@ -191,16 +242,23 @@ impl ResetTarget {
     }
 }
 
-async fn shifted(admin: &Admin, resets: Vec<OffsetReset>, count: i64) -> anyhow::Result<Vec<OffsetReset>> {
+async fn shifted(
+    admin: &Admin,
+    resets: Vec<OffsetReset>,
+    count: i64,
+) -> anyhow::Result<Vec<OffsetReset>> {
     let partitions: Vec<_> = resets.iter().map(|reset| reset.partition.clone()).collect();
-    let shifted = resets.into_iter().zip(offset_ranges(admin, &partitions).await?).filter_map(
-        |(reset, (first, end))| {
+    let shifted = resets
+        .into_iter()
+        .zip(offset_ranges(admin, &partitions).await?)
+        .filter_map(|(reset, (first, end))| {
             Some(OffsetReset {
-                to: Offset(reset.from?.get().saturating_add_signed(count)).max(first).min(end),
+                to: Offset(reset.from?.get().saturating_add_signed(count))
+                    .max(first)
+                    .min(end),
                 ..reset
             })
-        },
-    );
+        });
     Ok(shifted.collect())
 }
 
@@ -218,7 +276,9 @@ pub(crate) fn reset_text(group: &str, resets: &[OffsetReset], dry_run: bool) -> 
         vec![
             reset.partition.topic.to_string(),
             reset.partition.partition.to_string(),
-            reset.from.map_or_else(|| "-".to_owned(), |offset| offset.to_string()),
+            reset
+                .from
+                .map_or_else(|| "-".to_owned(), |offset| offset.to_string()),
             reset.to.to_string(),
         ]
     };

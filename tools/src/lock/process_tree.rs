@@ -24,9 +24,15 @@ pub(super) struct ProcessTree {
 impl ProcessTree {
     pub(super) fn new() -> io::Result<Self> {
         set_child_subreaper(Some(getpid()))?;
-        let children = processes().into_iter().filter(|process| process.parent == getpid());
+        let children = processes()
+            .into_iter()
+            .filter(|process| process.parent == getpid());
         let unrelated = children.map(|process| process.id).collect();
-        Ok(Self { command: None, unrelated, child_exits: unix::signal(SignalKind::child())? })
+        Ok(Self {
+            command: None,
+            unrelated,
+            child_exits: unix::signal(SignalKind::child())?,
+        })
     }
 
     pub(super) fn spawn(&mut self, command: &mut Command) -> io::Result<()> {
@@ -56,7 +62,9 @@ impl ProcessTree {
         // A stopped process handles SIGTERM only after it has been continued.
         self.signal_all(&[Signal::TERM, Signal::CONT]);
         if timeout(grace, self.wait_until_empty(&[])).await.is_err()
-            && timeout(KILL_TIMEOUT, self.wait_until_empty(&[Signal::KILL])).await.is_err()
+            && timeout(KILL_TIMEOUT, self.wait_until_empty(&[Signal::KILL]))
+                .await
+                .is_err()
         {
             crate::output::note(
                 "warning: some of the command's processes could not be killed, and may keep running without \
@@ -115,7 +123,10 @@ fn processes() -> Vec<ProcessLink> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let links = entries.filter_map(|entry| {
         let name = entry.file_name().into_string().ok()?;
-        Some(ProcessLink { id: parse(&name)?, parent: parse(stat_fields(&name)?.get(1)?)? })
+        Some(ProcessLink {
+            id: parse(&name)?,
+            parent: parse(stat_fields(&name)?.get(1)?)?,
+        })
     });
     links.collect()
 }
@@ -124,7 +135,14 @@ fn processes() -> Vec<ProcessLink> {
 pub(super) fn stat_fields(process: &str) -> Option<Vec<String>> {
     let stat = fs::read(format!("/proc/{process}/stat")).ok()?;
     // The name may contain any bytes, including spaces and parentheses.
-    Some(String::from_utf8_lossy(&stat).rsplit_once(')')?.1.split_whitespace().map(str::to_owned).collect())
+    Some(
+        String::from_utf8_lossy(&stat)
+            .rsplit_once(')')?
+            .1
+            .split_whitespace()
+            .map(str::to_owned)
+            .collect(),
+    )
 }
 
 /// How long to wait for killed processes. One that belongs to another user, or is stuck in the kernel, may never exit.

@@ -13,18 +13,23 @@ impl ForwardedSignals {
     pub(super) fn new() -> io::Result<Self> {
         let status = fs::read_to_string("/proc/self/status")?;
         let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-        let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
-        let handled = FORWARDED.into_iter().filter(|signal| ignored & (1 << (signal.as_raw() - 1)) == 0);
-        let listeners =
-            handled.map(|signal| Ok((signal, unix::signal(SignalKind::from_raw(signal.as_raw()))?)));
+        let ignored = ignored
+            .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
+            .unwrap_or(0);
+        let handled = FORWARDED
+            .into_iter()
+            .filter(|signal| ignored & (1 << (signal.as_raw() - 1)) == 0);
+        let listeners = handled
+            .map(|signal| Ok((signal, unix::signal(SignalKind::from_raw(signal.as_raw()))?)));
         listeners.collect::<io::Result<_>>().map(Self)
     }
 
     pub(super) async fn received(&mut self) -> Signal {
         std::future::poll_fn(|context| {
             let mut listeners = self.0.iter_mut();
-            let ready = listeners
-                .find_map(|(signal, listener)| listener.poll_recv(context).is_ready().then_some(*signal));
+            let ready = listeners.find_map(|(signal, listener)| {
+                listener.poll_recv(context).is_ready().then_some(*signal)
+            });
             ready.map_or(Poll::Pending, Poll::Ready)
         })
         .await
@@ -56,5 +61,11 @@ pub(super) fn came_from_terminal(signal: Signal) -> bool {
     [Signal::INT, Signal::QUIT].contains(&signal) && is_foreground() == Some(true)
 }
 
-const FORWARDED: [Signal; 6] =
-    [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM, Signal::USR1, Signal::USR2];
+const FORWARDED: [Signal; 6] = [
+    Signal::HUP,
+    Signal::INT,
+    Signal::QUIT,
+    Signal::TERM,
+    Signal::USR1,
+    Signal::USR2,
+];

@@ -41,7 +41,10 @@ impl Comparison {
     pub fn identical(&self) -> bool {
         self.difference.is_none()
             && self.damage.is_none()
-            && self.last.iter().all(|last| last.is_some() && *last == self.last[0])
+            && self
+                .last
+                .iter()
+                .all(|last| last.is_some() && *last == self.last[0])
     }
 }
 
@@ -49,13 +52,22 @@ impl Comparison {
 pub fn compare(places: &[Option<LogLocation>]) -> Comparison {
     let mut damage = Vec::new();
     let mut open = |place: &LogLocation| {
-        let opened = place.open().with_context(|| place.dir.display().to_string());
-        opened.map_err(|error| damage.push(format!("{error:#}"))).ok()
+        let opened = place
+            .open()
+            .with_context(|| place.dir.display().to_string());
+        opened
+            .map_err(|error| damage.push(format!("{error:#}")))
+            .ok()
     };
-    let logs: Vec<Option<Log<OfflineDisk>>> =
-        places.iter().map(|place| place.as_ref().and_then(&mut open)).collect();
+    let logs: Vec<Option<Log<OfflineDisk>>> = places
+        .iter()
+        .map(|place| place.as_ref().and_then(&mut open))
+        .collect();
     let mut comparison = Comparison {
-        last: logs.iter().map(|log| log.as_ref().map(|log| log.last().index)).collect(),
+        last: logs
+            .iter()
+            .map(|log| log.as_ref().map(|log| log.last().index))
+            .collect(),
         floor_known: places.iter().flatten().all(|place| place.floor.is_some()),
         ..Comparison::default()
     };
@@ -70,28 +82,56 @@ pub fn compare(places: &[Option<LogLocation>]) -> Comparison {
 ///
 /// # Errors
 /// A log is corrupt or cannot be read.
-fn compare_entries(logs: &[Option<Log<OfflineDisk>>], comparison: &mut Comparison) -> anyhow::Result<()> {
-    let mut held: Vec<(usize, &Log<OfflineDisk>)> =
-        (1..).zip(logs).filter_map(|(copy, log)| Some((copy, log.as_ref()?))).collect();
+fn compare_entries(
+    logs: &[Option<Log<OfflineDisk>>],
+    comparison: &mut Comparison,
+) -> anyhow::Result<()> {
+    let mut held: Vec<(usize, &Log<OfflineDisk>)> = (1..)
+        .zip(logs)
+        .filter_map(|(copy, log)| Some((copy, log.as_ref()?)))
+        .collect();
     // The first log is the reference, so sort witnesses last.
     held.sort_by_cached_key(|(_, log)| is_witness_log(log));
-    let from = held.iter().map(|(_, log)| log.start().0.index.next()).max().unwrap_or_default();
-    let clean_through =
-        held.iter().map(|(_, log)| log.compaction_extent().clean_through).max().unwrap_or_default();
+    let from = held
+        .iter()
+        .map(|(_, log)| log.start().0.index.next())
+        .max()
+        .unwrap_or_default();
+    let clean_through = held
+        .iter()
+        .map(|(_, log)| log.compaction_extent().clean_through)
+        .max()
+        .unwrap_or_default();
     let mut copies: Vec<_> = held
         .iter()
         .map(|(copy, log)| {
-            (copy, log.replay(from), if is_witness_log(log) { Index(u64::MAX) } else { clean_through })
+            (
+                copy,
+                log.replay(from),
+                if is_witness_log(log) {
+                    Index(u64::MAX)
+                } else {
+                    clean_through
+                },
+            )
         })
         .collect();
-    let Some(((one, first, _), others @ [_, ..])) = copies.split_first_mut() else { return Ok(()) };
+    let Some(((one, first, _), others @ [_, ..])) = copies.split_first_mut() else {
+        return Ok(());
+    };
     for entry in first {
         let entry = entry.with_context(|| format!("copy {one}"))?;
         for (copy, other, gaps_through) in &mut *others {
-            let Some(other) = other.next() else { return Ok(()) };
+            let Some(other) = other.next() else {
+                return Ok(());
+            };
             let other = other.with_context(|| format!("copy {copy}"))?;
             if other != entry && !is_compacted(&entry, &other, *gaps_through) {
-                let what = if other.0 == entry.0 { "payload" } else { "header" };
+                let what = if other.0 == entry.0 {
+                    "payload"
+                } else {
+                    "header"
+                };
                 let (name, other_name) = (super::entry_name(&entry.0), super::entry_name(&other.0));
                 comparison.difference = Some(if name == other_name {
                     format!("{name} has a different {what} in copy {one} than in copy {copy}")
@@ -109,7 +149,8 @@ fn compare_entries(logs: &[Option<Log<OfflineDisk>>], comparison: &mut Compariso
 /// Returns true if the log appears to belong to a witness, a voter that stores no records. That is assumed if the log
 /// holds no batch and its Raft group has a witness.
 fn is_witness_log(log: &Log<OfflineDisk>) -> bool {
-    let names_one = |payload: &Bytes| decode_membership(payload).is_ok_and(|it| !it.witnesses.is_empty());
+    let names_one =
+        |payload: &Bytes| decode_membership(payload).is_ok_and(|it| !it.witnesses.is_empty());
     let mut has_one = log.start_membership().is_some_and(names_one);
     for (header, payload) in log.replay(Index::ZERO).map_while(Result::ok) {
         if header.kind == EntryKind::Data {
@@ -122,7 +163,14 @@ fn is_witness_log(log: &Log<OfflineDisk>) -> bool {
 
 /// Returns true if compaction explains all differences between two copies of an entry.
 fn is_compacted(one: &Entry, other: &Entry, clean_through: Index) -> bool {
-    let place = |(header, _): &Entry| (header.group, header.id, header.base_offset, header.record_count);
+    let place = |(header, _): &Entry| {
+        (
+            header.group,
+            header.id,
+            header.base_offset,
+            header.record_count,
+        )
+    };
     if place(one) != place(other) {
         return false;
     }
@@ -135,8 +183,12 @@ fn is_compacted(one: &Entry, other: &Entry, clean_through: Index) -> bool {
     if one.0.id.index > clean_through {
         return false;
     }
-    let drops =
-        |(header, _): &Entry| matches!(header.kind, EntryKind::NoOp | EntryKind::Data | EntryKind::Command);
+    let drops = |(header, _): &Entry| {
+        matches!(
+            header.kind,
+            EntryKind::NoOp | EntryKind::Data | EntryKind::Command
+        )
+    };
     match (one.0.kind, other.0.kind) {
         (EntryKind::Data, EntryKind::Data) => common_records_match(&one.1, &other.1),
         (EntryKind::Gap, _) => drops(other),
@@ -147,12 +199,21 @@ fn is_compacted(one: &Entry, other: &Entry, clean_through: Index) -> bool {
 
 /// Returns true if the batches have the same producer, and agree on every record that both hold.
 fn common_records_match(one: &Bytes, other: &Bytes) -> bool {
-    let (Ok(one), Ok(other)) = (BatchView::open(one), BatchView::open(other)) else { return false };
-    let records: BTreeMap<Offset, Record<'_>> =
-        one.records().map_while(Result::ok).map(|record| (record.offset, record)).collect();
+    let (Ok(one), Ok(other)) = (BatchView::open(one), BatchView::open(other)) else {
+        return false;
+    };
+    let records: BTreeMap<Offset, Record<'_>> = one
+        .records()
+        .map_while(Result::ok)
+        .map(|record| (record.offset, record))
+        .collect();
     one.header().producer == other.header().producer
         && other.records().all(|record| {
-            record.is_ok_and(|record| records.get(&record.offset).is_none_or(|same| *same == record))
+            record.is_ok_and(|record| {
+                records
+                    .get(&record.offset)
+                    .is_none_or(|same| *same == record)
+            })
         })
 }
 
@@ -166,10 +227,25 @@ type Entry = (EntryHeader, Bytes);
 pub fn compare_all(dirs: &[PathBuf]) -> anyhow::Result<BTreeMap<GroupId, Comparison>> {
     let mut by_dir: Vec<BTreeMap<GroupId, LogLocation>> = Vec::new();
     for dir in dirs {
-        by_dir.push(find(dir, None)?.into_iter().map(|place| (place.group, place)).collect());
+        by_dir.push(
+            find(dir, None)?
+                .into_iter()
+                .map(|place| (place.group, place))
+                .collect(),
+        );
     }
-    let held = |group: &GroupId| by_dir.iter().filter(|places| places.contains_key(group)).count();
-    if by_dir.len() > 1 && !by_dir.iter().flat_map(BTreeMap::keys).any(|group| held(group) > 1) {
+    let held = |group: &GroupId| {
+        by_dir
+            .iter()
+            .filter(|places| places.contains_key(group))
+            .count()
+    };
+    if by_dir.len() > 1
+        && !by_dir
+            .iter()
+            .flat_map(BTreeMap::keys)
+            .any(|group| held(group) > 1)
+    {
         let what = dirs.iter().zip(&by_dir).map(|(dir, places)| {
             let groups: Vec<String> = places.keys().map(GroupId::to_string).collect();
             format!("{} holds Raft group {}", dir.display(), groups.join(", "))
@@ -181,11 +257,16 @@ pub fn compare_all(dirs: &[PathBuf]) -> anyhow::Result<BTreeMap<GroupId, Compari
             what.join("; ")
         );
     }
-    let groups: BTreeSet<GroupId> = by_dir.iter().flat_map(|places| places.keys().copied()).collect();
+    let groups: BTreeSet<GroupId> = by_dir
+        .iter()
+        .flat_map(|places| places.keys().copied())
+        .collect();
     let mut comparisons = BTreeMap::new();
     for group in groups {
-        let places: Vec<Option<LogLocation>> =
-            by_dir.iter().map(|places| places.get(&group).cloned()).collect();
+        let places: Vec<Option<LogLocation>> = by_dir
+            .iter()
+            .map(|places| places.get(&group).cloned())
+            .collect();
         comparisons.insert(group, compare(&places));
     }
     Ok(comparisons)
@@ -197,7 +278,9 @@ fn result(comparison: &Comparison) -> String {
         (Some(damage), _) => format!("DAMAGED: {damage}"),
         (None, Some(difference)) => format!("DIFFERENT: {difference}"),
         (None, None) if comparison.identical() => "identical".into(),
-        (None, None) if comparison.floor_known => "identical up to the end of the shortest copy".into(),
+        (None, None) if comparison.floor_known => {
+            "identical up to the end of the shortest copy".into()
+        }
         (None, None) => {
             format!(
                 "identical up to the end of the shortest copy. A copy may have lost its last entries \
@@ -215,11 +298,16 @@ fn result(comparison: &Comparison) -> String {
 /// As [`compare_all`].
 pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode> {
     let comparisons = compare_all(dirs)?;
-    let wrong = |comparison: &Comparison| comparison.difference.is_some() || comparison.damage.is_some();
+    let wrong =
+        |comparison: &Comparison| comparison.difference.is_some() || comparison.damage.is_some();
     let different = comparisons.values().any(wrong);
     let mut rows = Vec::new();
     for (group, comparison) in &comparisons {
-        let last: Vec<Option<u64>> = comparison.last.iter().map(|last| last.map(Index::get)).collect();
+        let last: Vec<Option<u64>> = comparison
+            .last
+            .iter()
+            .map(|last| last.map(Index::get))
+            .collect();
         if common.output == OutputFormat::Json {
             print_json(&json!({
                 "group": group.get(),
@@ -233,7 +321,10 @@ pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode>
             continue;
         }
         let mut row = vec![group.to_string(), output::count(comparison.compared)];
-        row.extend(last.iter().map(|last| last.map_or_else(|| "-".to_owned(), |last| last.to_string())));
+        row.extend(
+            last.iter()
+                .map(|last| last.map_or_else(|| "-".to_owned(), |last| last.to_string())),
+        );
         row.push(result(comparison));
         rows.push(row);
     }
@@ -252,12 +343,19 @@ pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode>
                  metadata.",
             );
         }
-        if comparisons.values().any(|comparison| comparison.difference.is_some()) {
+        if comparisons
+            .values()
+            .any(|comparison| comparison.difference.is_some())
+        {
             output::note(
                 "The comparison of a Raft group stops at the first difference. Uncommitted entries may differ \
                  after a leader change. If committed entries differ, keep the directories and report a bug.",
             );
         }
     }
-    Ok(if different { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    Ok(if different {
+        ExitCode::FAILURE
+    } else {
+        ExitCode::SUCCESS
+    })
 }

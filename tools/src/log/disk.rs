@@ -17,7 +17,10 @@ pub struct ReadOnlyDisk;
 pub struct ReadOnlyFile(File);
 
 fn refused<T>() -> io::Result<T> {
-    Err(io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "offline commands are read-only"))
+    Err(io::Error::new(
+        io::ErrorKind::ReadOnlyFilesystem,
+        "offline commands are read-only",
+    ))
 }
 
 impl Disk for ReadOnlyDisk {

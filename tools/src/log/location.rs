@@ -35,7 +35,12 @@ impl LogLocation {
     /// # Errors
     /// The log is corrupt in a part that is known to be fsynced, or cannot be read.
     pub fn open(&self) -> Result<Log<OfflineDisk>, OpenError> {
-        Log::inspect(self.disk.clone(), &self.dir, self.group, self.floor.unwrap_or_default())
+        Log::inspect(
+            self.disk.clone(),
+            &self.dir,
+            self.group,
+            self.floor.unwrap_or_default(),
+        )
     }
 }
 
@@ -45,7 +50,11 @@ impl LogLocation {
 /// No matching log exists.
 pub fn find(path: &Path, wanted: Option<GroupId>) -> anyhow::Result<Vec<LogLocation>> {
     let groups = path.join("groups");
-    let mut places = if groups.is_dir() { of_broker(path, &groups)? } else { vec![of_group(path)?] };
+    let mut places = if groups.is_dir() {
+        of_broker(path, &groups)?
+    } else {
+        vec![of_group(path)?]
+    };
     if let Some(wanted) = wanted {
         let all: Vec<String> = places.iter().map(|place| place.group.to_string()).collect();
         places.retain(|place| place.group == wanted);
@@ -64,18 +73,34 @@ pub fn find(path: &Path, wanted: Option<GroupId>) -> anyhow::Result<Vec<LogLocat
 fn of_broker(path: &Path, groups: &Path) -> anyhow::Result<Vec<LogLocation>> {
     let (mut vouched, disk) = (DurableFloors::read(path)?, journals(path)?);
     let mut places = Vec::new();
-    for name in ReadOnlyDisk.list(groups).with_context(|| format!("cannot list {}", groups.display()))? {
+    for name in ReadOnlyDisk
+        .list(groups)
+        .with_context(|| format!("cannot list {}", groups.display()))?
+    {
         // Other names belong to groups that are being deleted.
         if let Ok(group) = name.parse().map(GroupId) {
             let floor = vouched.take(group);
-            places.push(LogLocation { group, dir: groups.join(name), floor, disk: disk.clone() });
+            places.push(LogLocation {
+                group,
+                dir: groups.join(name),
+                floor,
+                disk: disk.clone(),
+            });
         }
     }
     // A floor without a directory means that all durable data was lost. Deleted groups leave no floor behind.
-    let gone = vouched.floors.into_iter().filter(|(_, floor)| *floor > Position::ZERO);
+    let gone = vouched
+        .floors
+        .into_iter()
+        .filter(|(_, floor)| *floor > Position::ZERO);
     places.extend(gone.map(|(group, floor)| {
         let dir = groups.join(group.to_string());
-        LogLocation { group, dir, floor: Some(floor), disk: disk.clone() }
+        LogLocation {
+            group,
+            dir,
+            floor: Some(floor),
+            disk: disk.clone(),
+        }
     }));
     Ok(places)
 }
@@ -101,22 +126,43 @@ struct DurableFloors {
 impl DurableFloors {
     /// Reads the logs' fsynced positions from the state file of each shard in the data directory `path`.
     fn read(path: &Path) -> anyhow::Result<Self> {
-        let names = ReadOnlyDisk.list(path).with_context(|| format!("cannot list {}", path.display()))?;
-        let number = |name: &String| name.strip_prefix("shard-").and_then(|number| number.parse().ok());
+        let names = ReadOnlyDisk
+            .list(path)
+            .with_context(|| format!("cannot list {}", path.display()))?;
+        let number = |name: &String| {
+            name.strip_prefix("shard-")
+                .and_then(|number| number.parse().ok())
+        };
         let shards: Vec<u32> = names.iter().filter_map(number).collect();
         let promised = shard_dirs::count(&Identity::shards_of(path).unwrap_or_default());
-        let is_changing =
-            (0..promised).any(|shard| is_staged(&ReadOnlyDisk, path, shard, promised).unwrap_or(false));
-        let count = if is_changing { promised } else { shards.iter().max().map_or(0, |last| last + 1) };
-        let mut vouched = Self { floors: BTreeMap::new(), complete: count > 0 };
+        let is_changing = (0..promised)
+            .any(|shard| is_staged(&ReadOnlyDisk, path, shard, promised).unwrap_or(false));
+        let count = if is_changing {
+            promised
+        } else {
+            shards.iter().max().map_or(0, |last| last + 1)
+        };
+        let mut vouched = Self {
+            floors: BTreeMap::new(),
+            complete: count > 0,
+        };
         for shard in 0..count {
             let dir = current_dir(&ReadOnlyDisk, path, shard, promised);
-            let unreadable =
-                || format!("the state file (Raft terms and votes) in {} cannot be read", dir.display());
-            let there = StateFile::generation_of(&ReadOnlyDisk, &dir, shard).with_context(unreadable)?;
+            let unreadable = || {
+                format!(
+                    "the state file (Raft terms and votes) in {} cannot be read",
+                    dir.display()
+                )
+            };
+            let there =
+                StateFile::generation_of(&ReadOnlyDisk, &dir, shard).with_context(unreadable)?;
             vouched.complete &= there.is_some();
             let states = StateFile::inspect(&ReadOnlyDisk, &dir, shard).with_context(unreadable)?;
-            vouched.floors.extend(states.into_iter().map(|(group, state)| (group, state.floor)));
+            vouched.floors.extend(
+                states
+                    .into_iter()
+                    .map(|(group, state)| (group, state.floor)),
+            );
         }
         Ok(vouched)
     }
@@ -124,7 +170,9 @@ impl DurableFloors {
     /// Removes and returns the position up to which a Raft group's log is fsynced. If no state file lists the Raft
     /// group, the position is zero, or unknown (`None`) if a state file is missing.
     fn take(&mut self, group: GroupId) -> Option<Position> {
-        self.floors.remove(&group).or_else(|| self.complete.then_some(Position::ZERO))
+        self.floors
+            .remove(&group)
+            .or_else(|| self.complete.then_some(Position::ZERO))
     }
 }
 
@@ -150,20 +198,30 @@ pub fn data_dir_damage(path: &Path) -> anyhow::Result<Option<(PathBuf, String)>>
         )
     };
     let damaged = journals(&data_dir)?.damaged().first().map(of_journal);
-    Ok(checked.err().map(|error| error.to_string()).or(damaged).map(|damage| (data_dir, damage)))
+    Ok(checked
+        .err()
+        .map(|error| error.to_string())
+        .or(damaged)
+        .map(|damage| (data_dir, damage)))
 }
 
 /// Locates the log in the directory of one Raft group. If that directory is inside a data directory, its name gives the
 /// Raft group's id, and the shard's state file gives the log's fsynced length. With that length, even the loss of all
 /// segments is detected.
 fn of_group(path: &Path) -> anyhow::Result<LogLocation> {
-    let names = ReadOnlyDisk.list(path).with_context(|| format!("cannot list {}", path.display()))?;
-    let segments: Vec<String> = names.into_iter().filter(|name| sequence_of(name).is_some()).collect();
+    let names = ReadOnlyDisk
+        .list(path)
+        .with_context(|| format!("cannot list {}", path.display()))?;
+    let segments: Vec<String> = names
+        .into_iter()
+        .filter(|name| sequence_of(name).is_some())
+        .collect();
     if let Some((data_dir, group)) = enclosing_data_dir(path) {
         let mut vouched = DurableFloors::read(&data_dir)?;
         // With neither segments nor a floor, there is nothing to check.
-        if let Some(floor) =
-            vouched.take(group).filter(|floor| !segments.is_empty() || *floor > Position::ZERO)
+        if let Some(floor) = vouched
+            .take(group)
+            .filter(|floor| !segments.is_empty() || *floor > Position::ZERO)
         {
             return Ok(LogLocation {
                 group,

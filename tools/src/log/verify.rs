@@ -39,7 +39,10 @@ impl LogCheck {
         match (&self.damage, self.floor_known, self.tail_bytes) {
             // The advice is printed once, below the table.
             (Some(damage), _, _) => {
-                format!("DAMAGED: {}", damage.trim_end_matches(CORRUPTION_ADVICE).trim_end())
+                format!(
+                    "DAMAGED: {}",
+                    damage.trim_end_matches(CORRUPTION_ADVICE).trim_end()
+                )
             }
             (None, true, 0) => "ok".into(),
             (None, true, bytes) => format!(
@@ -47,7 +50,9 @@ impl LogCheck {
                  them at its next start"
             ),
             (None, false, 0) => {
-                format!("ok, but entries missing at the end cannot be detected, because {NO_STATE_FILE}")
+                format!(
+                    "ok, but entries missing at the end cannot be detected, because {NO_STATE_FILE}"
+                )
             }
             (None, false, bytes) => {
                 format!(
@@ -66,10 +71,18 @@ pub(super) const NO_STATE_FILE: &str = "the broker's `state` file, which records
 /// Checks one log. Its entries must be intact and consecutive, and each batch must have a valid checksum, counts and
 /// records.
 pub fn check(place: &LogLocation) -> LogCheck {
-    let mut checked = LogCheck { floor_known: place.floor.is_some(), ..LogCheck::default() };
+    let mut checked = LogCheck {
+        floor_known: place.floor.is_some(),
+        ..LogCheck::default()
+    };
     let log = match place.open() {
         Ok(log) => log,
-        Err(error) => return LogCheck { damage: Some(error.to_string()), ..checked },
+        Err(error) => {
+            return LogCheck {
+                damage: Some(error.to_string()),
+                ..checked
+            };
+        }
     };
     checked.last = log.last().to_string();
     checked.tail_bytes = log.recovery().bytes_cut;
@@ -88,7 +101,10 @@ pub fn check(place: &LogLocation) -> LogCheck {
         match check_batch(&header, &payload) {
             Ok(records) => checked.records += records,
             Err(reason) => {
-                checked.damage = Some(format!("{} is corrupt: {reason}", super::entry_name(&header)));
+                checked.damage = Some(format!(
+                    "{} is corrupt: {reason}",
+                    super::entry_name(&header)
+                ));
                 return checked;
             }
         }
@@ -98,7 +114,10 @@ pub fn check(place: &LogLocation) -> LogCheck {
 
 /// Checks a batch against its entry's header, and returns the batch's record count. After compaction, a batch may have
 /// fewer records than offsets.
-fn check_batch(header: &raftline_proto::entry::EntryHeader, payload: &bytes::Bytes) -> Result<u64, String> {
+fn check_batch(
+    header: &raftline_proto::entry::EntryHeader,
+    payload: &bytes::Bytes,
+) -> Result<u64, String> {
     let view = BatchView::open(payload).map_err(|error| format!("{error:#}"))?;
     let batch = view.header();
     if batch.base_offset != header.base_offset {
@@ -141,7 +160,13 @@ pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode>
             } else {
                 let dash = || "-".to_owned();
                 let damage = format!("DAMAGED: {damage}");
-                rows.push(vec![data_dir.display().to_string(), dash(), dash(), dash(), damage]);
+                rows.push(vec![
+                    data_dir.display().to_string(),
+                    dash(),
+                    dash(),
+                    dash(),
+                    damage,
+                ]);
             }
         }
         for place in find(dir, None)? {
@@ -170,8 +195,14 @@ pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode>
         }
     }
     if common.output == OutputFormat::Text {
-        print(&table(&["LOG", ">ENTRIES", ">RECORDS", ">LAST (TERM.INDEX)", "STATE"], &rows))?;
-        if rows.iter().any(|row| row.last().is_some_and(|state| state.starts_with("DAMAGED"))) {
+        print(&table(
+            &["LOG", ">ENTRIES", ">RECORDS", ">LAST (TERM.INDEX)", "STATE"],
+            &rows,
+        ))?;
+        if rows
+            .iter()
+            .any(|row| row.last().is_some_and(|state| state.starts_with("DAMAGED")))
+        {
             output::note(
                 "Check the disk for faults. A running broker repairs most damage from other replicas: check \
                  `raftline cluster health`. If the damage remains, rebuild the broker with `raftline cluster \
@@ -179,5 +210,9 @@ pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode>
             );
         }
     }
-    Ok(if sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if sound {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
 }

@@ -21,7 +21,12 @@ pub struct MoveArgs {
     /// TOPIC/PARTITION.
     partition: PartitionArg,
     /// Target brokers, preferred leader first, for example 4,1,2.
-    #[arg(long, value_name = "NODE,...", value_delimiter = ',', required_unless_present = "cancel")]
+    #[arg(
+        long,
+        value_name = "NODE,...",
+        value_delimiter = ',',
+        required_unless_present = "cancel"
+    )]
     replicas: Vec<u32>,
     /// Add this broker as a witness, which votes but stores no records and never leads. A broker cannot switch between
     /// being a witness and a normal replica of the same partition.
@@ -39,16 +44,26 @@ pub struct MoveArgs {
     no_wait: bool,
 }
 
-pub(super) async fn run(common: &GlobalOptions, admin: &Admin, args: &MoveArgs) -> anyhow::Result<()> {
+pub(super) async fn run(
+    common: &GlobalOptions,
+    admin: &Admin,
+    args: &MoveArgs,
+) -> anyhow::Result<()> {
     let PartitionArg { topic, partition } = &args.partition;
     let replicas: Vec<NodeId> = args.replicas.iter().copied().map(NodeId).collect();
-    let pinning = if args.unpinned { Pinning::Unpinned } else { Pinning::Pinned };
+    let pinning = if args.unpinned {
+        Pinning::Unpinned
+    } else {
+        Pinning::Pinned
+    };
     admin
         .move_with(
             topic,
             *partition,
             &replicas,
-            MoveOptions::default().witness(args.witness.map(NodeId)).pinning(pinning),
+            MoveOptions::default()
+                .witness(args.witness.map(NodeId))
+                .pinning(pinning),
         )
         .await?;
     let (mut say_at, mut stalled) = (Instant::now(), super::StalledMoves::default());
@@ -63,10 +78,16 @@ pub(super) async fn run(common: &GlobalOptions, admin: &Admin, args: &MoveArgs) 
                     .await
                     .of_partitions([&info]),
             );
-            let adding = if info.adding.is_empty() { &info.awaited } else { &info.adding };
+            let adding = if info.adding.is_empty() {
+                &info.awaited
+            } else {
+                &info.adding
+            };
             let (adding, removing) = (output::brokers(adding), output::brokers(&info.removing));
-            let _ =
-                writeln!(io::stderr(), "{topic}/{partition}: adding {adding}, removing {removing}{backlog}");
+            let _ = writeln!(
+                io::stderr(),
+                "{topic}/{partition}: adding {adding}, removing {removing}{backlog}"
+            );
         }
         tokio::time::sleep(POLL).await;
         info = lookup(admin, &args.partition).await?;
@@ -83,7 +104,10 @@ pub(super) async fn run(common: &GlobalOptions, admin: &Admin, args: &MoveArgs) 
             "removing": info.removing, "done": is_there, "change": change,
         }))?,
         OutputFormat::Text if is_there => {
-            print(&format!("the replicas of {topic}/{partition} are on {} now\n", output::nodes(&wanted)))?;
+            print(&format!(
+                "the replicas of {topic}/{partition} are on {} now\n",
+                output::nodes(&wanted)
+            ))?;
         }
         OutputFormat::Text => print(&format!(
             "Moving the replicas of {topic}/{partition} to {} (change id {change}). To see the progress, run \
@@ -97,7 +121,12 @@ pub(super) async fn run(common: &GlobalOptions, admin: &Admin, args: &MoveArgs) 
 /// Returns the replicas that the partition should have once any move is complete.
 pub(crate) fn destination(partition: &PartitionInfo) -> Vec<u32> {
     match &partition.destination[..] {
-        [] => partition.replicas.iter().copied().filter(|node| !partition.removing.contains(node)).collect(),
+        [] => partition
+            .replicas
+            .iter()
+            .copied()
+            .filter(|node| !partition.removing.contains(node))
+            .collect(),
         told => told.to_vec(),
     }
 }
@@ -106,7 +135,11 @@ pub(crate) fn destination(partition: &PartitionInfo) -> Vec<u32> {
 ///
 /// # Errors
 /// Another request replaced the move, or the cluster cancelled it in order to restore a lost or corrupt replica.
-pub(crate) fn check_destination(topic: &str, partition: &PartitionInfo, asked: &[u32]) -> anyhow::Result<()> {
+pub(crate) fn check_destination(
+    topic: &str,
+    partition: &PartitionInfo,
+    asked: &[u32],
+) -> anyhow::Result<()> {
     let aim = destination(partition);
     let is_there = aim.iter().collect::<BTreeSet<_>>() == asked.iter().collect();
     anyhow::ensure!(
@@ -148,9 +181,9 @@ pub(super) async fn outcome(
         (false, true) => "done",
     };
     Ok(match common.output {
-        OutputFormat::Json => {
-            print_json(&json!({ "change": id, "outcome": outcome, "last": last, "replicas": info.replicas }))
-        }
+        OutputFormat::Json => print_json(
+            &json!({ "change": id, "outcome": outcome, "last": last, "replicas": info.replicas }),
+        ),
         OutputFormat::Text => {
             let target = if has_arrived(&info) {
                 String::new()
@@ -175,7 +208,9 @@ mod tests {
 
     #[test]
     fn move_is_not_done_while_a_broker_is_awaited_or_if_it_ended_elsewhere() {
-        let there = PartitionInfo::default().replicas(vec![1, 2]).destination(vec![1, 2]);
+        let there = PartitionInfo::default()
+            .replicas(vec![1, 2])
+            .destination(vec![1, 2]);
         assert!(has_arrived(&there) && check_destination("t", &there, &[2, 1]).is_ok());
         assert!(check_destination("t", &there, &[1, 3]).is_err());
         assert!(!has_arrived(&there.awaited(vec![2])));

@@ -30,8 +30,10 @@ impl StalledMoves {
             self.0.remove(&info.group);
             return Ok(());
         };
-        let (since, name) =
-            (self.0.entry(info.group).or_insert_with(Instant::now), format!("{topic}/{}", info.partition));
+        let (since, name) = (
+            self.0.entry(info.group).or_insert_with(Instant::now),
+            format!("{topic}/{}", info.partition),
+        );
         anyhow::ensure!(
             since.elapsed() < REPAIR_WAIT,
             "the move of {name} is stalled: the partition has no leader, and its replica on broker {node} is \
@@ -44,8 +46,13 @@ impl StalledMoves {
 }
 
 async fn closed_target(admin: &Admin, info: &PartitionInfo) -> Option<(u32, String)> {
-    for node in destination(info).into_iter().filter(|_| info.leader_node.is_none()) {
-        let Ok(status) = admin.node_status(NodeId(node)).await else { continue };
+    for node in destination(info)
+        .into_iter()
+        .filter(|_| info.leader_node.is_none())
+    {
+        let Ok(status) = admin.node_status(NodeId(node)).await else {
+            continue;
+        };
         let closed = status
             .replicas
             .into_iter()

@@ -80,17 +80,22 @@ impl InputArgs {
         Ok(receiver)
     }
 
-    fn lines(&self, content: LineContent) -> anyhow::Result<impl Iterator<Item = InputLine> + Send + use<>> {
+    fn lines(
+        &self,
+        content: LineContent,
+    ) -> anyhow::Result<impl Iterator<Item = InputLine> + Send + use<>> {
         let mut sources: Vec<Box<dyn Iterator<Item = io::Result<Bytes>> + Send>> = Vec::new();
         if let Some(template) = self.template.clone() {
-            sources.push(Box::new((1..=self.count).map(move |count| Ok(template.fill(count).into()))));
+            sources.push(Box::new(
+                (1..=self.count).map(move |count| Ok(template.fill(count).into())),
+            ));
         }
         for file in self.files.iter().filter(|_| self.template.is_none()) {
             let source: Box<dyn Read + Send> = match file.as_os_str() == STDIN {
                 true => Box::new(io::stdin()),
-                false => {
-                    Box::new(File::open(file).with_context(|| format!("cannot read {}", file.display()))?)
-                }
+                false => Box::new(
+                    File::open(file).with_context(|| format!("cannot read {}", file.display()))?,
+                ),
             };
             let lines = Lines::ending_in(self.delimiter.clone(), source);
             sources.push(match self.binary {
@@ -99,9 +104,10 @@ impl InputArgs {
             });
         }
         Ok(sources.into_iter().enumerate().flat_map(|(file, lines)| {
-            (1..)
-                .zip(lines)
-                .map(move |(line, bytes)| InputLine { bytes, position: LinePosition { file, line } })
+            (1..).zip(lines).map(move |(line, bytes)| InputLine {
+                bytes,
+                position: LinePosition { file, line },
+            })
         }))
     }
 }

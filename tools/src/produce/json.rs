@@ -29,7 +29,11 @@ impl<'a> JsonRecord<'a> {
         }
         let record: Self = serde_json::from_slice(line)
             .context(r#"the line is not a JSON object such as {"key": "k", "value": "v"}"#)?;
-        if record.0.contains_key("payload") { record.rename_kcat_fields() } else { Ok(record) }
+        if record.0.contains_key("payload") {
+            record.rename_kcat_fields()
+        } else {
+            Ok(record)
+        }
     }
 
     /// Converts the fields that `kcat -J` prints to those of `consume -o json`.
@@ -52,7 +56,10 @@ impl<'a> JsonRecord<'a> {
         }
         (record.key, record.value) = (self.take_bytes("key")?, self.take_bytes("value")?);
         let partition = |written: &str| {
-            let index = whole(written.trim_matches('"')).parse().ok().map(PartitionIndex);
+            let index = whole(written.trim_matches('"'))
+                .parse()
+                .ok()
+                .map(PartitionIndex);
             index.with_context(|| {
                 format!("the `partition` field is not a non-negative integer: found {written}")
             })
@@ -69,15 +76,22 @@ impl<'a> JsonRecord<'a> {
         }
         // Ignore the fields that say where the record was consumed from.
         let _ = (self.take("topic"), self.take("offset"));
-        self.finish("key, value, headers, timestamp and partition").map(|()| record)
+        self.finish("key, value, headers, timestamp and partition")
+            .map(|()| record)
     }
 
     /// Fills `record` from the JSON fields, for encoding with a schema. Unlike `fill`, it keeps the quotes of a string
     /// value, so that the value remains valid JSON.
     pub(super) fn fill_for_schema(self, record: Record) -> anyhow::Result<Record> {
-        let written = self.0.get("value").map(|value| Bytes::from(value.get().to_owned()));
+        let written = self
+            .0
+            .get("value")
+            .map(|value| Bytes::from(value.get().to_owned()));
         let record = self.fill(record)?;
-        Ok(Record { value: record.value.map(|value| written.unwrap_or(value)), ..record })
+        Ok(Record {
+            value: record.value.map(|value| written.unwrap_or(value)),
+            ..record
+        })
     }
 
     fn take(&mut self, name: &str) -> Option<&'a str> {
@@ -104,10 +118,11 @@ impl<'a> JsonRecord<'a> {
     }
 
     fn finish(self, known: &str) -> anyhow::Result<()> {
-        self.0
-            .keys()
-            .next()
-            .map_or(Ok(()), |name| Err(anyhow!("unknown field `{name}`: the allowed fields are {known}")))
+        self.0.keys().next().map_or(Ok(()), |name| {
+            Err(anyhow!(
+                "unknown field `{name}`: the allowed fields are {known}"
+            ))
+        })
     }
 }
 
@@ -117,7 +132,11 @@ fn unless_null(written: &RawValue) -> Option<&str> {
 
 /// Returns a JSON string's contents, or any other JSON value unchanged.
 fn text(written: &str) -> serde_json::Result<String> {
-    if written.starts_with('"') { serde_json::from_str(written) } else { Ok(written.to_owned()) }
+    if written.starts_with('"') {
+        serde_json::from_str(written)
+    } else {
+        Ok(written.to_owned())
+    }
 }
 
 /// Removes the `.0` that pandas and other tools add to a whole number.
@@ -128,13 +147,20 @@ fn whole(number: &str) -> &str {
 /// Parses a timestamp. A bare number is always milliseconds, however small.
 fn timestamp(written: &str) -> anyhow::Result<Timestamp> {
     let text = text(written)?;
-    whole(written).parse().or_else(|_| time::parse_flag(&text)).map(Timestamp).map_err(anyhow::Error::msg)
+    whole(written)
+        .parse()
+        .or_else(|_| time::parse_flag(&text))
+        .map(Timestamp)
+        .map_err(anyhow::Error::msg)
 }
 
 fn headers(written: &str) -> anyhow::Result<Vec<Header>> {
     if let Ok(JsonRecord(named)) = serde_json::from_str(written) {
         let header = |(name, value)| {
-            Ok(Header { name, value: unless_null(value).map(text).transpose()?.map(Bytes::from) })
+            Ok(Header {
+                name,
+                value: unless_null(value).map(text).transpose()?.map(Bytes::from),
+            })
         };
         return named.into_iter().map(header).collect();
     }
@@ -144,8 +170,10 @@ fn headers(written: &str) -> anyhow::Result<Vec<Header>> {
     let header = |mut fields: JsonRecord<'_>| {
         // Kafka calls a header's name its key.
         let name = fields.take("name").or_else(|| fields.take("key"));
-        let header =
-            Header { name: text(name.context("a header has no name")?)?, value: fields.take_bytes("value")? };
+        let header = Header {
+            name: text(name.context("a header has no name")?)?,
+            value: fields.take_bytes("value")?,
+        };
         fields.finish("name and value").map(|()| header)
     };
     serde_json::from_str::<Vec<_>>(written)

@@ -36,12 +36,15 @@ pub(super) struct ByteString(Bytes);
 impl KcatRecord {
     /// Returns `None` unless the line is from kcat and is not valid UTF-8.
     pub(super) fn parse_binary(line: &[u8]) -> Option<Self> {
-        str::from_utf8(line).err().and_then(|_| serde_json::from_slice(line).ok())
+        str::from_utf8(line)
+            .err()
+            .and_then(|_| serde_json::from_slice(line).ok())
     }
 
     pub(super) fn fill(self, mut record: Record) -> anyhow::Result<Record> {
         (record.key, record.value) = (self.key.map(|key| key.0), self.payload.map(|value| value.0));
-        (record.partition, record.timestamp) = (Some(PartitionIndex(self.partition)), self.ts.map(Timestamp));
+        (record.partition, record.timestamp) =
+            (Some(PartitionIndex(self.partition)), self.ts.map(Timestamp));
         record.headers.extend(headers(self.headers)?);
         Ok(record)
     }
@@ -49,11 +52,20 @@ impl KcatRecord {
 
 /// Converts kcat's list of headers, in which names and values alternate.
 pub(super) fn headers(list: Vec<Option<ByteString>>) -> anyhow::Result<Vec<Header>> {
-    ensure!(list.len().is_multiple_of(2), "the last header has a name but no value");
+    ensure!(
+        list.len().is_multiple_of(2),
+        "the last header has a name but no value"
+    );
     let header = |pair: &[Option<ByteString>]| {
-        let name = pair[0].as_ref().and_then(|name| str::from_utf8(&name.0).ok());
-        let name = name.ok_or_else(|| anyhow::anyhow!("a header's name is null or not valid UTF-8"))?;
-        Ok(Header { name: name.to_owned(), value: pair[1].as_ref().map(|value| value.0.clone()) })
+        let name = pair[0]
+            .as_ref()
+            .and_then(|name| str::from_utf8(&name.0).ok());
+        let name =
+            name.ok_or_else(|| anyhow::anyhow!("a header's name is null or not valid UTF-8"))?;
+        Ok(Header {
+            name: name.to_owned(),
+            value: pair[1].as_ref().map(|value| value.0.clone()),
+        })
     };
     list.chunks(2).map(header).collect()
 }

@@ -59,7 +59,11 @@ impl RecordArgs {
     /// Returns true for a blank line among `KEY:VALUE` lines, which is probably not meant as a record.
     pub(super) fn is_stray_blank(&self, line: &[u8]) -> bool {
         let is_blank = line.trim_ascii().is_empty();
-        is_blank && self.key_separator.as_ref().is_some_and(|it| memchr::memmem::find(line, it).is_none())
+        is_blank
+            && self
+                .key_separator
+                .as_ref()
+                .is_some_and(|it| memchr::memmem::find(line, it).is_none())
     }
 
     /// Returns a warning if a timestamp in `--json` input was probably not given in milliseconds.
@@ -67,10 +71,16 @@ impl RecordArgs {
     /// The timestamp is not corrected. A bare number always means milliseconds, so that the output of `consume -o json`
     /// can be produced again unchanged.
     pub(super) fn timestamp_warning(&self, record: &Record) -> Option<String> {
-        let ms = record.timestamp.map(Timestamp::get).filter(|ms| Some(*ms) != self.timestamp)?;
+        let ms = record
+            .timestamp
+            .map(Timestamp::get)
+            .filter(|ms| Some(*ms) != self.timestamp)?;
         let (meaning, advice) = match ms {
             1..time::MILLISECONDS_FROM => (
-                format!("means {}, so retention may delete the record at once", time::format_time(ms)),
+                format!(
+                    "means {}, so retention may delete the record at once",
+                    time::format_time(ms)
+                ),
                 "If it is in seconds, multiply it by 1000",
             ),
             MICROSECONDS_FROM.. => (
@@ -94,7 +104,9 @@ impl RecordArgs {
         let blank = self
             .headers
             .iter()
-            .fold(Record::to(topic.clone()), |record, (name, value)| record.header(name, value.clone()));
+            .fold(Record::to(topic.clone()), |record, (name, value)| {
+                record.header(name, value.clone())
+            });
         let mut record = match (self.json, codec) {
             (true, Some(_)) => JsonRecord::parse(&line)?.fill_for_schema(blank)?,
             (true, None) => match KcatRecord::parse_binary(&line) {
@@ -103,15 +115,20 @@ impl RecordArgs {
             },
             (false, _) => self.split(line, blank),
         };
-        record.partition =
-            self.partition.map(PartitionIndex).or(record.partition.filter(|_| !self.repartition));
+        record.partition = self
+            .partition
+            .map(PartitionIndex)
+            .or(record.partition.filter(|_| !self.repartition));
         record.key = record.key.or_else(|| self.key.clone().map(Bytes::from));
         record.timestamp = record.timestamp.or(self.timestamp.map(Timestamp));
         if let Some(seconds) = self.delay {
             record = record.delay(Duration::from_secs_f64(seconds));
         }
-        let is_only_cr = |value: &Bytes| value == "\r" && !self.json && input.leaves_carriage_returns();
-        record.value.take_if(|value| self.tombstone && (value.is_empty() || is_only_cr(value)));
+        let is_only_cr =
+            |value: &Bytes| value == "\r" && !self.json && input.leaves_carriage_returns();
+        record
+            .value
+            .take_if(|value| self.tombstone && (value.is_empty() || is_only_cr(value)));
         if let (Some(codec), Some(value)) = (codec, &mut record.value) {
             *value = codec.encode(value)?.into();
         }
@@ -122,7 +139,9 @@ impl RecordArgs {
         if let Some(separator) = &self.key_separator
             && let Some(found) = memchr::memmem::find(&line, separator)
         {
-            return record.key(line.slice(..found)).value(line.slice(found + separator.len()..));
+            return record
+                .key(line.slice(..found))
+                .value(line.slice(found + separator.len()..));
         }
         record.value(line)
     }

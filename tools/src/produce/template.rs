@@ -24,8 +24,9 @@ impl Template {
     pub(super) fn parse(mut text: &str) -> Result<Self, String> {
         let mut parts = Vec::new();
         while let Some((before, rest)) = text.split_once("{{") {
-            let (name, after) =
-                rest.split_once("}}").ok_or("the template has a `{{` without a closing `}}`")?;
+            let (name, after) = rest
+                .split_once("}}")
+                .ok_or("the template has a `{{` without a closing `}}`")?;
             let field = field(name.trim()).ok_or_else(|| {
                 format!("unknown field `{name}`: expected count, time, unix_ms, uuid or `random N`")
             })?;
@@ -42,7 +43,9 @@ impl Template {
             TemplatePart::Count => count.to_string(),
             TemplatePart::Time => time::format_time(clock::wall_ms()),
             TemplatePart::UnixMs => clock::wall_ms().to_string(),
-            TemplatePart::Uuid => uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string(),
+            TemplatePart::Uuid => uuid::Builder::from_random_bytes(rand::random())
+                .into_uuid()
+                .to_string(),
             TemplatePart::Random(length) => Alphanumeric.sample_string(&mut rand::rng(), *length),
         });
         filled.collect()
@@ -56,7 +59,10 @@ fn field(name: &str) -> Option<TemplatePart> {
         "unix_ms" => TemplatePart::UnixMs,
         "uuid" => TemplatePart::Uuid,
         _ => TemplatePart::Random(
-            name.strip_prefix("random ")?.parse().ok().filter(|length| *length <= LINE_BYTES_MAX)?,
+            name.strip_prefix("random ")?
+                .parse()
+                .ok()
+                .filter(|length| *length <= LINE_BYTES_MAX)?,
         ),
     })
 }

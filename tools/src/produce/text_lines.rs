@@ -46,7 +46,11 @@ impl<R: Read> TextLines<R> {
         if self.number == 1
             && let Some(encoding) = wide_encoding(&line)
         {
-            let hint = if is_json { "" } else { ", or add --binary to send its bytes unchanged" };
+            let hint = if is_json {
+                ""
+            } else {
+                ", or add --binary to send its bytes unchanged"
+            };
             return Err(invalid(format!("{}{hint}", TextError::Encoding(encoding))));
         }
         // `cat` leaves the mark of a second file in the middle. In JSON it cannot be data.
@@ -58,24 +62,35 @@ impl<R: Read> TextLines<R> {
                 return Ok(line);
             }
             if is_json {
-                return Err(invalid("the line is not valid UTF-8: save the input as UTF-8".to_owned()));
+                return Err(invalid(
+                    "the line is not valid UTF-8: save the input as UTF-8".to_owned(),
+                ));
             }
             self.has_warned_of_encoding = true;
-            self.warn("is not valid UTF-8, and is sent unchanged: save text as UTF-8, or add --binary");
+            self.warn(
+                "is not valid UTF-8, and is sent unchanged: save text as UTF-8, or add --binary",
+            );
         }
         if !is_json && !self.has_warned_of_line_ending && self.lines.splits_at_newlines() {
             if line.ends_with(b"\r") && self.lines.found_delimiter() {
                 self.has_warned_of_line_ending = true;
-                self.warn(r"ends in CRLF, and the CR stays in the record: add -D '\r\n' to remove it");
+                self.warn(
+                    r"ends in CRLF, and the CR stays in the record: add -D '\r\n' to remove it",
+                );
             } else if self.number == 1 && !self.lines.found_delimiter() && line.contains(&b'\r') {
-                self.warn(r"contains CR but no LF, and is sent as one record: add -D '\r' to split it");
+                self.warn(
+                    r"contains CR but no LF, and is sent as one record: add -D '\r' to split it",
+                );
             }
         }
         Ok(line)
     }
 
     fn warn(&self, problem: &str) {
-        note(&format!("warning: line {} of {} {problem}", self.number, self.name));
+        note(&format!(
+            "warning: line {} of {} {problem}",
+            self.number, self.name
+        ));
     }
 }
 
@@ -92,6 +107,7 @@ impl<R: Read> Iterator for TextLines<R> {
 /// records may start with the same bytes. The rest of the line must also look like mostly ASCII text in that encoding.
 fn wide_encoding(line: &[u8]) -> Option<WideEncoding> {
     let is_text = |byte: &u8| *byte == 0 || !byte.is_ascii_control() || byte.is_ascii_whitespace();
-    let is_mostly_ascii = line.len() >= 6 && line.iter().filter(|byte| **byte == 0).count() >= line.len() / 3;
+    let is_mostly_ascii =
+        line.len() >= 6 && line.iter().filter(|byte| **byte == 0).count() >= line.len() / 3;
     WideEncoding::detect(line).filter(|_| is_mostly_ascii && line.iter().all(is_text))
 }

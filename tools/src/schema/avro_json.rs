@@ -35,8 +35,14 @@ pub(super) fn collect_types<'s>(schema: &'s Schema, types: &mut Types<'s>) {
     match schema {
         Schema::Array(array) => collect_types(&array.items, types),
         Schema::Map(map) => collect_types(&map.types, types),
-        Schema::Union(union) => union.variants().iter().for_each(|variant| collect_types(variant, types)),
-        Schema::Record(record) => record.fields.iter().for_each(|field| collect_types(&field.schema, types)),
+        Schema::Union(union) => union
+            .variants()
+            .iter()
+            .for_each(|variant| collect_types(variant, types)),
+        Schema::Record(record) => record
+            .fields
+            .iter()
+            .for_each(|field| collect_types(&field.schema, types)),
         _ => {}
     }
 }
@@ -45,10 +51,9 @@ pub(super) fn resolve<'s>(schema: &'s Schema, types: &Types<'s>) -> anyhow::Resu
     match schema {
         Schema::Ref { name } => {
             let name = name.fullname(None);
-            types
-                .get(&name)
-                .copied()
-                .ok_or_else(|| InvalidSchema(format!("it refers to the undefined type `{name}`")).into())
+            types.get(&name).copied().ok_or_else(|| {
+                InvalidSchema(format!("it refers to the undefined type `{name}`")).into()
+            })
         }
         schema => Ok(schema),
     }
@@ -58,12 +63,18 @@ pub(super) fn resolve<'s>(schema: &'s Schema, types: &Types<'s>) -> anyhow::Resu
 ///
 /// # Errors
 /// The JSON does not match the schema. The message gives the location and the reason.
-pub(super) fn from_json(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow::Result<AvroValue> {
+pub(super) fn from_json(
+    value: &Value,
+    schema: &Schema,
+    types: &Types<'_>,
+) -> anyhow::Result<AvroValue> {
     let wrong = |wanted: &str| anyhow!("expected {wanted}, found {value}");
     Ok(match resolve(schema, types)? {
         Schema::Null if value.is_null() => AvroValue::Null,
         Schema::Null => return Err(wrong("null")),
-        Schema::Boolean => AvroValue::Boolean(value.as_bool().ok_or_else(|| wrong("true or false"))?),
+        Schema::Boolean => {
+            AvroValue::Boolean(value.as_bool().ok_or_else(|| wrong("true or false"))?)
+        }
         Schema::Int => {
             let number = value.as_i64().and_then(|number| i32::try_from(number).ok());
             AvroValue::Int(number.ok_or_else(|| wrong("a 32-bit integer"))?)
@@ -77,7 +88,9 @@ pub(super) fn from_json(value: &Value, schema: &Schema, types: &Types<'_>) -> an
             rounded => AvroValue::Float(rounded),
         },
         Schema::Double => AvroValue::Double(parse_float(value).ok_or_else(|| wrong("a number"))?),
-        Schema::String => AvroValue::String(value.as_str().ok_or_else(|| wrong("a string"))?.to_owned()),
+        Schema::String => {
+            AvroValue::String(value.as_str().ok_or_else(|| wrong("a string"))?.to_owned())
+        }
         Schema::Bytes => AvroValue::Bytes(bytes(value)?),
         Schema::Fixed(fixed) => {
             let bytes = bytes(value)?;
@@ -94,22 +107,31 @@ pub(super) fn from_json(value: &Value, schema: &Schema, types: &Types<'_>) -> an
             AvroValue::Enum(u32::try_from(at)?, symbol.to_owned())
         }
         Schema::Array(array) => {
-            let items = value.as_array().ok_or_else(|| wrong("a list"))?.iter().zip(0..);
-            let item =
-                |(item, at)| from_json(item, &array.items, types).with_context(|| format!("item {at}"));
+            let items = value
+                .as_array()
+                .ok_or_else(|| wrong("a list"))?
+                .iter()
+                .zip(0..);
+            let item = |(item, at)| {
+                from_json(item, &array.items, types).with_context(|| format!("item {at}"))
+            };
             AvroValue::Array(items.map(item).collect::<anyhow::Result<_>>()?)
         }
         Schema::Map(map) => {
             let members = value.as_object().ok_or_else(|| wrong("an object"))?;
             let member = |(name, value): (&String, &Value)| {
-                Ok((name.clone(), from_json(value, &map.types, types).with_context(|| format!("`{name}`"))?))
+                Ok((
+                    name.clone(),
+                    from_json(value, &map.types, types).with_context(|| format!("`{name}`"))?,
+                ))
             };
             AvroValue::Map(members.iter().map(member).collect::<anyhow::Result<_>>()?)
         }
         Schema::Record(record) => {
             let members = value.as_object().ok_or_else(|| wrong("an object"))?;
-            if let Some(unknown) =
-                members.keys().find(|name| !record.fields.iter().any(|field| field.name == **name))
+            if let Some(unknown) = members
+                .keys()
+                .find(|name| !record.fields.iter().any(|field| field.name == **name))
             {
                 bail!("`{}` has no field `{unknown}`", record.name.fullname(None));
             }
@@ -167,8 +189,10 @@ fn read_default(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow::Re
 /// matches.
 fn variant(value: &Value, variants: &[Schema], types: &Types<'_>) -> anyhow::Result<AvroValue> {
     let chosen = |at: usize, value| Ok(AvroValue::Union(u32::try_from(at)?, Box::new(value)));
-    let named =
-        value.as_object().filter(|members| members.len() == 1).and_then(|members| members.iter().next());
+    let named = value
+        .as_object()
+        .filter(|members| members.len() == 1)
+        .and_then(|members| members.iter().next());
     let mut why = Vec::new();
     for (at, variant) in variants.iter().enumerate() {
         let name = variant_name(variant);
@@ -182,13 +206,20 @@ fn variant(value: &Value, variants: &[Schema], types: &Types<'_>) -> anyhow::Res
             Err(error) => why.push(format!("{name}: {error:#}")),
         }
     }
-    bail!("the value matches none of the union's types ({})", why.join("; "))
+    bail!(
+        "the value matches none of the union's types ({})",
+        why.join("; ")
+    )
 }
 
 fn variant_name(schema: &Schema) -> String {
     match schema.name() {
         Some(name) => name.fullname(None),
-        None => format!("{schema:?}").split([' ', '(', '{']).next().unwrap_or_default().to_lowercase(),
+        None => format!("{schema:?}")
+            .split([' ', '(', '{'])
+            .next()
+            .unwrap_or_default()
+            .to_lowercase(),
     }
 }
 
@@ -224,13 +255,15 @@ fn unscaled(value: &Value, decimal: &DecimalSchema) -> anyhow::Result<Vec<u8>> {
         );
     }
     let padded = format!("{whole}{fraction:0<width$}", width = decimal.scale);
-    let number: i128 = padded
-        .parse()
-        .ok()
-        .with_context(|| format!("`{text}` is not a decimal of up to 38 digits, such as \"12.34\""))?;
+    let number: i128 = padded.parse().ok().with_context(|| {
+        format!("`{text}` is not a decimal of up to 38 digits, such as \"12.34\"")
+    })?;
     let bytes = number.to_be_bytes();
     let sign = if number < 0 { 0xff } else { 0 };
-    let more = bytes.windows(2).take_while(|pair| pair[0] == sign && (pair[1] ^ sign) < 0x80).count();
+    let more = bytes
+        .windows(2)
+        .take_while(|pair| pair[0] == sign && (pair[1] ^ sign) < 0x80)
+        .count();
     Ok(bytes[more..].to_vec())
 }
 
@@ -238,7 +271,11 @@ fn unscaled(value: &Value, decimal: &DecimalSchema) -> anyhow::Result<Vec<u8>> {
 ///
 /// # Errors
 /// The value has a decimal of more than 38 digits.
-pub(super) fn to_json(value: AvroValue, schema: &Schema, types: &Types<'_>) -> anyhow::Result<Value> {
+pub(super) fn to_json(
+    value: AvroValue,
+    schema: &Schema,
+    types: &Types<'_>,
+) -> anyhow::Result<Value> {
     let text = |bytes: Vec<u8>| json!(bytes.into_iter().map(char::from).collect::<String>());
     Ok(match (value, resolve(schema, types)?) {
         (AvroValue::Bytes(bytes) | AvroValue::Fixed(_, bytes), _) => text(bytes),
@@ -256,19 +293,30 @@ pub(super) fn to_json(value: AvroValue, schema: &Schema, types: &Types<'_>) -> a
             })?;
             to_json(*value, variant, types)?
         }
-        (AvroValue::Array(items), Schema::Array(array)) => {
-            items.into_iter().map(|item| to_json(item, &array.items, types)).collect::<anyhow::Result<_>>()?
-        }
+        (AvroValue::Array(items), Schema::Array(array)) => items
+            .into_iter()
+            .map(|item| to_json(item, &array.items, types))
+            .collect::<anyhow::Result<_>>()?,
         (AvroValue::Map(members), Schema::Map(map)) => {
             let member = |(name, value)| Ok((name, to_json(value, &map.types, types)?));
-            Value::Object(members.into_iter().map(member).collect::<anyhow::Result<Map<_, _>>>()?)
+            Value::Object(
+                members
+                    .into_iter()
+                    .map(member)
+                    .collect::<anyhow::Result<Map<_, _>>>()?,
+            )
         }
         (AvroValue::Record(members), Schema::Record(record)) => {
-            let member = |((name, value), field): ((String, _), &apache_avro::schema::RecordField)| {
-                Ok((name, to_json(value, &field.schema, types)?))
-            };
+            let member =
+                |((name, value), field): ((String, _), &apache_avro::schema::RecordField)| {
+                    Ok((name, to_json(value, &field.schema, types)?))
+                };
             Value::Object(
-                members.into_iter().zip(&record.fields).map(member).collect::<anyhow::Result<Map<_, _>>>()?,
+                members
+                    .into_iter()
+                    .zip(&record.fields)
+                    .map(member)
+                    .collect::<anyhow::Result<Map<_, _>>>()?,
             )
         }
         (value, _) => Value::try_from(value)?,
@@ -279,12 +327,20 @@ fn format_decimal(bytes: &[u8], scale: usize) -> anyhow::Result<String> {
     if bytes.len() > 16 {
         bail!("a decimal has more than 38 digits");
     }
-    let sign = if bytes.first().is_some_and(|first| *first >= 0x80) { 0xff } else { 0 };
+    let sign = if bytes.first().is_some_and(|first| *first >= 0x80) {
+        0xff
+    } else {
+        0
+    };
     let mut all = [sign; 16];
     all[16 - bytes.len()..].copy_from_slice(bytes);
     let number = i128::from_be_bytes(all);
     let digits = format!("{:0>width$}", number.unsigned_abs(), width = scale + 1);
     let (whole, fraction) = digits.split_at(digits.len() - scale);
     let sign = if number < 0 { "-" } else { "" };
-    Ok(if scale == 0 { format!("{sign}{whole}") } else { format!("{sign}{whole}.{fraction}") })
+    Ok(if scale == 0 {
+        format!("{sign}{whole}")
+    } else {
+        format!("{sign}{whole}.{fraction}")
+    })
 }

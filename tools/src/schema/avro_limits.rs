@@ -28,7 +28,11 @@ impl<'b> LimitCheck<'b> {
     /// The data is truncated, or exceeds a limit.
     pub(super) fn check(bytes: &'b [u8], schema: &Schema, types: &Types<'_>) -> anyhow::Result<()> {
         let values_left = VALUES_MIN.saturating_add(bytes.len().saturating_mul(VALUES_PER_BYTE));
-        Self { rest: bytes, values_left }.value(schema, types, 0)
+        Self {
+            rest: bytes,
+            values_left,
+        }
+        .value(schema, types, 0)
     }
 
     fn value(&mut self, schema: &Schema, types: &Types<'_>, depth: usize) -> anyhow::Result<()> {
@@ -51,8 +55,12 @@ impl<'b> LimitCheck<'b> {
                 InnerDecimalSchema::Bytes => self.sized()?,
             },
             Schema::Uuid(UuidSchema::Fixed(fixed)) => self.skip(fixed.size)?,
-            Schema::Bytes | Schema::String | Schema::Uuid(_) | Schema::BigDecimal => self.sized()?,
-            Schema::Array(array) => self.blocks(|survey| survey.value(&array.items, types, depth + 1))?,
+            Schema::Bytes | Schema::String | Schema::Uuid(_) | Schema::BigDecimal => {
+                self.sized()?
+            }
+            Schema::Array(array) => {
+                self.blocks(|survey| survey.value(&array.items, types, depth + 1))?
+            }
             Schema::Map(map) => self.blocks(|survey| {
                 survey.sized()?;
                 survey.value(&map.types, types, depth + 1)
@@ -66,7 +74,10 @@ impl<'b> LimitCheck<'b> {
                 self.value(variant, types, depth + 1)?;
             }
             Schema::Record(record) => {
-                record.fields.iter().try_for_each(|field| self.value(&field.schema, types, depth + 1))?;
+                record
+                    .fields
+                    .iter()
+                    .try_for_each(|field| self.value(&field.schema, types, depth + 1))?;
             }
             // All other types are encoded as integers.
             _ => drop(self.number()?),
@@ -76,7 +87,10 @@ impl<'b> LimitCheck<'b> {
 
     /// Skips an Avro array or map, and calls `item` to skip each element. The elements come in blocks, and an empty
     /// block ends the list. A negative count means that the block's size in bytes follows.
-    fn blocks(&mut self, mut item: impl FnMut(&mut Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    fn blocks(
+        &mut self,
+        mut item: impl FnMut(&mut Self) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
         loop {
             let count = self.number()?;
             if count < 0 {
@@ -95,14 +109,20 @@ impl<'b> LimitCheck<'b> {
     }
 
     fn skip(&mut self, size: usize) -> anyhow::Result<()> {
-        self.rest = self.rest.get(size..).context("the Avro data ends too early")?;
+        self.rest = self
+            .rest
+            .get(size..)
+            .context("the Avro data ends too early")?;
         Ok(())
     }
 
     fn number(&mut self) -> anyhow::Result<i64> {
         let mut number = 0_u64;
         for shift in (0..64).step_by(7) {
-            let (byte, rest) = self.rest.split_first().context("the Avro data ends too early")?;
+            let (byte, rest) = self
+                .rest
+                .split_first()
+                .context("the Avro data ends too early")?;
             self.rest = rest;
             number |= u64::from(byte & 0x7f) << shift;
             if byte & 0x80 == 0 {

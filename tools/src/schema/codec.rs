@@ -44,7 +44,11 @@ impl Codec {
     ///
     /// # Errors
     /// The subject or the message does not exist.
-    pub async fn of_subject(admin: &Admin, subject: &str, message: Option<&str>) -> anyhow::Result<Self> {
+    pub async fn of_subject(
+        admin: &Admin,
+        subject: &str,
+        message: Option<&str>,
+    ) -> anyhow::Result<Self> {
         if subject.starts_with(":.") && !subject.starts_with(":.:") {
             bail!(
                 "--schema cannot use subject {subject}, because it is in a non-default schema context (a \
@@ -52,10 +56,14 @@ impl Codec {
                  without a `:.CONTEXT:` prefix"
             );
         }
-        let found = admin.schema(&SchemaName::Latest(subject.to_owned())).await?;
+        let found = admin
+            .schema(&SchemaName::Latest(subject.to_owned()))
+            .await?;
         let mut codec = Self::new(admin, found).await?;
         match (&mut codec.kind, message) {
-            (Kind::Protobuf { file, message }, wanted) => *message = Some(select_message(file, wanted)?),
+            (Kind::Protobuf { file, message }, wanted) => {
+                *message = Some(select_message(file, wanted)?)
+            }
             (_, Some(_)) => {
                 bail!("--schema-message requires Protobuf, but {subject} has another schema type")
             }
@@ -67,7 +75,10 @@ impl Codec {
     async fn new(admin: &Admin, found: RegisteredSchema) -> anyhow::Result<Self> {
         let schema = found.schema.unwrap_or_default();
         let others = referenced(admin, &schema.references).await?;
-        let others: Vec<Reference<'_>> = others.iter().map(|(name, text)| Reference { name, text }).collect();
+        let others: Vec<Reference<'_>> = others
+            .iter()
+            .map(|(name, text)| Reference { name, text })
+            .collect();
         let language = Language::named(&schema.language);
         let language = language.ok_or_else(|| {
             anyhow!(
@@ -80,12 +91,16 @@ impl Codec {
         let kind = match language {
             Language::Avro => {
                 let (schema, others) = avro_schema::parse(&schema.text, &others)?;
-                Kind::Avro { schema: Box::new(schema), others }
+                Kind::Avro {
+                    schema: Box::new(schema),
+                    others,
+                }
             }
             Language::Json => Kind::Json(Box::new(json::validator(&schema.text, &others))),
-            Language::Protobuf => {
-                Kind::Protobuf { file: protobuf::file(&schema.text, &others)?, message: None }
-            }
+            Language::Protobuf => Kind::Protobuf {
+                file: protobuf::file(&schema.text, &others)?,
+                message: None,
+            },
         };
         Ok(Self { id: found.id, kind })
     }
@@ -99,9 +114,11 @@ impl Codec {
         match &self.kind {
             Kind::Avro { schema, others } => {
                 let value = parse_json(text)?;
-                let all: Vec<&apache_avro::Schema> = [&**schema].into_iter().chain(others).collect();
+                let all: Vec<&apache_avro::Schema> =
+                    [&**schema].into_iter().chain(others).collect();
                 let mut types = avro_json::Types::new();
-                all.iter().for_each(|schema| avro_json::collect_types(schema, &mut types));
+                all.iter()
+                    .for_each(|schema| avro_json::collect_types(schema, &mut types));
                 let written = avro_json::from_json(&value, schema, &types).map_err(mismatch)?;
                 GenericDatumWriter::builder(schema)
                     .schemata(all)?
@@ -125,9 +142,9 @@ impl Codec {
                 bytes.extend_from_slice(text);
             }
             Kind::Protobuf { message, .. } => {
-                let kind = message
-                    .clone()
-                    .context("no Protobuf message type was chosen: name one with --schema-message")?;
+                let kind = message.clone().context(
+                    "no Protobuf message type was chosen: name one with --schema-message",
+                )?;
                 bytes.extend(framing::message_head(&message_path(&kind)));
                 let mut reader = serde_json::Deserializer::from_slice(text);
                 let value = DynamicMessage::deserialize(kind, &mut reader).map_err(mismatch)?;
@@ -142,12 +159,20 @@ impl Codec {
     fn decode(&self, mut data: &[u8]) -> anyhow::Result<Vec<u8>> {
         Ok(match &self.kind {
             Kind::Avro { schema, others } => {
-                let all: Vec<&apache_avro::Schema> = [&**schema].into_iter().chain(others).collect();
+                let all: Vec<&apache_avro::Schema> =
+                    [&**schema].into_iter().chain(others).collect();
                 let mut types = avro_json::Types::new();
-                all.iter().for_each(|schema| avro_json::collect_types(schema, &mut types));
+                all.iter()
+                    .for_each(|schema| avro_json::collect_types(schema, &mut types));
                 LimitCheck::check(data, schema, &types)?;
-                let reader = GenericDatumReader::builder(schema).writer_schemata(all)?.build()?;
-                serde_json::to_vec(&avro_json::to_json(reader.read_value(&mut data)?, schema, &types)?)?
+                let reader = GenericDatumReader::builder(schema)
+                    .writer_schemata(all)?
+                    .build()?;
+                serde_json::to_vec(&avro_json::to_json(
+                    reader.read_value(&mut data)?,
+                    schema,
+                    &types,
+                )?)?
             }
             Kind::Json(_) => data.to_vec(),
             Kind::Protobuf { file, .. } => {
@@ -155,8 +180,9 @@ impl Codec {
                     "the record does not say which Protobuf message type it holds (its message index is \
                      missing or invalid)",
                 )?;
-                let kind = framing::message_at(file, &place)
-                    .context("the record refers to a Protobuf message type that the schema does not have")?;
+                let kind = framing::message_at(file, &place).context(
+                    "the record refers to a Protobuf message type that the schema does not have",
+                )?;
                 serde_json::to_vec(&DynamicMessage::decode(kind, data)?)?
             }
         })
@@ -188,7 +214,11 @@ pub struct SchemaReader {
 impl SchemaReader {
     #[must_use]
     pub fn new(admin: Admin, skips: bool) -> Self {
-        Self { admin, known: HashMap::new(), skips }
+        Self {
+            admin,
+            known: HashMap::new(),
+            skips,
+        }
     }
 
     /// Returns the record with its value decoded to JSON, or `None` if it is undecodable and should be skipped. A
@@ -196,15 +226,21 @@ impl SchemaReader {
     ///
     /// # Errors
     /// The value has no valid schema id, its schema was deleted, or no broker returns the schema.
-    pub async fn read(&mut self, mut record: ConsumedRecord) -> anyhow::Result<Option<ConsumedRecord>> {
-        let Some(value) = &record.value else { return Ok(Some(record)) };
+    pub async fn read(
+        &mut self,
+        mut record: ConsumedRecord,
+    ) -> anyhow::Result<Option<ConsumedRecord>> {
+        let Some(value) = &record.value else {
+            return Ok(Some(record));
+        };
         let (offset, partition) = (record.offset, record.partition);
         match self.decode(value).await {
             Ok(read) => record.value = Some(read),
             Err(error) => {
                 // A failure to reach the registry is not the record's fault, and is never skipped.
-                let is_its_own =
-                    error.downcast_ref().is_none_or(|error| matches!(error, AdminError::Refused(_)));
+                let is_its_own = error
+                    .downcast_ref()
+                    .is_none_or(|error| matches!(error, AdminError::Refused(_)));
                 let told = error.context(format!(
                     "the value at offset {offset} of partition {partition} cannot be decoded with a schema"
                 ));
@@ -224,7 +260,8 @@ impl SchemaReader {
     }
 
     async fn decode(&mut self, value: &[u8]) -> anyhow::Result<Bytes> {
-        let (id, data) = framing::split(value).context("the value does not begin with a schema id")?;
+        let (id, data) =
+            framing::split(value).context("the value does not begin with a schema id")?;
         if !self.known.contains_key(&id) {
             let found = self.admin.schema(&SchemaName::Id(SchemaId(id))).await?;
             self.known.insert(id, Codec::new(&self.admin, found).await?);
@@ -235,11 +272,17 @@ impl SchemaReader {
 
 /// Fetches all schemas that a schema refers to, directly or indirectly, as (name, text) pairs. Each comes before the
 /// schemas that refer to it.
-async fn referenced(admin: &Admin, references: &[SchemaReference]) -> anyhow::Result<Vec<(String, String)>> {
+async fn referenced(
+    admin: &Admin,
+    references: &[SchemaReference],
+) -> anyhow::Result<Vec<(String, String)>> {
     let (mut found, mut seen) = (Vec::new(), HashSet::new());
     // A reference is pushed again with its text, and emitted after its own references.
-    let mut waiting: Vec<(SchemaReference, Option<String>)> =
-        references.iter().rev().map(|one| (one.clone(), None)).collect();
+    let mut waiting: Vec<(SchemaReference, Option<String>)> = references
+        .iter()
+        .rev()
+        .map(|one| (one.clone(), None))
+        .collect();
     while let Some((reference, text)) = waiting.pop() {
         if let Some(text) = text {
             found.push((reference.name, text));
@@ -253,22 +296,34 @@ async fn referenced(admin: &Admin, references: &[SchemaReference]) -> anyhow::Re
     Ok(found)
 }
 
-fn select_message(file: &FileDescriptor, wanted: Option<&str>) -> anyhow::Result<MessageDescriptor> {
+fn select_message(
+    file: &FileDescriptor,
+    wanted: Option<&str>,
+) -> anyhow::Result<MessageDescriptor> {
     let mut names = Vec::new();
     let mut waiting: Vec<MessageDescriptor> = file.messages().collect();
     let mut found = None;
     let is_alone = waiting.len() == 1;
     while let Some(message) = waiting.pop() {
         let is_first = is_alone && names.is_empty();
-        if wanted.map_or(is_first, |wanted| wanted == message.full_name() || wanted == message.name()) {
+        if wanted.map_or(is_first, |wanted| {
+            wanted == message.full_name() || wanted == message.name()
+        }) {
             found = Some(message.clone());
         }
         names.push(message.full_name().to_owned());
-        waiting.extend(message.child_messages().filter(|message| !message.is_map_entry()));
+        waiting.extend(
+            message
+                .child_messages()
+                .filter(|message| !message.is_map_entry()),
+        );
     }
     names.sort();
     found.ok_or_else(|| match wanted {
-        Some(wanted) => anyhow!("the schema has no message `{wanted}`: choose one of {}", names.join(", ")),
+        Some(wanted) => anyhow!(
+            "the schema has no message `{wanted}`: choose one of {}",
+            names.join(", ")
+        ),
         None => {
             anyhow!(
                 "the schema has several messages ({}): choose one with --schema-message",
@@ -288,7 +343,12 @@ fn message_path(message: &MessageDescriptor) -> Vec<usize> {
             Some(outer) => outer.child_messages().collect(),
             None => message.parent_file().messages().collect(),
         };
-        places.push(siblings.iter().position(|sibling| *sibling == message).unwrap_or_default());
+        places.push(
+            siblings
+                .iter()
+                .position(|sibling| *sibling == message)
+                .unwrap_or_default(),
+        );
         at = outer;
     }
     places.reverse();
@@ -316,7 +376,9 @@ mod tests {
     }
 
     fn round_trip(codec: &Codec, json: &str) -> String {
-        let written = codec.encode(json.as_bytes()).unwrap_or_else(|error| panic!("{json}: {error:#}"));
+        let written = codec
+            .encode(json.as_bytes())
+            .unwrap_or_else(|error| panic!("{json}: {error:#}"));
         let (id, data) = framing::split(&written).expect("a schema's id");
         assert_eq!(id, 7);
         String::from_utf8(codec.decode(data).expect("what was written")).expect("JSON")
@@ -325,8 +387,7 @@ mod tests {
     /// A crafted record must not be able to crash the consumers that decode it.
     #[test]
     fn rejects_records_that_would_exhaust_memory_or_stack() {
-        let list =
-            r#"{"type":"record","name":"L","fields":[{"name":"next","type":["null","L"],"default":null}]}"#;
+        let list = r#"{"type":"record","name":"L","fields":[{"name":"next","type":["null","L"],"default":null}]}"#;
         let endless = r#"{"type":"record","name":"R","fields":[{"name":"a","type":"R"}]}"#;
         let huge = r#"{"type":"fixed","name":"F","size":1000000000000}"#;
         let nothings = r#"{"type":"array","items":"null"}"#;
@@ -341,7 +402,10 @@ mod tests {
             (nothings, &nine_million),
             (r#""string""#, &many),
         ] {
-            assert!(codec(Language::Avro, schema, None).decode(data).is_err(), "{schema}");
+            assert!(
+                codec(Language::Avro, schema, None).decode(data).is_err(),
+                "{schema}"
+            );
         }
     }
 
@@ -357,8 +421,13 @@ mod tests {
             round_trip(&avro, r#"{"id":1,"note":"hot","tags":["a"]}"#),
             r#"{"id":1,"note":"hot","tags":["a"]}"#
         );
-        assert_eq!(round_trip(&avro, r#"{"id":5000000000}"#), r#"{"id":5000000000,"note":null,"tags":[]}"#);
-        let wrong = avro.encode(br#"{"id":1,"nota":"x"}"#).expect_err("a misspelt field");
+        assert_eq!(
+            round_trip(&avro, r#"{"id":5000000000}"#),
+            r#"{"id":5000000000,"note":null,"tags":[]}"#
+        );
+        let wrong = avro
+            .encode(br#"{"id":1,"nota":"x"}"#)
+            .expect_err("a misspelt field");
         assert!(wrong.to_string().contains("`nota`"), "{wrong}");
         assert!(avro.encode(br#"{"note":"x"}"#).is_err() && avro.encode(b"{").is_err());
 
@@ -370,24 +439,42 @@ mod tests {
                                    {"type":"record","name":"B","fields":[{"name":"x","type":"int"},{"name":"y","type":"F"}]},"string"]}]}"#,
             None,
         );
-        let line =
-            |decimal: &str, union: &str| format!(r#"{{"b":"\u0000ÿ","f":"ab","d":"{decimal}","u":{union}}}"#);
+        let line = |decimal: &str, union: &str| {
+            format!(r#"{{"b":"\u0000ÿ","f":"ab","d":"{decimal}","u":{union}}}"#)
+        };
         let union = r#"{"x":1,"y":"cd"}"#;
         let same = |found: String, expected: String| {
             let read = |text: &str| serde_json::from_str::<Value>(text).expect("JSON");
             assert_eq!(read(&found), read(&expected));
         };
         for decimal in ["12.34", "-0.05", "0.00", "-9999999.99", "1.28"] {
-            same(round_trip(&odd, &line(decimal, union)), line(decimal, union));
+            same(
+                round_trip(&odd, &line(decimal, union)),
+                line(decimal, union),
+            );
         }
-        same(round_trip(&odd, &line("1.00", r#"{"B":{"x":1,"y":"cd"}}"#)), line("1.00", union));
-        same(round_trip(&odd, &line("1.00", r#""text""#)), line("1.00", r#""text""#));
+        same(
+            round_trip(&odd, &line("1.00", r#"{"B":{"x":1,"y":"cd"}}"#)),
+            line("1.00", union),
+        );
+        same(
+            round_trip(&odd, &line("1.00", r#""text""#)),
+            line("1.00", r#""text""#),
+        );
         for wrong in ["1.234", "12345678.00", "x"] {
-            assert!(odd.encode(line(wrong, union).as_bytes()).is_err(), "{wrong}");
+            assert!(
+                odd.encode(line(wrong, union).as_bytes()).is_err(),
+                "{wrong}"
+            );
         }
         // The unscaled value 1,234 in two bytes, after their length.
-        let written = odd.encode(line("12.34", union).as_bytes()).expect("a value");
-        assert!(written.windows(3).any(|bytes| bytes == [4, 0x04, 0xd2]), "{written:?}");
+        let written = odd
+            .encode(line("12.34", union).as_bytes())
+            .expect("a value");
+        assert!(
+            written.windows(3).any(|bytes| bytes == [4, 0x04, 0xd2]),
+            "{written:?}"
+        );
 
         let defaults = codec(
             Language::Avro,
@@ -395,9 +482,16 @@ mod tests {
                "default":"\u0001\u0000"},{"name":"note","type":["string","null"],"default":"-"}]}"#,
             None,
         );
-        same(round_trip(&defaults, "{}"), r#"{"price":"2.56","note":"-"}"#.to_owned());
+        same(
+            round_trip(&defaults, "{}"),
+            r#"{"price":"2.56","note":"-"}"#.to_owned(),
+        );
 
-        let json = codec(Language::Json, r#"{"type":"object","properties":{"id":{"type":"integer"}}}"#, None);
+        let json = codec(
+            Language::Json,
+            r#"{"type":"object","properties":{"id":{"type":"integer"}}}"#,
+            None,
+        );
         assert_eq!(round_trip(&json, r#"{"id": 1}"#), r#"{"id": 1}"#);
         let wrong = json.encode(br#"{"id":"x"}"#).expect_err("no integer");
         assert!(wrong.to_string().contains("/id"), "{wrong}");

@@ -5,7 +5,9 @@ use raftline_client::AdminError;
 /// Rewrites the message of a registration that was rejected as incompatible. Returns other errors unchanged.
 pub(super) fn reword(mut error: AdminError, subject: &str) -> AdminError {
     if let AdminError::Refused(refusal) = &mut error
-        && refusal.message.starts_with("Schema being registered is incompatible")
+        && refusal
+            .message
+            .starts_with("Schema being registered is incompatible")
         && let Some((_, details)) = refusal.message.split_once("details: [")
     {
         refusal.message = describe(subject, details.strip_suffix(']').unwrap_or(details));
@@ -17,13 +19,23 @@ pub(super) fn reword(mut error: AdminError, subject: &str) -> AdminError {
 /// unchanged.
 pub(super) fn describe(subject: &str, details: &str) -> String {
     // The text of the old schema follows its version, and may contain anything.
-    let (reasons, rest) = details.split_once("{oldSchemaVersion: ").unwrap_or((details, ""));
-    let causes: String = reasons.split("description:'").skip(1).map(cause_line).collect();
+    let (reasons, rest) = details
+        .split_once("{oldSchemaVersion: ")
+        .unwrap_or((details, ""));
+    let causes: String = reasons
+        .split("description:'")
+        .skip(1)
+        .map(cause_line)
+        .collect();
     if causes.is_empty() {
         return format!("the schema is not compatible with {subject}: {details}");
     }
-    let version = rest.split_once('}').map(|(version, _)| format!("version {version}"));
-    let level = rest.rsplit_once("{compatibility: '").and_then(|(_, level)| level.strip_suffix("'}"));
+    let version = rest
+        .split_once('}')
+        .map(|(version, _)| format!("version {version}"));
+    let level = rest
+        .rsplit_once("{compatibility: '")
+        .and_then(|(_, level)| level.strip_suffix("'}"));
     let against = match (version, level) {
         (Some(version), Some(level)) => format!(" ({version}, compatibility level {level})"),
         (Some(version), None) => format!(" ({version})"),
@@ -34,14 +46,22 @@ pub(super) fn describe(subject: &str, details: &str) -> String {
 
 /// Formats one description, with "old schema" and "new schema" in place of "reader" and "writer".
 fn cause_line(reason: &str) -> String {
-    let text = reason.split_once("', additionalInfo:'").map_or(reason, |(text, _)| text);
+    let text = reason
+        .split_once("', additionalInfo:'")
+        .map_or(reason, |(text, _)| text);
     let (reader, writer) = match text {
         _ if text.starts_with("The new schema (reader)") => ("the new schema", "the old schema"),
         _ if text.starts_with("The old schema (reader)") => ("the old schema", "the new schema"),
         _ => return format!("\n  {text}"),
     };
-    let text = text.replacen(" (reader)", "", 1).replacen(" (writer)", "", 1);
-    format!("\n  {}", text.replace("the reader", reader).replace("the writer", writer))
+    let text = text
+        .replacen(" (reader)", "", 1)
+        .replacen(" (writer)", "", 1);
+    format!(
+        "\n  {}",
+        text.replace("the reader", reader)
+            .replace("the writer", writer)
+    )
 }
 
 #[cfg(test)]
@@ -64,6 +84,9 @@ mod tests {
 
     #[test]
     fn an_unknown_format_is_shown_unchanged() {
-        assert_eq!(describe("t-value", "why"), "the schema is not compatible with t-value: why");
+        assert_eq!(
+            describe("t-value", "why"),
+            "the schema is not compatible with t-value: why"
+        );
     }
 }

@@ -32,28 +32,55 @@ pub struct ShareAlterArgs {
 
 pub(super) async fn show(common: &GlobalOptions, admin: &Admin, group: &str) -> anyhow::Result<()> {
     let configs = admin.group_configs(group).await?;
-    common.print(&configs_text(&configs), &configs.iter().map(config_json).collect())
+    common.print(
+        &configs_text(&configs),
+        &configs.iter().map(config_json).collect(),
+    )
 }
 
-pub(super) async fn alter(common: &GlobalOptions, admin: &Admin, args: ShareAlterArgs) -> anyhow::Result<()> {
-    let ShareAlterArgs { group, configs, reset, create_dlq } = args;
+pub(super) async fn alter(
+    common: &GlobalOptions,
+    admin: &Admin,
+    args: ShareAlterArgs,
+) -> anyhow::Result<()> {
+    let ShareAlterArgs {
+        group,
+        configs,
+        reset,
+        create_dlq,
+    } = args;
     let is_configured = !configs.is_empty() || !reset.is_empty();
-    ensure!(is_configured || create_dlq, "nothing to change: give --config NAME=VALUE or --reset NAME");
-    let mut set = configs.into_iter().map(in_milliseconds).collect::<anyhow::Result<BTreeMap<_, _>>>()?;
+    ensure!(
+        is_configured || create_dlq,
+        "nothing to change: give --config NAME=VALUE or --reset NAME"
+    );
+    let mut set = configs
+        .into_iter()
+        .map(in_milliseconds)
+        .collect::<anyhow::Result<BTreeMap<_, _>>>()?;
     let altering = async {
         let mut topic = set.get(DEAD_LETTER_TOPIC.name).cloned();
-        if topic.is_none() && create_dlq && !reset.iter().any(|name| name == DEAD_LETTER_TOPIC.name) {
+        if topic.is_none() && create_dlq && !reset.iter().any(|name| name == DEAD_LETTER_TOPIC.name)
+        {
             let mut current = admin.group_configs(&group).await?.into_iter();
-            topic = current.find(|config| config.name == DEAD_LETTER_TOPIC.name).map(|config| config.value);
+            topic = current
+                .find(|config| config.name == DEAD_LETTER_TOPIC.name)
+                .map(|config| config.value);
         }
-        let topic = topic.map(|topic| topic.trim().to_owned()).filter(|topic| !topic.is_empty());
+        let topic = topic
+            .map(|topic| topic.trim().to_owned())
+            .filter(|topic| !topic.is_empty());
         ensure!(
             topic.is_some() || !create_dlq,
             "nothing was changed, because the group has no dead-letter topic to create: add --config {}=dlq.NAME",
             DEAD_LETTER_TOPIC.name
         );
         // Setting the name again makes the controller check that an existing topic accepts dead letters.
-        set.extend(topic.clone().map(|topic| (DEAD_LETTER_TOPIC.name.to_owned(), topic)));
+        set.extend(
+            topic
+                .clone()
+                .map(|topic| (DEAD_LETTER_TOPIC.name.to_owned(), topic)),
+        );
         admin.alter_group_configs(&group, set, reset).await?;
         let Some(topic) = topic else { return Ok(None) };
         let described = admin.describe_topic(&topic).await;
@@ -64,8 +91,9 @@ pub(super) async fn alter(common: &GlobalOptions, admin: &Admin, args: ShareAlte
     let (mut text, mut created) = (format!("Updated share group {group}\n"), None);
     if let Some(topic) = bounded(common, altering).await? {
         if create_dlq || wants_topic(&topic).await? {
-            let creating =
-                admin.create_topic(&NewTopic::new(&topic).config(ACCEPTS_DEAD_LETTERS, "true")).await;
+            let creating = admin
+                .create_topic(&NewTopic::new(&topic).config(ACCEPTS_DEAD_LETTERS, "true"))
+                .await;
             creating.map_err(|error| {
                 anyhow!(
                     "the group's configs are set, but the request to create its dead-letter topic failed. To \
@@ -82,19 +110,30 @@ pub(super) async fn alter(common: &GlobalOptions, admin: &Admin, args: ShareAlte
             ));
         }
     }
-    common.print(&text, &json!({ "group": group, "altered": is_configured, "created_topic": created }))
+    common.print(
+        &text,
+        &json!({ "group": group, "altered": is_configured, "created_topic": created }),
+    )
 }
 
 /// Explains why a group cannot write its dead-letter records. Returns `None` if the topic's settings are not the cause, or
 /// cannot be read.
 pub(super) async fn dead_letter_problem(admin: &Admin, group: &str) -> Option<String> {
     let value = |configs: &[ConfigEntry], name: &str| {
-        configs.iter().find(|config| config.name == name).map(|config| config.value.trim().to_owned())
+        configs
+            .iter()
+            .find(|config| config.name == name)
+            .map(|config| config.value.trim().to_owned())
     };
-    let topic = value(&admin.group_configs(group).await.ok()?, DEAD_LETTER_TOPIC.name)?;
+    let topic = value(
+        &admin.group_configs(group).await.ok()?,
+        DEAD_LETTER_TOPIC.name,
+    )?;
     let configs = match admin.describe_topic(&topic).await {
         Ok(described) => described.configs,
-        Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) && !topic.is_empty() => {
+        Err(error)
+            if error.code() == Some(ErrorCode::UnknownTopicOrPartition) && !topic.is_empty() =>
+        {
             return Some(format!(
                 "topic {topic} does not exist. Run `raftline share alter {group} --create-dlq`"
             ));
@@ -102,13 +141,18 @@ pub(super) async fn dead_letter_problem(admin: &Admin, group: &str) -> Option<St
         Err(_) => return None,
     };
     let (cause, setting) = if !value(&configs, ACCEPTS_DEAD_LETTERS)?.eq_ignore_ascii_case("true") {
-        ("does not accept them", format!("{ACCEPTS_DEAD_LETTERS}=true"))
+        (
+            "does not accept them",
+            format!("{ACCEPTS_DEAD_LETTERS}=true"),
+        )
     } else if value(&configs, "cleanup.policy")?.contains("compact") {
         ("is compacted", "cleanup.policy=delete".to_owned())
     } else {
         return None;
     };
-    Some(format!("topic {topic} {cause}. Run `raftline topic alter {topic} --config {setting}`"))
+    Some(format!(
+        "topic {topic} {cause}. Run `raftline topic alter {topic} --config {setting}`"
+    ))
 }
 
 /// Asks whether to create a missing dead-letter topic. Returns false if there is no terminal.
@@ -116,7 +160,9 @@ async fn wants_topic(topic: &str) -> anyhow::Result<bool> {
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
         return Ok(false);
     }
-    note(&format!("The dead-letter topic {topic} does not exist. Create it? [y/N]"));
+    note(&format!(
+        "The dead-letter topic {topic} does not exist. Create it? [y/N]"
+    ));
     let answer = tokio::task::spawn_blocking(input::read_line).await??;
     Ok(["y", "yes"].contains(&&*answer.trim().to_ascii_lowercase()))
 }
@@ -126,8 +172,8 @@ fn in_milliseconds((name, value): (String, String)) -> anyhow::Result<(String, S
     if name.rsplit('.').next() != Some("ms") || value.trim().parse::<i64>().is_ok() {
         return Ok((name, value));
     }
-    let millis =
-        units::millis(&value).map_err(|why| anyhow!("`{value}` is not a valid value for {name}: {why}"))?;
+    let millis = units::millis(&value)
+        .map_err(|why| anyhow!("`{value}` is not a valid value for {name}: {why}"))?;
     Ok((name, millis.to_string()))
 }
 

@@ -69,10 +69,21 @@ pub struct WatchArgs {
 }
 
 pub(super) async fn get(common: &GlobalOptions, args: GetArgs) -> anyhow::Result<()> {
-    let consistency = if args.serializable { Consistency::Serializable } else { Consistency::Linearizable };
+    let consistency = if args.serializable {
+        Consistency::Serializable
+    } else {
+        Consistency::Linearizable
+    };
     let table = common.client().await?.table(&args.table);
-    let entry = table.get_with(&args.key, consistency).await?.ok_or_else(|| missing_key(&args))?;
-    print_value(common, &entry.value, &entry_json(&entry, Some(&entry.value)))
+    let entry = table
+        .get_with(&args.key, consistency)
+        .await?
+        .ok_or_else(|| missing_key(&args))?;
+    print_value(
+        common,
+        &entry.value,
+        &entry_json(&entry, Some(&entry.value)),
+    )
 }
 
 pub(super) fn missing_key(GetArgs { table, key, .. }: &GetArgs) -> anyhow::Error {
@@ -83,7 +94,11 @@ pub(super) fn missing_key(GetArgs { table, key, .. }: &GetArgs) -> anyhow::Error
 }
 
 /// Prints one value, or `document` for JSON output.
-pub(super) fn print_value(common: &GlobalOptions, value: &[u8], document: &Value) -> anyhow::Result<()> {
+pub(super) fn print_value(
+    common: &GlobalOptions,
+    value: &[u8],
+    document: &Value,
+) -> anyhow::Result<()> {
     if common.output == OutputFormat::Json {
         return Ok(print_json(document)?);
     }
@@ -101,19 +116,34 @@ pub(super) fn print_value(common: &GlobalOptions, value: &[u8], document: &Value
 
 pub(super) async fn scan(common: &GlobalOptions, args: ScanArgs) -> anyhow::Result<()> {
     let options = ScanOptions::default()
-        .direction(if args.reverse { Direction::Descending } else { Direction::Ascending })
-        .consistency(if args.serializable { Consistency::Serializable } else { Consistency::Linearizable })
+        .direction(if args.reverse {
+            Direction::Descending
+        } else {
+            Direction::Ascending
+        })
+        .consistency(if args.serializable {
+            Consistency::Serializable
+        } else {
+            Consistency::Linearizable
+        })
         .limit(args.limit)
         .revision(args.revision.map(Revision))
         .keys_only(args.keys_only);
     let range = args.selection.into_range()?;
-    let mut scan = common.client().await?.table(args.table).scan(range, options).await?;
+    let mut scan = common
+        .client()
+        .await?
+        .table(args.table)
+        .scan(range, options)
+        .await?;
     let mut rows = RowWriter::new(common);
     while let Some(entry) = scan.next().await? {
         if args.keys_only {
             rows.write(&[&entry.key], || entry_json(&entry, None))?;
         } else {
-            rows.write(&[&entry.key, &entry.value], || entry_json(&entry, Some(&entry.value)))?;
+            rows.write(&[&entry.key, &entry.value], || {
+                entry_json(&entry, Some(&entry.value))
+            })?;
         }
     }
     Ok(rows.stdout.flush()?)
@@ -134,18 +164,21 @@ pub(super) async fn watch(common: &GlobalOptions, args: WatchArgs) -> anyhow::Re
         };
         let revision = event.revision().to_string();
         match &event {
-            WatchEvent::Put(entry) => {
-                rows.write(&[revision.as_bytes(), b"put", &entry.key, &entry.value], || {
+            WatchEvent::Put(entry) => rows.write(
+                &[revision.as_bytes(), b"put", &entry.key, &entry.value],
+                || {
                     let mut document = entry_json(entry, Some(&entry.value));
                     document["type"] = "put".into();
                     document
+                },
+            ),
+            WatchEvent::Delete { key, .. } => {
+                rows.write(&[revision.as_bytes(), b"delete", key], || {
+                    let mut document = json!({ "type": "delete", "revision": event.revision().0 });
+                    put_bytes(&mut document, "key", Some(key));
+                    document
                 })
             }
-            WatchEvent::Delete { key, .. } => rows.write(&[revision.as_bytes(), b"delete", key], || {
-                let mut document = json!({ "type": "delete", "revision": event.revision().0 });
-                put_bytes(&mut document, "key", Some(key));
-                document
-            }),
         }?;
         rows.stdout.flush()?;
     }
@@ -178,9 +211,15 @@ impl RowWriter {
         }
     }
 
-    pub(super) fn write(&mut self, fields: &[&[u8]], document: impl FnOnce() -> Value) -> io::Result<()> {
+    pub(super) fn write(
+        &mut self,
+        fields: &[&[u8]],
+        document: impl FnOnce() -> Value,
+    ) -> io::Result<()> {
         let line = match self.format {
-            OutputFormat::Json => escape::text(&document().to_string()).into_owned().into_bytes(),
+            OutputFormat::Json => escape::text(&document().to_string())
+                .into_owned()
+                .into_bytes(),
             OutputFormat::Text if self.is_terminal => terminal_row(fields),
             OutputFormat::Text => fields.join(&b'\t'),
         };
@@ -194,7 +233,10 @@ fn terminal_row(fields: &[&[u8]]) -> Vec<u8> {
     let escaped = fields.iter().map(|field| {
         let mut text = Vec::new();
         escape::append_bytes(field, &mut text);
-        String::from_utf8_lossy(&text).replace('\t', r"\t").replace('\r', r"\r").replace('\n', r"\n")
+        String::from_utf8_lossy(&text)
+            .replace('\t', r"\t")
+            .replace('\r', r"\r")
+            .replace('\n', r"\n")
     });
     escaped.collect::<Vec<_>>().join("\t").into_bytes()
 }
@@ -220,6 +262,9 @@ mod tests {
 
     #[test]
     fn a_row_on_a_terminal_is_one_line_without_control_characters() {
-        assert_eq!(terminal_row(&[b"a\tb", b"\x1b[2J\r\n\xff"]), b"a\\tb\t\\u001b[2J\\r\\n\\xff");
+        assert_eq!(
+            terminal_row(&[b"a\tb", b"\x1b[2J\r\n\xff"]),
+            b"a\\tb\t\\u001b[2J\\r\\n\\xff"
+        );
     }
 }

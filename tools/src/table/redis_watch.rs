@@ -13,10 +13,16 @@ use std::time::Duration;
 
 pub(super) async fn watch(common: &GlobalOptions, args: WatchArgs) -> anyhow::Result<()> {
     let client = common.client().await?;
-    let (table, mut consumer) = (client.redis_table(&args.table), client.consumer(ConsumerConfig::default()));
-    let (mut rows, mut assigned, mut start) = (RowWriter::new(common), BTreeSet::new(), StartAt::End);
-    let (mut checks, mut left) =
-        (tokio::time::interval(REGION_CHECK_INTERVAL), args.limit.unwrap_or(u64::MAX));
+    let (table, mut consumer) = (
+        client.redis_table(&args.table),
+        client.consumer(ConsumerConfig::default()),
+    );
+    let (mut rows, mut assigned, mut start) =
+        (RowWriter::new(common), BTreeSet::new(), StartAt::End);
+    let (mut checks, mut left) = (
+        tokio::time::interval(REGION_CHECK_INTERVAL),
+        args.limit.unwrap_or(u64::MAX),
+    );
     while left > 0 {
         tokio::select! {
             _ = checks.tick() => {
@@ -49,9 +55,15 @@ struct KeyChange<'a> {
 impl<'a> KeyChange<'a> {
     /// Returns `None` for a record that clients do not notice, such as the copy that a split makes.
     fn of(record: &'a ConsumedRecord) -> Option<Self> {
-        let name = record.key.as_deref().filter(|_| header(record, "cause") != Some(b"split"))?;
+        let name = record
+            .key
+            .as_deref()
+            .filter(|_| header(record, "cause") != Some(b"split"))?;
         match name.strip_prefix(b"__raftline/") {
-            None => Some(Self { key: name, element: None }),
+            None => Some(Self {
+                key: name,
+                element: None,
+            }),
             Some(rest) => match rest.strip_prefix(b"key/") {
                 Some(key) => Some(Self { key, element: None }),
                 None => Some(Self {
@@ -70,8 +82,10 @@ impl<'a> KeyChange<'a> {
             (Some(_), None) => "delete-element",
         };
         let kind = header(record, "type").map(|kind| [b"(", kind, b")"].concat());
-        let (place, value) =
-            (format!("{}/{}", record.partition, record.offset), kind.as_deref().or(record.value.as_deref()));
+        let (place, value) = (
+            format!("{}/{}", record.partition, record.offset),
+            kind.as_deref().or(record.value.as_deref()),
+        );
         let fields: Vec<&[u8]> = [place.as_bytes(), action.as_bytes(), self.key]
             .into_iter()
             .chain(self.element)
@@ -93,7 +107,12 @@ impl<'a> KeyChange<'a> {
 }
 
 fn header<'a>(record: &'a ConsumedRecord, name: &str) -> Option<&'a [u8]> {
-    record.headers.iter().find(|header| header.name == name)?.value.as_deref()
+    record
+        .headers
+        .iter()
+        .find(|header| header.name == name)?
+        .value
+        .as_deref()
 }
 
 const REGION_CHECK_INTERVAL: Duration = Duration::from_millis(500);

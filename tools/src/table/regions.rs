@@ -36,12 +36,17 @@ pub(super) async fn split(common: &GlobalOptions, args: SplitArgs) -> anyhow::Re
             "Started splitting table {name} at hash slot {slot}. Follow the progress with `raftline table \
              describe {name}`\n"
         );
-        return common.print(&text, &json!({ "table": name, "slot": slot, "done": false }));
+        return common.print(
+            &text,
+            &json!({ "table": name, "slot": slot, "done": false }),
+        );
     }
     // The copy takes time in proportion to the region's size, so --timeout limits only each check.
     loop {
         let regions = match table.status().await {
-            Err(TableError::NotFound { .. }) => anyhow::bail!("table `{name}` was deleted during the split"),
+            Err(TableError::NotFound { .. }) => {
+                anyhow::bail!("table `{name}` was deleted during the split")
+            }
             Err(error) => anyhow::bail!(
                 "the split continues, but its progress cannot be read. Follow it with `raftline table \
                  describe {name}`. Do not repeat this command, which could start another split.\nCause: \
@@ -49,14 +54,18 @@ pub(super) async fn split(common: &GlobalOptions, args: SplitArgs) -> anyhow::Re
             ),
             Ok(status) => status.regions,
         };
-        if let Some(RegionStatus { partition, slots, .. }) = regions.iter().find(|it| it.slots.start == slot)
+        if let Some(RegionStatus {
+            partition, slots, ..
+        }) = regions.iter().find(|it| it.slots.start == slot)
         {
             let text = format!(
                 "Split table {name}: the new region {partition} (a partition) has hash slots {slot}-{}\n",
                 slots.end - 1
             );
-            return common
-                .print(&text, &json!({ "table": name, "slot": slot, "done": true, "region": partition.0 }));
+            return common.print(
+                &text,
+                &json!({ "table": name, "slot": slot, "done": true, "region": partition.0 }),
+            );
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -68,8 +77,9 @@ async fn begin(table: &RedisTable, args: &SplitArgs) -> anyhow::Result<u32> {
         Some(slot) => slot,
         None => {
             let regions = table.status().await?.regions;
-            let chosen =
-                regions.iter().filter(|region| args.region.is_none_or(|index| index == region.partition.0));
+            let chosen = regions
+                .iter()
+                .filter(|region| args.region.is_none_or(|index| index == region.partition.0));
             let RegionStatus { partition, slots, size, splitting_at, .. } = chosen
                 .max_by_key(|region| (region.size.map(|size| size.bytes), region.slots.len()))
                 .with_context(|| {
@@ -79,8 +89,13 @@ async fn begin(table: &RedisTable, args: &SplitArgs) -> anyhow::Result<u32> {
                         args.table
                     )
                 })?;
-            ensure!(slots.len() > 1, "region {partition} has only one hash slot, so it cannot be split");
-            splitting_at.or(size.and_then(|size| size.middle_slot)).unwrap_or(slots.start.midpoint(slots.end))
+            ensure!(
+                slots.len() > 1,
+                "region {partition} has only one hash slot, so it cannot be split"
+            );
+            splitting_at
+                .or(size.and_then(|size| size.middle_slot))
+                .unwrap_or(slots.start.midpoint(slots.end))
         }
     };
     table.begin_split(slot).await?;
@@ -91,19 +106,35 @@ pub(super) async fn describe(common: &GlobalOptions, name: &str) -> anyhow::Resu
     let client = common.client().await?;
     let status = client.redis_table(name).status().await?;
     let topics = client.admin().overview(vec![name.to_owned()]).await?.topics;
-    let described =
-        status.regions.iter().map(|RegionStatus { partition, slots, leader, splitting_at, size, .. }| {
-            let found = topics.first().and_then(|topic| topic.partitions.get(partition.0 as usize));
-            let (replicas, in_sync) =
-                found.map(|it| (destination(it), it.in_sync.clone())).unwrap_or_default();
+    let described = status.regions.iter().map(
+        |RegionStatus {
+             partition,
+             slots,
+             leader,
+             splitting_at,
+             size,
+             ..
+         }| {
+            let found = topics
+                .first()
+                .and_then(|topic| topic.partitions.get(partition.0 as usize));
+            let (replicas, in_sync) = found
+                .map(|it| (destination(it), it.in_sync.clone()))
+                .unwrap_or_default();
             let (leader, unknown) = (leader.map(NodeId::get), || "unknown".to_owned());
-            let splitting = splitting_at.map(|slot| format!(" (splitting at {slot})")).unwrap_or_default();
+            let splitting = splitting_at
+                .map(|slot| format!(" (splitting at {slot})"))
+                .unwrap_or_default();
             let row = vec![
                 partition.to_string(),
                 format!("{}-{}{splitting}", slots.start, slots.end - 1),
                 size.map_or_else(unknown, |size| output::count(size.keys)),
                 size.map_or_else(unknown, |it| {
-                    format!("{} of {} quota", output::bytes(it.bytes), output::bytes(it.quota_bytes))
+                    format!(
+                        "{} of {} quota",
+                        output::bytes(it.bytes),
+                        output::bytes(it.quota_bytes)
+                    )
                 }),
                 output::node(leader),
                 output::nodes(&replicas),
@@ -122,16 +153,39 @@ pub(super) async fn describe(common: &GlobalOptions, name: &str) -> anyhow::Resu
                 "in_sync": in_sync,
             });
             (row, document)
-        });
+        },
+    );
     let (rows, regions): (Vec<_>, Vec<_>) = described.unzip();
-    let keys: Option<u64> = status.regions.iter().map(|region| region.size.map(|size| size.keys)).sum();
-    let kind = if status.is_sharded { "redis-sharded" } else { "redis" };
+    let keys: Option<u64> = status
+        .regions
+        .iter()
+        .map(|region| region.size.map(|size| size.keys))
+        .sum();
+    let kind = if status.is_sharded {
+        "redis-sharded"
+    } else {
+        "redis"
+    };
     let text = format!(
         "table     {name}\nkind      {kind}\nkeys      {}\n\n{}",
         keys.map_or_else(|| "unknown".to_owned(), output::count),
-        output::table(&[">REGION", "HASH SLOTS", ">KEYS", "SIZE", ">LEADER", "REPLICAS", "IN SYNC"], &rows)
+        output::table(
+            &[
+                ">REGION",
+                "HASH SLOTS",
+                ">KEYS",
+                "SIZE",
+                ">LEADER",
+                "REPLICAS",
+                "IN SYNC"
+            ],
+            &rows
+        )
     );
-    common.print(&text, &json!({ "table": name, "kind": kind, "keys": keys, "regions": regions }))
+    common.print(
+        &text,
+        &json!({ "table": name, "kind": kind, "keys": keys, "regions": regions }),
+    )
 }
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

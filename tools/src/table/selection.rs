@@ -31,7 +31,10 @@ impl KeySelection {
 
     pub(super) fn contains(&self, key: &[u8]) -> bool {
         self.key.as_ref().is_none_or(|only| only == key)
-            && self.prefix.as_ref().is_none_or(|prefix| key.starts_with(prefix))
+            && self
+                .prefix
+                .as_ref()
+                .is_none_or(|prefix| key.starts_with(prefix))
             && self.from.as_ref().is_none_or(|from| key >= from)
             && self.until.as_ref().is_none_or(|until| key < until)
     }
@@ -60,7 +63,11 @@ impl KeySelection {
 /// Accepts any bytes except none. An unset shell variable in `--prefix "$P"` must not select the whole table.
 pub(super) fn key_parser() -> impl TypedValueParser<Value = Bytes> {
     OsStringValueParser::new().try_map(|text| {
-        if text.is_empty() { Err("the value must not be empty") } else { Ok(Bytes::from(text.into_vec())) }
+        if text.is_empty() {
+            Err("the value must not be empty")
+        } else {
+            Ok(Bytes::from(text.into_vec()))
+        }
     })
 }
 

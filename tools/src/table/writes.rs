@@ -7,7 +7,9 @@ use crate::output;
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use clap::{ArgGroup, Args};
-use raftline_client::{Compare, KeyRange, Operation, OperationResult, Relation, Revision, Txn, TxnOutcome};
+use raftline_client::{
+    Compare, KeyRange, Operation, OperationResult, Relation, Revision, Txn, TxnOutcome,
+};
 use raftline_proto::resp::request::COMMAND_BYTES_MAX;
 use serde_json::json;
 use std::ffi::OsString;
@@ -64,11 +66,23 @@ pub(super) struct FenceArgs {
 
 impl FenceArgs {
     /// Commits a transaction if the lock is held, and fails otherwise.
-    async fn commit(&self, common: &GlobalOptions, table: &str, txn: Txn) -> anyhow::Result<TxnOutcome> {
+    async fn commit(
+        &self,
+        common: &GlobalOptions,
+        table: &str,
+        txn: Txn,
+    ) -> anyhow::Result<TxnOutcome> {
         let table = common.client().await?.table(table);
-        let Some((key, token)) = &self.fence else { return Ok(table.commit(txn).await?) };
+        let Some((key, token)) = &self.fence else {
+            return Ok(table.commit(txn).await?);
+        };
         let held = Compare::create_revision(key, Relation::Equal, *token);
-        match table.commit(Txn::new().when(held).then(Operation::nested(txn))).await?.results.pop() {
+        match table
+            .commit(Txn::new().when(held).then(Operation::nested(txn)))
+            .await?
+            .results
+            .pop()
+        {
             Some(OperationResult::Nested(outcome)) => Ok(outcome),
             _ => bail!(
                 "nothing was changed: the lock `{0}` with token {token} is not held in table `{1}`. It was \
@@ -98,8 +112,11 @@ impl PutArgs {
 
     /// Explains why a conditional write changed nothing.
     pub(super) fn unmet_condition(&self) -> String {
-        let cause =
-            if self.if_absent { "already exists" } else { "does not have the value given with --if-value" };
+        let cause = if self.if_absent {
+            "already exists"
+        } else {
+            "does not have the value given with --if-value"
+        };
         format!(
             "nothing was changed: key `{}` {cause}. Read it with `raftline table get`",
             key_text(&self.key)
@@ -107,9 +124,20 @@ impl PutArgs {
     }
 }
 
-pub(super) async fn put(common: &GlobalOptions, args: &PutArgs, value: Vec<u8>) -> anyhow::Result<()> {
+pub(super) async fn put(
+    common: &GlobalOptions,
+    args: &PutArgs,
+    value: Vec<u8>,
+) -> anyhow::Result<()> {
     ensure!(value.len() <= ETCD_REQUEST_BYTES_MAX, VALUE_TOO_LARGE);
-    let PutArgs { table, key, if_absent, if_value, fence, .. } = args.clone();
+    let PutArgs {
+        table,
+        key,
+        if_absent,
+        if_value,
+        fence,
+        ..
+    } = args.clone();
     let mut txn = Txn::new().then(Operation::put(&key, value));
     if if_absent {
         txn = txn.when(Compare::absent(&key));
@@ -122,13 +150,27 @@ pub(super) async fn put(common: &GlobalOptions, args: &PutArgs, value: Vec<u8>) 
     ensure!(outcome.succeeded, args.unmet_condition());
     let mut document = json!({ "table": table, "revision": revision.0 });
     put_bytes(&mut document, "key", Some(&key));
-    common.print(&format!("Stored {shown} at revision {revision}\n"), &document)
+    common.print(
+        &format!("Stored {shown} at revision {revision}\n"),
+        &document,
+    )
 }
 
 pub(super) async fn delete(common: &GlobalOptions, args: DeleteKeysArgs) -> anyhow::Result<()> {
-    let DeleteKeysArgs { table, selection, all, fence } = args;
-    let range = if all { KeyRange::all() } else { selection.into_range()? };
-    let outcome = fence.commit(common, &table, Txn::new().then(Operation::delete(range))).await?;
+    let DeleteKeysArgs {
+        table,
+        selection,
+        all,
+        fence,
+    } = args;
+    let range = if all {
+        KeyRange::all()
+    } else {
+        selection.into_range()?
+    };
+    let outcome = fence
+        .commit(common, &table, Txn::new().then(Operation::delete(range)))
+        .await?;
     let [OperationResult::Delete(deleted)] = outcome.results[..] else {
         bail!(
             "the broker accepted the delete, but did not report the number of deleted keys. Check that \
@@ -142,7 +184,11 @@ pub(super) async fn delete(common: &GlobalOptions, args: DeleteKeysArgs) -> anyh
 }
 
 pub(super) fn deleted_text(deleted: u64) -> String {
-    format!("Deleted {} key{}\n", output::count(deleted), if deleted == 1 { "" } else { "s" })
+    format!(
+        "Deleted {} key{}\n",
+        output::count(deleted),
+        if deleted == 1 { "" } else { "s" }
+    )
 }
 
 /// Reads stdin to its end, but no further than a value can be long.
@@ -151,16 +197,24 @@ fn read_value() -> anyhow::Result<Vec<u8>> {
         output::note("Type the value, and end it with Ctrl-D.");
     }
     let mut value = Vec::new();
-    io::stdin().take(COMMAND_BYTES_MAX as u64 + 1).read_to_end(&mut value).context("cannot read stdin")?;
+    io::stdin()
+        .take(COMMAND_BYTES_MAX as u64 + 1)
+        .read_to_end(&mut value)
+        .context("cannot read stdin")?;
     ensure!(value.len() <= COMMAND_BYTES_MAX, VALUE_TOO_LARGE);
     Ok(value)
 }
 
 fn parse_fence(text: &str) -> Result<(String, Revision), String> {
     // The token 0 would match a missing key.
-    match text.rsplit_once('=').map(|(key, token)| (key, token.parse())) {
+    match text
+        .rsplit_once('=')
+        .map(|(key, token)| (key, token.parse()))
+    {
         Some((key, Ok(token @ 1..))) if !key.is_empty() => Ok((key.to_owned(), Revision(token))),
-        _ => Err("expected KEY=TOKEN: a lock's key and its fencing token, such as backup/1f3a=42".into()),
+        _ => Err(
+            "expected KEY=TOKEN: a lock's key and its fencing token, such as backup/1f3a=42".into(),
+        ),
     }
 }
 

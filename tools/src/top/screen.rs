@@ -13,8 +13,15 @@ use ratatui::widgets::{Block, Paragraph, Row, Table};
 
 pub(super) fn draw(frame: &mut Frame<'_>, snapshot: &TopSnapshot, view: &mut TopView) {
     let [top, body, bottom] = Layout::vertical([Length(1), Fill(1), Length(1)]).areas(frame.area());
-    let color = if snapshot.is_healthy { Color::Green } else { Color::Red };
-    frame.render_widget(Line::from(printable(&snapshot.headline)).bold().fg(color), top);
+    let color = if snapshot.is_healthy {
+        Color::Green
+    } else {
+        Color::Red
+    };
+    frame.render_widget(
+        Line::from(printable(&snapshot.headline)).bold().fg(color),
+        top,
+    );
     let filter = printable(&view.filter);
     let keys = if view.detail.is_some() {
         draw_detail(frame, body, snapshot, view);
@@ -34,7 +41,11 @@ fn draw_tables(frame: &mut Frame<'_>, area: Rect, snapshot: &TopSnapshot, view: 
     let brokers = cells(snapshot.tables[BROKERS].rows.len() + 3).min(area.height / 3);
     let areas: [_; 3] = Layout::vertical([Length(brokers), Fill(3), Fill(2)]).areas(area);
     for (nth, table) in snapshot.tables.iter().enumerate() {
-        let border = if nth == view.focus { Color::Cyan } else { Color::Reset };
+        let border = if nth == view.focus {
+            Color::Cyan
+        } else {
+            Color::Reset
+        };
         let widget = table_widget(table, &view.rows(snapshot, nth), view, nth, area.width);
         let block = Block::bordered().title(table.title).border_style(border);
         frame.render_stateful_widget(widget.block(block), areas[nth], &mut view.cursors[nth]);
@@ -50,17 +61,35 @@ fn table_widget(
     width: u16,
 ) -> Table<'static> {
     let order = view.orders[nth];
-    let mut headings: Vec<String> =
-        table.headings().iter().map(|it| it.trim_start_matches('>').to_owned()).collect();
-    let charted = if order.column == 0 { table.traffic_column() } else { order.column };
+    let mut headings: Vec<String> = table
+        .headings()
+        .iter()
+        .map(|it| it.trim_start_matches('>').to_owned())
+        .collect();
+    let charted = if order.column == 0 {
+        table.traffic_column()
+    } else {
+        order.column
+    };
     let trend_heading = format!("{} TREND", headings[charted]);
     headings[order.column].push(if order.is_descending { '▼' } else { '▲' });
-    let mut lines: Vec<Vec<String>> =
-        [headings].into_iter().chain(rows.iter().map(|row| table.cells(row))).collect();
-    let widest =
-        |column: usize| cells(lines.iter().map(|line| line[column].chars().count()).max().unwrap_or(0));
+    let mut lines: Vec<Vec<String>> = [headings]
+        .into_iter()
+        .chain(rows.iter().map(|row| table.cells(row)))
+        .collect();
+    let widest = |column: usize| {
+        cells(
+            lines
+                .iter()
+                .map(|line| line[column].chars().count())
+                .max()
+                .unwrap_or(0),
+        )
+    };
     let mut widths: Vec<u16> = (0..lines[0].len()).map(widest).collect();
-    let used = widths.iter().fold(2_u16, |used, width| used.saturating_add(*width).saturating_add(2));
+    let used = widths.iter().fold(2_u16, |used, width| {
+        used.saturating_add(*width).saturating_add(2)
+    });
     let trend_width = width.saturating_sub(used).min(TREND_WIDTH_MAX);
     if trend_width >= TREND_WIDTH_MIN {
         widths.push(trend_width);
@@ -74,26 +103,41 @@ fn table_widget(
         }
     }
     let mut lines = lines.into_iter().map(|line| {
-        let align =
-            |(column, cell)| if column == 0 { Line::from(cell) } else { Line::from(cell).right_aligned() };
+        let align = |(column, cell)| {
+            if column == 0 {
+                Line::from(cell)
+            } else {
+                Line::from(cell).right_aligned()
+            }
+        };
         Row::new(line.into_iter().enumerate().map(align))
     });
     let header = lines.next().unwrap_or_default().bold();
-    let widths = [Constraint::Min(8)].into_iter().chain(widths[1..].iter().copied().map(Length));
-    Table::new(lines, widths).header(header).column_spacing(2).row_highlight_style(Modifier::REVERSED)
+    let widths = [Constraint::Min(8)]
+        .into_iter()
+        .chain(widths[1..].iter().copied().map(Length));
+    Table::new(lines, widths)
+        .header(header)
+        .column_spacing(2)
+        .row_highlight_style(Modifier::REVERSED)
 }
 
 fn draw_detail(frame: &mut Frame<'_>, area: Rect, snapshot: &TopSnapshot, view: &mut TopView) {
-    let Some((nth, name)) = &view.detail else { return };
+    let Some((nth, name)) = &view.detail else {
+        return;
+    };
     let table = &snapshot.tables[*nth];
-    let block =
-        Block::bordered().title(format!("{}: {}", table.title, printable(name))).border_style(Color::Cyan);
+    let block = Block::bordered()
+        .title(format!("{}: {}", table.title, printable(name)))
+        .border_style(Color::Cyan);
     let inner = block.inner(area);
     frame.render_widget(block, area);
     let Some(row) = table.rows.iter().find(|row| row.name == *name) else {
         let noun = table.heading.to_lowercase();
         return frame.render_widget(
-            format!("This {noun} has no metrics now. If it still exists, run `raftline cluster health`."),
+            format!(
+                "This {noun} has no metrics now. If it still exists, run `raftline cluster health`."
+            ),
             inner,
         );
     };
@@ -101,21 +145,35 @@ fn draw_detail(frame: &mut Frame<'_>, area: Rect, snapshot: &TopSnapshot, view: 
     let chart = |column: usize| {
         let series = row.series(column);
         let peak = table.format(column, series.iter().flatten().copied().reduce(f64::max));
-        let label =
-            format!("{:10}{:>11}  peak {peak:>11}  ", headings[column].trim_start_matches('>'), now[column]);
-        let line = sparkline(&series, usize::from(inner.width).saturating_sub(label.len()));
+        let label = format!(
+            "{:10}{:>11}  peak {peak:>11}  ",
+            headings[column].trim_start_matches('>'),
+            now[column]
+        );
+        let line = sparkline(
+            &series,
+            usize::from(inner.width).saturating_sub(label.len()),
+        );
         Line::from(vec![label.into(), line.cyan()])
     };
     let [charts, rest] = Layout::vertical([Length(cells(headings.len())), Fill(1)]).areas(inner);
-    frame.render_widget(Paragraph::new((1..headings.len()).map(chart).collect::<Vec<_>>()), charts);
+    frame.render_widget(
+        Paragraph::new((1..headings.len()).map(chart).collect::<Vec<_>>()),
+        charts,
+    );
     let text = match (*nth, &snapshot.group_detail) {
         (BROKERS, _) => details::broker(&snapshot.cluster, name),
         (TOPICS, _) => details::topic(&snapshot.cluster, name),
         (_, Some((group, text))) if group == name => text.clone(),
         _ => "Loading the group's offsets…".to_owned(),
     };
-    let lines: Vec<_> = text.lines().map(|line| Line::from(printable(line))).collect();
-    view.detail_scroll = view.detail_scroll.min(cells(lines.len()).saturating_sub(rest.height));
+    let lines: Vec<_> = text
+        .lines()
+        .map(|line| Line::from(printable(line)))
+        .collect();
+    view.detail_scroll = view
+        .detail_scroll
+        .min(cells(lines.len()).saturating_sub(rest.height));
     frame.render_widget(Paragraph::new(lines).scroll((view.detail_scroll, 0)), rest);
 }
 
@@ -124,7 +182,11 @@ fn sparkline(series: &[Option<f64>], width: usize) -> String {
     const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
     let shown = &series[series.len().saturating_sub(width)..];
     let peak = shown.iter().flatten().copied().fold(0.0, f64::max);
-    let bar = |value: f64| BARS[(0..7).filter(|step| value * 7.0 > peak * f64::from(*step)).count()];
+    let bar = |value: f64| {
+        BARS[(0..7)
+            .filter(|step| value * 7.0 > peak * f64::from(*step))
+            .count()]
+    };
     shown.iter().map(|value| value.map_or(' ', bar)).collect()
 }
 
@@ -133,7 +195,8 @@ fn cells(length: usize) -> u16 {
     u16::try_from(length).unwrap_or(u16::MAX)
 }
 
-const KEYS: &str = "q quit · Tab next pane · ↑↓ move · Enter details · s sort · r reverse · / filter";
+const KEYS: &str =
+    "q quit · Tab next pane · ↑↓ move · Enter details · s sort · r reverse · / filter";
 
 const TREND_WIDTH_MIN: u16 = 5;
 const TREND_WIDTH_MAX: u16 = 20;
@@ -150,13 +213,20 @@ mod tests {
     /// Builds a snapshot of three topics after one refresh for each of `rates`, which are the `IN/s` of `orders`.
     fn snapshot(rates: &[f64]) -> TopSnapshot {
         let sample = |rate: &f64| {
-            let mut snapshot = TopSnapshot::of(ClusterMetadata::default(), &Scrapes::new(), &Scrapes::new());
-            snapshot.tables[TOPICS].rows =
-                [("audit", 5.0, 900.0), ("orders", *rate, 1.0), ("Ordinary", 9.0, 2.0)]
-                    .map(|(name, rate, out)| {
-                        TopRow::new(name.to_owned(), vec![Some(rate), Some(out), None, None, None])
-                    })
-                    .into();
+            let mut snapshot =
+                TopSnapshot::of(ClusterMetadata::default(), &Scrapes::new(), &Scrapes::new());
+            snapshot.tables[TOPICS].rows = [
+                ("audit", 5.0, 900.0),
+                ("orders", *rate, 1.0),
+                ("Ordinary", 9.0, 2.0),
+            ]
+            .map(|(name, rate, out)| {
+                TopRow::new(
+                    name.to_owned(),
+                    vec![Some(rate), Some(out), None, None, None],
+                )
+            })
+            .into();
             snapshot
         };
         let follow = |mut earlier: TopSnapshot, later| {
@@ -178,14 +248,18 @@ mod tests {
             };
             assert!(view.press(code.into(), &snapshot).is_continue(), "{keys:?}");
         }
-        terminal.draw(|frame| draw(frame, &snapshot, &mut view)).unwrap();
+        terminal
+            .draw(|frame| draw(frame, &snapshot, &mut view))
+            .unwrap();
         terminal.backend().to_string()
     }
 
     fn topics_after(keys: &str) -> Vec<&'static str> {
         let screen = screen_after(keys, (100, 30));
         let listed = |line: &str| {
-            ["audit", "orders", "Ordinary"].into_iter().find(|name| line.contains(&format!("│{name} ")))
+            ["audit", "orders", "Ordinary"]
+                .into_iter()
+                .find(|name| line.contains(&format!("│{name} ")))
         };
         screen.lines().filter_map(listed).collect()
     }
@@ -196,14 +270,23 @@ mod tests {
         assert_eq!(topics_after("s"), ["audit", "Ordinary", "orders"]);
         assert_eq!(topics_after("sr"), ["orders", "Ordinary", "audit"]);
         assert_eq!(topics_after("/ORD\ns"), ["Ordinary", "orders"]);
-        assert_eq!(topics_after("/q"), [""; 0], "q is text while the filter is typed");
+        assert_eq!(
+            topics_after("/q"),
+            [""; 0],
+            "q is text while the filter is typed"
+        );
         assert_eq!(topics_after("/q\n\x1b").len(), 3);
     }
 
     #[test]
     fn rows_and_the_detail_view_show_the_history() {
         let screen = screen_after("", (100, 30));
-        assert!(screen.lines().any(|line| line.contains("orders") && line.contains("▁▅█")), "{screen}");
+        assert!(
+            screen
+                .lines()
+                .any(|line| line.contains("orders") && line.contains("▁▅█")),
+            "{screen}"
+        );
         let detail = screen_after("\n", (100, 30));
         for text in ["topics: orders", "peak        70 B  ▁▅█", "PARTITION"] {
             assert!(detail.contains(text), "{detail}");

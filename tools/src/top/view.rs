@@ -23,18 +23,31 @@ impl TopView {
     pub(super) fn new(snapshot: &TopSnapshot, sort: Option<&str>, filter: String) -> Self {
         let orders = snapshot.tables.each_ref().map(|table| table.order(sort));
         let (cursors, is_typing, detail, detail_scroll) = Default::default();
-        Self { focus: TOPICS, cursors, orders, filter, is_typing, detail, detail_scroll }
+        Self {
+            focus: TOPICS,
+            cursors,
+            orders,
+            filter,
+            is_typing,
+            detail,
+            detail_scroll,
+        }
     }
 
     /// Returns a table's rows as they are shown. The filter does not apply to brokers.
     pub(super) fn rows<'a>(&self, snapshot: &'a TopSnapshot, table: usize) -> Vec<&'a TopRow> {
-        snapshot.tables[table].arranged(self.orders[table], if table == BROKERS { "" } else { &self.filter })
+        snapshot.tables[table].arranged(
+            self.orders[table],
+            if table == BROKERS { "" } else { &self.filter },
+        )
     }
 
     /// Handles a key, and returns `Break` if the user quits.
     pub(super) fn press(&mut self, key: KeyEvent, snapshot: &TopSnapshot) -> ControlFlow<()> {
         match key.code {
-            KeyCode::Char('c') if key.modifiers == KeyModifiers::CONTROL => return ControlFlow::Break(()),
+            KeyCode::Char('c') if key.modifiers == KeyModifiers::CONTROL => {
+                return ControlFlow::Break(());
+            }
             code if self.is_typing => self.edit_filter(code),
             KeyCode::Char('q') => return ControlFlow::Break(()),
             code if self.detail.is_some() => self.press_in_detail(code),
@@ -47,9 +60,13 @@ impl TopView {
             KeyCode::Char('s') => self.sort_by_next_column(&snapshot.tables[self.focus]),
             KeyCode::Char('r') => self.orders[self.focus].is_descending ^= true,
             KeyCode::Enter => {
-                let (rows, selected) = (self.rows(snapshot, self.focus), self.cursors[self.focus].selected());
+                let (rows, selected) = (
+                    self.rows(snapshot, self.focus),
+                    self.cursors[self.focus].selected(),
+                );
                 let row = rows.get(selected.unwrap_or(0)).or(rows.last());
-                (self.detail, self.detail_scroll) = (row.map(|row| (self.focus, row.name.clone())), 0);
+                (self.detail, self.detail_scroll) =
+                    (row.map(|row| (self.focus, row.name.clone())), 0);
             }
             _ => {}
         }
@@ -74,8 +91,12 @@ impl TopView {
     fn press_in_detail(&mut self, code: KeyCode) {
         match code {
             KeyCode::Esc | KeyCode::Enter => self.detail = None,
-            KeyCode::Down | KeyCode::Char('j') => self.detail_scroll = self.detail_scroll.saturating_add(1),
-            KeyCode::Up | KeyCode::Char('k') => self.detail_scroll = self.detail_scroll.saturating_sub(1),
+            KeyCode::Down | KeyCode::Char('j') => {
+                self.detail_scroll = self.detail_scroll.saturating_add(1)
+            }
+            KeyCode::Up | KeyCode::Char('k') => {
+                self.detail_scroll = self.detail_scroll.saturating_sub(1)
+            }
             _ => {}
         }
     }

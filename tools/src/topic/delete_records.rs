@@ -26,7 +26,13 @@ pub struct DeleteRecordsArgs {
     #[arg(long, visible_alias = "offset", value_name = "WHERE", value_parser = parse_position, allow_hyphen_values = true)]
     before: Option<StartAt>,
     /// Only these partitions. May be repeated [default: all].
-    #[arg(long, short, alias = "partitions", value_name = "P", value_delimiter = ',')]
+    #[arg(
+        long,
+        short,
+        alias = "partitions",
+        value_name = "P",
+        value_delimiter = ','
+    )]
     partition: Vec<u32>,
     /// Read the partitions and offsets from a file in the format of kafka-delete-records, or from stdin (`-`).
     #[arg(long, value_name = "FILE", conflicts_with_all = ["topic", "before", "partition"])]
@@ -63,9 +69,16 @@ struct OffsetJsonEntry {
 
 /// Checks every partition before it deletes anything. `--timeout` applies to that check, and then to each partition.
 pub(super) async fn run(common: &GlobalOptions, args: DeleteRecordsArgs) -> anyhow::Result<()> {
-    let from_file = args.offset_json_file.as_deref().map(read_file).transpose()?;
+    let from_file = args
+        .offset_json_file
+        .as_deref()
+        .map(read_file)
+        .transpose()?;
     // The time spent waiting for stdin does not count.
-    let common = &GlobalOptions { began: Instant::now(), ..common.clone() };
+    let common = &GlobalOptions {
+        began: Instant::now(),
+        ..common.clone()
+    };
     let planned = async {
         let admin = common.client().await?.admin();
         let wanted = match from_file {
@@ -79,7 +92,11 @@ pub(super) async fn run(common: &GlobalOptions, args: DeleteRecordsArgs) -> anyh
         return report(common, &plan, &args);
     }
     if !args.yes && total(&plan) > 0 {
-        input::confirm_deletion(&format!("These records will be deleted:\n\n{}", plan_table(&plan))).await?;
+        input::confirm_deletion(&format!(
+            "These records will be deleted:\n\n{}",
+            plan_table(&plan)
+        ))
+        .await?;
     }
     for done in 0..plan.len() {
         let step = &mut plan[done];
@@ -106,14 +123,25 @@ async fn from_flags(
     admin: &Admin,
     args: &DeleteRecordsArgs,
 ) -> anyhow::Result<BTreeMap<TopicPartition, StartAt>> {
-    let (topic, before) = args.topic.as_deref().zip(args.before).context("give a topic and --before")?;
+    let (topic, before) = args
+        .topic
+        .as_deref()
+        .zip(args.before)
+        .context("give a topic and --before")?;
     let mut indexes = args.partition.clone();
     if indexes.is_empty() {
-        let partitions =
-            admin.describe_topic(topic).await?.topic.into_iter().flat_map(|topic| topic.partitions);
+        let partitions = admin
+            .describe_topic(topic)
+            .await?
+            .topic
+            .into_iter()
+            .flat_map(|topic| topic.partitions);
         indexes.extend(partitions.map(|partition| partition.partition));
     }
-    Ok(indexes.into_iter().map(|index| (TopicPartition::new(topic, PartitionIndex(index)), before)).collect())
+    Ok(indexes
+        .into_iter()
+        .map(|index| (TopicPartition::new(topic, PartitionIndex(index)), before))
+        .collect())
 }
 
 fn read_file(file: &Path) -> anyhow::Result<BTreeMap<TopicPartition, StartAt>> {
@@ -121,16 +149,26 @@ fn read_file(file: &Path) -> anyhow::Result<BTreeMap<TopicPartition, StartAt>> {
     let parsed: OffsetJsonFile = serde_json::from_str(&input::read_text(file)?).with_context(|| {
         format!(r#"{name} is not of the form {{"partitions": [{{"topic": "orders", "partition": 0, "offset": 10}}]}}"#)
     })?;
-    ensure!(parsed.version.is_none_or(|version| version == 1), "the `version` field in {name} must be 1");
+    ensure!(
+        parsed.version.is_none_or(|version| version == 1),
+        "the `version` field in {name} must be 1"
+    );
     ensure!(!parsed.partitions.is_empty(), "{name} lists no partitions");
     let mut wanted = BTreeMap::new();
-    for OffsetJsonEntry { topic, partition, offset } in parsed.partitions {
+    for OffsetJsonEntry {
+        topic,
+        partition,
+        offset,
+    } in parsed.partitions
+    {
         let partition = TopicPartition::new(topic, PartitionIndex(partition));
         let before = match u64::try_from(offset) {
             Ok(offset) => StartAt::Offset(Offset(offset)),
             Err(_) if offset == -1 => StartAt::End,
             Err(_) => {
-                bail!("{name} has offset {offset} for {partition}: expected 0 or more, or -1 for the end")
+                bail!(
+                    "{name} has offset {offset} for {partition}: expected 0 or more, or -1 for the end"
+                )
             }
         };
         ensure!(
@@ -141,15 +179,26 @@ fn read_file(file: &Path) -> anyhow::Result<BTreeMap<TopicPartition, StartAt>> {
     Ok(wanted)
 }
 
-async fn plan(admin: &Admin, wanted: BTreeMap<TopicPartition, StartAt>) -> anyhow::Result<Vec<Truncation>> {
+async fn plan(
+    admin: &Admin,
+    wanted: BTreeMap<TopicPartition, StartAt>,
+) -> anyhow::Result<Vec<Truncation>> {
     let partitions: Vec<TopicPartition> = wanted.keys().cloned().collect();
-    for topic in partitions.iter().map(|partition| &*partition.topic).collect::<BTreeSet<_>>() {
+    for topic in partitions
+        .iter()
+        .map(|partition| &*partition.topic)
+        .collect::<BTreeSet<_>>()
+    {
         let described = admin.describe_topic(topic).await?;
         let count = described.topic.map_or(0, |topic| topic.partitions.len());
-        if let Some(absent) =
-            partitions.iter().find(|it| *it.topic == *topic && it.partition.0 as usize >= count)
+        if let Some(absent) = partitions
+            .iter()
+            .find(|it| *it.topic == *topic && it.partition.0 as usize >= count)
         {
-            bail!("topic `{topic}` has no partition {}: it has {count}, numbered from 0", absent.partition);
+            bail!(
+                "topic `{topic}` has no partition {}: it has {count}, numbered from 0",
+                absent.partition
+            );
         }
         ensure!(
             described
@@ -161,7 +210,9 @@ async fn plan(admin: &Admin, wanted: BTreeMap<TopicPartition, StartAt>) -> anyho
         );
     }
     let mut plan = Vec::new();
-    for ((partition, before), (from, end)) in wanted.into_iter().zip(offset_ranges(admin, &partitions).await?)
+    for ((partition, before), (from, end)) in wanted
+        .into_iter()
+        .zip(offset_ranges(admin, &partitions).await?)
     {
         let up_to = match before {
             StartAt::Offset(offset) => {
@@ -175,14 +226,25 @@ async fn plan(admin: &Admin, wanted: BTreeMap<TopicPartition, StartAt>) -> anyho
             }
             StartAt::End => end,
             // Records that arrive after the end was looked up are kept.
-            _ => admin.offset(&partition.topic, partition.partition, before).await?.min(end),
+            _ => admin
+                .offset(&partition.topic, partition.partition, before)
+                .await?
+                .min(end),
         };
-        plan.push(Truncation { partition, from, up_to: up_to.max(from) });
+        plan.push(Truncation {
+            partition,
+            from,
+            up_to: up_to.max(from),
+        });
     }
     Ok(plan)
 }
 
-fn report(common: &GlobalOptions, plan: &[Truncation], args: &DeleteRecordsArgs) -> anyhow::Result<()> {
+fn report(
+    common: &GlobalOptions,
+    plan: &[Truncation],
+    args: &DeleteRecordsArgs,
+) -> anyhow::Result<()> {
     let partitions = plan.iter().map(|step| {
         json!({
             "topic": *step.partition.topic,
@@ -192,7 +254,14 @@ fn report(common: &GlobalOptions, plan: &[Truncation], args: &DeleteRecordsArgs)
             "records": step.records(),
         })
     });
-    let (verb, records) = (if args.dry_run { "Would delete" } else { "Deleted" }, total(plan));
+    let (verb, records) = (
+        if args.dry_run {
+            "Would delete"
+        } else {
+            "Deleted"
+        },
+        total(plan),
+    );
     let noun = if records == 1 { "record" } else { "records" };
     common.print(
         &format!("{verb} {} {noun}:\n\n{}", output::count(records), plan_table(plan)),
@@ -212,7 +281,13 @@ fn plan_table(plan: &[Truncation]) -> String {
         ]
     };
     table(
-        &["TOPIC", ">PARTITION", ">OLD START", ">NEW START", ">RECORDS"],
+        &[
+            "TOPIC",
+            ">PARTITION",
+            ">OLD START",
+            ">NEW START",
+            ">RECORDS",
+        ],
         &plan.iter().map(row).collect::<Vec<_>>(),
     )
 }

@@ -26,7 +26,10 @@ pub(super) async fn create(common: &GlobalOptions, args: CreateArgs) -> anyhow::
                 json!({ "topic": name, "partitions": partitions, "created": true }),
             )),
             Err(error) if args.if_not_exists && error.code() == Some(ErrorCode::TopicExists) => {
-                Ok((format!("Topic {name} already exists\n"), json!({ "topic": name, "created": false })))
+                Ok((
+                    format!("Topic {name} already exists\n"),
+                    json!({ "topic": name, "created": false }),
+                ))
             }
             Err(error) => Err(error),
         }
@@ -46,7 +49,10 @@ pub(super) async fn delete(common: &GlobalOptions, args: DeleteTopicsArgs) -> an
         } else {
             match admin.delete_topic(name).await {
                 Ok(()) => (format!("Deleted topic {name}\n"), true),
-                Err(error) if args.if_exists && error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+                Err(error)
+                    if args.if_exists
+                        && error.code() == Some(ErrorCode::UnknownTopicOrPartition) =>
+                {
                     (format!("Topic {name} does not exist\n"), false)
                 }
                 Err(error) => return Err(error),
@@ -73,10 +79,17 @@ pub(super) async fn delete(common: &GlobalOptions, args: DeleteTopicsArgs) -> an
 }
 
 async fn matching_topics(admin: &Admin, args: &DeleteTopicsArgs) -> anyhow::Result<Vec<String>> {
-    let (patterns, metadata) = (TopicPatterns::new(&args.names)?, admin.overview(Vec::new()).await?);
+    let (patterns, metadata) = (
+        TopicPatterns::new(&args.names)?,
+        admin.overview(Vec::new()).await?,
+    );
     ensure_formed(&metadata)?;
-    let names: Vec<_> =
-        metadata.topics.into_iter().map(|topic| topic.name).filter(|name| patterns.matches(name)).collect();
+    let names: Vec<_> = metadata
+        .topics
+        .into_iter()
+        .map(|topic| topic.name)
+        .filter(|name| patterns.matches(name))
+        .collect();
     ensure!(
         args.if_exists || !names.is_empty(),
         "no topic name fully matches `{}`. Write `.*` for any text, and see `raftline topic list`",
@@ -128,7 +141,10 @@ async fn change_each(
     }
     let skipped = match names.get(documents.len()) {
         Some(next) => {
-            format!(", and {} more were not tried, starting with {next}", names.len() - documents.len())
+            format!(
+                ", and {} more were not tried, starting with {next}",
+                names.len() - documents.len()
+            )
         }
         None => String::new(),
     };

@@ -12,10 +12,13 @@ impl TopicPatterns {
     pub(crate) fn new(patterns: &[String]) -> anyhow::Result<Self> {
         for pattern in patterns {
             // Checked alone, because `a)|(b` would become valid in the group below, and escape its anchors.
-            Regex::new(pattern)
-                .with_context(|| format!("`{pattern}` is not a regular expression such as 'orders-.*'"))?;
+            Regex::new(pattern).with_context(|| {
+                format!("`{pattern}` is not a regular expression such as 'orders-.*'")
+            })?;
         }
-        Ok(Self(RegexSet::new(patterns.iter().map(|pattern| format!("^(?:{pattern})$")))?))
+        Ok(Self(RegexSet::new(
+            patterns.iter().map(|pattern| format!("^(?:{pattern})$")),
+        )?))
     }
 
     pub(crate) fn matches(&self, name: &str) -> bool {
@@ -45,7 +48,9 @@ pub(super) fn expand(arguments: &[String]) -> anyhow::Result<Vec<String>> {
                 } else {
                     ""
                 };
-                anyhow!("nothing was changed, because `{name}` is not a valid topic name: {why}{hint}")
+                anyhow!(
+                    "nothing was changed, because `{name}` is not a valid topic name: {why}{hint}"
+                )
             })?;
             if seen.insert(name.clone()) {
                 names.push(name);
@@ -72,7 +77,11 @@ fn expand_braces(pattern: &str) -> anyhow::Result<Vec<String>> {
         );
         names = names
             .iter()
-            .flat_map(|name| choices.iter().map(move |choice| format!("{name}{before}{choice}")))
+            .flat_map(|name| {
+                choices
+                    .iter()
+                    .map(move |choice| format!("{name}{before}{choice}"))
+            })
             .collect();
         rest = after;
     }
@@ -82,12 +91,26 @@ fn expand_braces(pattern: &str) -> anyhow::Result<Vec<String>> {
 /// Returns the alternatives between a pair of braces. A range stops one past [`NAMES_MAX`].
 fn choices(inside: &str) -> Option<Vec<String>> {
     if inside.contains(',') {
-        return Some(inside.split(',').map(|choice| choice.trim().to_owned()).collect());
+        return Some(
+            inside
+                .split(',')
+                .map(|choice| choice.trim().to_owned())
+                .collect(),
+        );
     }
     let (first, last) = inside.split_once("..")?;
-    let width = if first.len() > 1 && first.starts_with('0') { first.len().max(last.len()) } else { 0 };
+    let width = if first.len() > 1 && first.starts_with('0') {
+        first.len().max(last.len())
+    } else {
+        0
+    };
     let range = first.parse::<u64>().ok()?..=last.parse().ok()?;
-    (!range.is_empty()).then(|| range.take(NAMES_MAX + 1).map(|number| format!("{number:0width$}")).collect())
+    (!range.is_empty()).then(|| {
+        range
+            .take(NAMES_MAX + 1)
+            .map(|number| format!("{number:0width$}"))
+            .collect()
+    })
 }
 
 const NAMES_MAX: usize = 10_000;
@@ -98,11 +121,23 @@ mod tests {
 
     #[test]
     fn braces_expand_to_lists_and_ranges() {
-        let names = expand(&["{a,b}-{09..10}x".to_owned(), "a-09x".to_owned(), "c".to_owned()]).unwrap();
+        let names = expand(&[
+            "{a,b}-{09..10}x".to_owned(),
+            "a-09x".to_owned(),
+            "c".to_owned(),
+        ])
+        .unwrap();
         assert_eq!(names, ["a-09x", "a-10x", "b-09x", "b-10x", "c"]);
-        for pattern in
-            ["a{", "a{}", "a{x}", "a{3..1}", "a{1..99999999999}", "{1..200}{1..200}", "{a,{b,c}}", "a*"]
-        {
+        for pattern in [
+            "a{",
+            "a{}",
+            "a{x}",
+            "a{3..1}",
+            "a{1..99999999999}",
+            "{1..200}{1..200}",
+            "{a,{b,c}}",
+            "a*",
+        ] {
             assert!(expand(&[pattern.to_owned()]).is_err(), "{pattern}");
         }
     }

@@ -19,57 +19,93 @@ pub(super) struct TopicUsage {
 impl TopicUsage {
     /// Asks each leader for its status, which needs `describe` on the cluster. Without that permission, looks up the
     /// offsets of each partition, and leaves the sizes unknown. Leaders that respond slowly are left out.
-    pub(super) async fn fetch(common: &GlobalOptions, admin: &Admin, metadata: &ClusterMetadata) -> Self {
+    pub(super) async fn fetch(
+        common: &GlobalOptions,
+        admin: &Admin,
+        metadata: &ClusterMetadata,
+    ) -> Self {
         let wait = || {
             let left = common.deadline().saturating_duration_since(Instant::now());
             tokio::time::sleep((left / 3).min(WAIT_MAX))
         };
-        let partitions =
-            || metadata.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));
-        let leader_of: HashMap<u64, u32> =
-            partitions().filter_map(|(_, it)| Some((it.group, it.leader_node?))).collect();
+        let partitions = || {
+            metadata
+                .topics
+                .iter()
+                .flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)))
+        };
+        let leader_of: HashMap<u64, u32> = partitions()
+            .filter_map(|(_, it)| Some((it.group, it.leader_node?)))
+            .collect();
         let leaders: BTreeSet<u32> = leader_of.values().copied().collect();
-        let statuses =
-            stream::iter(leaders).map(|node| async move { (node, admin.node_status(NodeId(node)).await) });
-        let statuses: Vec<_> = statuses.buffer_unordered(REQUESTS_MAX).take_until(wait()).collect().await;
+        let statuses = stream::iter(leaders)
+            .map(|node| async move { (node, admin.node_status(NodeId(node)).await) });
+        let statuses: Vec<_> = statuses
+            .buffer_unordered(REQUESTS_MAX)
+            .take_until(wait())
+            .collect()
+            .await;
 
         let (mut usage, mut responsive) = (Self::default(), BTreeSet::new());
         for (node, status) in statuses {
-            if status.as_ref().err().is_none_or(|error| error.code().is_some()) {
+            if status
+                .as_ref()
+                .err()
+                .is_none_or(|error| error.code().is_some())
+            {
                 responsive.insert(node);
             }
             for replica in status.into_iter().flat_map(|status| status.replicas) {
                 if leader_of.get(&replica.group) == Some(&node) && replica.role == "leader" {
+                    usage.records.insert(
+                        replica.group,
+                        replica.high_watermark.saturating_sub(replica.start_offset),
+                    );
                     usage
-                        .records
-                        .insert(replica.group, replica.high_watermark.saturating_sub(replica.start_offset));
-                    usage.bytes.extend(replica.log_bytes.map(|bytes| (replica.group, bytes)));
+                        .bytes
+                        .extend(replica.log_bytes.map(|bytes| (replica.group, bytes)));
                 }
             }
         }
 
         let uncounted = partitions().filter(|(_, it)| {
-            it.leader_node.is_some_and(|node| responsive.contains(&node))
+            it.leader_node
+                .is_some_and(|node| responsive.contains(&node))
                 && !usage.records.contains_key(&it.group)
         });
         let counts = stream::iter(uncounted).map(|(topic, partition)| async move {
             let offset = |at| admin.offset(&topic.name, PartitionIndex(partition.partition), at);
-            let (start, end) = (offset(StartAt::Start).await.ok()?, offset(StartAt::End).await.ok()?);
+            let (start, end) = (
+                offset(StartAt::Start).await.ok()?,
+                offset(StartAt::End).await.ok()?,
+            );
             Some((partition.group, end.get().saturating_sub(start.get())))
         });
-        let counts: Vec<_> = counts.buffer_unordered(REQUESTS_MAX).take_until(wait()).collect().await;
+        let counts: Vec<_> = counts
+            .buffer_unordered(REQUESTS_MAX)
+            .take_until(wait())
+            .collect()
+            .await;
         usage.records.extend(counts.into_iter().flatten());
         usage
     }
 
     /// Returns the size of one replica of the topic, or `None` if a partition's size is unknown.
     pub(super) fn bytes(&self, topic: &TopicInfo) -> Option<u64> {
-        topic.partitions.iter().map(|partition| self.bytes.get(&partition.group)).sum()
+        topic
+            .partitions
+            .iter()
+            .map(|partition| self.bytes.get(&partition.group))
+            .sum()
     }
 
     /// Returns the number of offsets that the topic spans, or `None` if a partition's offsets are unknown.
     pub(super) fn records(&self, topic: &TopicInfo) -> Option<u64> {
-        topic.partitions.iter().map(|partition| self.records.get(&partition.group)).sum()
+        topic
+            .partitions
+            .iter()
+            .map(|partition| self.records.get(&partition.group))
+            .sum()
     }
 }
 

@@ -39,7 +39,8 @@ impl Suspect {
     }
 
     fn abort_command(&self) -> String {
-        let (TopicPartition { topic, partition }, producer) = (&self.partition, self.producer.producer_id);
+        let (TopicPartition { topic, partition }, producer) =
+            (&self.partition, self.producer.producer_id);
         // Only this form passes a topic name that starts with a dash.
         let separator = if topic.starts_with('-') { '=' } else { ' ' };
         format!(
@@ -52,7 +53,11 @@ impl Suspect {
 ///
 /// # Errors
 /// A request fails, or a partition could not be checked because it has no leader.
-pub(super) async fn run(common: &GlobalOptions, admin: &Admin, topic: Option<String>) -> anyhow::Result<()> {
+pub(super) async fn run(
+    common: &GlobalOptions,
+    admin: &Admin,
+    topic: Option<String>,
+) -> anyhow::Result<()> {
     let snapshot = take_snapshot(admin, common.deadline() - common.time_left() / 2).await?;
     ensure_formed(&snapshot.metadata)?;
     let topics: Vec<_> = snapshot
@@ -65,8 +70,9 @@ pub(super) async fn run(common: &GlobalOptions, admin: &Admin, topic: Option<Str
         bail!("topic `{name}` does not exist: see `raftline topic list`");
     }
     let (mut suspects, mut leaderless) = (Vec::new(), Vec::new());
-    for (topic, info) in
-        topics.iter().flat_map(|topic| topic.partitions.iter().map(move |info| (topic, info)))
+    for (topic, info) in topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(move |info| (topic, info)))
     {
         let partition = TopicPartition::new(&*topic.name, PartitionIndex(info.partition));
         if info.leader_node.is_none() {
@@ -81,7 +87,8 @@ pub(super) async fn run(common: &GlobalOptions, admin: &Admin, topic: Option<Str
     for before in suspects.chunk_by(|left, right| left.partition == right.partition) {
         let now = open_transactions(admin, &before[0].partition).await?;
         hanging.extend(
-            now.into_iter().filter(|it| before.iter().any(|earlier| earlier.is_same_transaction(it))),
+            now.into_iter()
+                .filter(|it| before.iter().any(|earlier| earlier.is_same_transaction(it))),
         );
     }
     print(common, &hanging)?;
@@ -96,35 +103,57 @@ pub(super) async fn run(common: &GlobalOptions, admin: &Admin, topic: Option<Str
 
 /// Returns false if the partition's leader has reported that no transaction is open.
 fn may_have_open_transaction(snapshot: &ClusterSnapshot, partition: &PartitionInfo) -> bool {
-    let leader = partition.leader_node.and_then(|node| health::replica(snapshot, node, partition.group));
+    let leader = partition
+        .leader_node
+        .and_then(|node| health::replica(snapshot, node, partition.group));
     leader.is_none_or(|replica| replica.role != "leader" || replica.oldest_transaction.is_some())
 }
 
-async fn open_transactions(admin: &Admin, partition: &TopicPartition) -> Result<Vec<Suspect>, AdminError> {
-    let producers = admin.describe_producers(&partition.topic, partition.partition).await?;
+async fn open_transactions(
+    admin: &Admin,
+    partition: &TopicPartition,
+) -> Result<Vec<Suspect>, AdminError> {
+    let producers = admin
+        .describe_producers(&partition.topic, partition.partition)
+        .await?;
     let suspect = |mut producer: ProducerInfo| {
-        Some(Suspect { partition: partition.clone(), open: producer.open_transaction.take()?, producer })
+        Some(Suspect {
+            partition: partition.clone(),
+            open: producer.open_transaction.take()?,
+            producer,
+        })
     };
     Ok(producers.into_iter().filter_map(suspect).collect())
 }
 
 /// Returns the partitions, each with a producer id, for which a coordinator has an open transaction of a suspect.
-async fn coordinated(admin: &Admin, suspects: &[Suspect]) -> anyhow::Result<BTreeSet<(TopicPartition, u64)>> {
+async fn coordinated(
+    admin: &Admin,
+    suspects: &[Suspect],
+) -> anyhow::Result<BTreeSet<(TopicPartition, u64)>> {
     let mut known = BTreeSet::new();
     if suspects.is_empty() {
         return Ok(known);
     }
     let producers = suspects.iter().map(|it| it.producer.producer_id).collect();
-    let listed = admin.transactions(OPEN_STATES.map(String::from).into(), producers).await?;
+    let listed = admin
+        .transactions(OPEN_STATES.map(String::from).into(), producers)
+        .await?;
     ensure!(
         !listed.is_incomplete,
         "cannot identify hanging transactions, because you lack permission to describe some transactional ids: ask \
          for the permission `describe transactional-id:*`"
     );
     for transaction in listed.transactions {
-        for topic in admin.describe_transaction(&transaction.transactional_id).await?.partitions {
-            let partitions =
-                topic.partitions.iter().map(|it| TopicPartition::new(&*topic.topic, PartitionIndex(*it)));
+        for topic in admin
+            .describe_transaction(&transaction.transactional_id)
+            .await?
+            .partitions
+        {
+            let partitions = topic
+                .partitions
+                .iter()
+                .map(|it| TopicPartition::new(&*topic.topic, PartitionIndex(*it)));
             known.extend(partitions.map(|partition| (partition, transaction.producer_id)));
         }
     }
@@ -148,7 +177,8 @@ fn print(common: &GlobalOptions, hanging: &[Suspect]) -> anyhow::Result<()> {
             it.partition.to_string(),
             it.producer.producer_id.to_string(),
             it.producer.producer_epoch.to_string(),
-            it.first_offset().map_or_else(|| "-".to_owned(), |offset| offset.to_string()),
+            it.first_offset()
+                .map_or_else(|| "-".to_owned(), |offset| offset.to_string()),
             format!("{} s", it.open.age_ms / 1000),
         ]
     };
@@ -156,8 +186,20 @@ fn print(common: &GlobalOptions, hanging: &[Suspect]) -> anyhow::Result<()> {
         "No hanging transactions found\n".to_owned()
     } else {
         let rows: Vec<_> = hanging.iter().map(row).collect();
-        let commands: String = hanging.iter().map(|it| format!("  {}\n", it.abort_command())).collect();
-        let rows = table(&["PARTITION", ">PRODUCER ID", ">EPOCH", ">FIRST OFFSET", ">OPEN FOR"], &rows);
+        let commands: String = hanging
+            .iter()
+            .map(|it| format!("  {}\n", it.abort_command()))
+            .collect();
+        let rows = table(
+            &[
+                "PARTITION",
+                ">PRODUCER ID",
+                ">EPOCH",
+                ">FIRST OFFSET",
+                ">OPEN FOR",
+            ],
+            &rows,
+        );
         format!("{rows}\nTo abort them, run:\n{commands}")
     };
     common.print(&text, &hanging.iter().map(document).collect())

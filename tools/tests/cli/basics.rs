@@ -24,7 +24,10 @@ fn check(args: &[&str], code: i32, named: &[&str]) {
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "{args:?}: {stderr}");
     for name in named {
-        assert!(stderr.contains(name), "{args:?} should name `{name}`: {stderr}");
+        assert!(
+            stderr.contains(name),
+            "{args:?} should name `{name}`: {stderr}"
+        );
     }
 }
 
@@ -32,19 +35,72 @@ fn check(args: &[&str], code: i32, named: &[&str]) {
 fn invalid_arguments_exit_with_code_2() {
     check(&["nonsense"], 2, &["nonsense"]);
     check(&["topic", "create"], 2, &["NAME"]);
-    check(&["topic", "create", "t", "--partitions", "0"], 2, &["--partitions"]);
-    check(&["topic", "create", "t", "--config", "retention"], 2, &["NAME=VALUE"]);
-    check(&["produce", "t", "--acks", "all"], 2, &["quorum", "memory", "leader", "none"]);
-    check(&["consume", "t", "--from", "middle"], 2, &["start, end, an offset, or @TIME"]);
+    check(
+        &["topic", "create", "t", "--partitions", "0"],
+        2,
+        &["--partitions"],
+    );
+    check(
+        &["topic", "create", "t", "--config", "retention"],
+        2,
+        &["NAME=VALUE"],
+    );
+    check(
+        &["produce", "t", "--acks", "all"],
+        2,
+        &["quorum", "memory", "leader", "none"],
+    );
+    check(
+        &["consume", "t", "--from", "middle"],
+        2,
+        &["start, end, an offset, or @TIME"],
+    );
     check(&["consume", "t", "--from", "@noon"], 2, &["@2026-11-22"]);
-    check(&["consume", "t", "-f", "%q"], 2, &["`%q` is not a format field", "--help"]);
-    check(&["consume", "t", "-g", "g", "-p", "0"], 2, &["--group", "--partition"]);
+    check(
+        &["consume", "t", "-f", "%q"],
+        2,
+        &["`%q` is not a format field", "--help"],
+    );
+    check(
+        &["consume", "t", "-g", "g", "-p", "0"],
+        2,
+        &["--group", "--partition"],
+    );
     check(&["group", "reset", "g", "--to-latest"], 2, &["--topic"]);
-    check(&["group", "reset", "g", "--topic", "t"], 2, &["--to-earliest", "--to-time"]);
-    check(&["group", "reset", "g", "--topic", "t", "--to-latest", "--to-offset", "1"], 2, &["--to-offset"]);
-    check(&["group", "reset", "g", "--topic", "t", "--to-time", "noon"], 2, &["2026-11-22"]);
-    check(&["group", "list", "--state", "Sleeping"], 2, &["Sleeping", "Stable"]);
-    check(&["partition", "describe", "orders"], 2, &["TOPIC/PARTITION"]);
+    check(
+        &["group", "reset", "g", "--topic", "t"],
+        2,
+        &["--to-earliest", "--to-time"],
+    );
+    check(
+        &[
+            "group",
+            "reset",
+            "g",
+            "--topic",
+            "t",
+            "--to-latest",
+            "--to-offset",
+            "1",
+        ],
+        2,
+        &["--to-offset"],
+    );
+    check(
+        &["group", "reset", "g", "--topic", "t", "--to-time", "noon"],
+        2,
+        &["2026-11-22"],
+    );
+    check(
+        &["group", "list", "--state", "Sleeping"],
+        2,
+        &["Sleeping", "Stable"],
+    );
+    check(
+        &["partition", "describe", "orders"],
+        2,
+        &["TOPIC/PARTITION"],
+    );
     check(&["bench", "produce", "--size", "0"], 2, &["--size"]);
     check(&["bench", "produce", "--rate", "-1"], 2, &["rate"]);
     check(&["demo", "--nodes", "2"], 2, &["3..=9"]);
@@ -56,21 +112,47 @@ fn invalid_arguments_exit_with_code_2() {
 fn unreachable_cluster_error_names_the_address() {
     let address = unused_address();
     let brokers = ["--brokers", &address, "--timeout", "0.2"];
-    for command in [&["topic", "list"][..], &["cluster", "status"], &["consume", "t"], &["bench", "consume"]]
-    {
-        check(&[&brokers[..], command].concat(), 1, &[&address, "is the cluster up?"]);
+    for command in [
+        &["topic", "list"][..],
+        &["cluster", "status"],
+        &["consume", "t"],
+        &["bench", "consume"],
+    ] {
+        check(
+            &[&brokers[..], command].concat(),
+            1,
+            &[&address, "is the cluster up?"],
+        );
     }
-    check(&["--brokers", "nowhere", "topic", "list"], 1, &["HOST:GRPC_PORT"]);
+    check(
+        &["--brokers", "nowhere", "topic", "list"],
+        1,
+        &["HOST:GRPC_PORT"],
+    );
 }
 
 #[test]
 fn unhealthy_cluster_exits_with_code_10() {
     let address = unused_address();
-    let output = raftline(&["--brokers", &address, "--timeout", "0.2", "cluster", "health", "-o", "json"]);
+    let output = raftline(&[
+        "--brokers",
+        &address,
+        "--timeout",
+        "0.2",
+        "cluster",
+        "health",
+        "-o",
+        "json",
+    ]);
     assert_eq!(output.status.code(), Some(10));
-    let document: serde_json::Value = serde_json::from_slice(&output.stdout).expect("one JSON document");
+    let document: serde_json::Value =
+        serde_json::from_slice(&output.stdout).expect("one JSON document");
     assert_eq!(document["healthy"], false);
-    assert!(document["problems"][0].as_str().is_some_and(|problem| problem.contains(&address)));
+    assert!(
+        document["problems"][0]
+            .as_str()
+            .is_some_and(|problem| problem.contains(&address))
+    );
 }
 
 #[test]
@@ -78,27 +160,45 @@ fn offline_commands_explain_an_invalid_directory() {
     let dir = tempfile::tempdir().expect("a folder");
     let path = dir.path().to_str().expect("UTF-8");
     check(&["log", "verify", path], 1, &[path, "data directory"]);
-    check(&["log", "dump", "/nonexistent/folder"], 1, &["/nonexistent/folder"]);
+    check(
+        &["log", "dump", "/nonexistent/folder"],
+        1,
+        &["/nonexistent/folder"],
+    );
     let damaged = dir.path().join("0000000000000001.segment");
-    std::fs::File::create(&damaged).expect("created").write_all(&[7; 4096]).expect("written");
+    std::fs::File::create(&damaged)
+        .expect("created")
+        .write_all(&[7; 4096])
+        .expect("written");
     check(&["log", "verify", path], 1, &["header"]);
 }
 
 #[test]
 fn unreadable_input_error_names_the_file() {
-    check(&["demo", "--input", "/nonexistent/file"], 1, &["/nonexistent/file"]);
+    check(
+        &["demo", "--input", "/nonexistent/file"],
+        1,
+        &["/nonexistent/file"],
+    );
 }
 
 #[test]
 fn cli_and_broker_report_invalid_environment_variables() {
-    for args in [&["log", "dump", "/nonexistent/folder"][..], &["broker", "--print-config"], &["broker"]] {
+    for args in [
+        &["log", "dump", "/nonexistent/folder"][..],
+        &["broker", "--print-config"],
+        &["broker"],
+    ] {
         let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
             .args(args)
             .env("RAFTLINE_PEERS", "1=a:1")
             .output()
             .expect("the binary runs");
         let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(stderr.contains("RAFTLINE_PEERS") && stderr.contains("RAFTLINE_PEER?"), "{args:?}: {stderr}");
+        assert!(
+            stderr.contains("RAFTLINE_PEERS") && stderr.contains("RAFTLINE_PEER?"),
+            "{args:?}: {stderr}"
+        );
     }
     let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
         .args(["topic", "list"])
@@ -132,7 +232,14 @@ fn every_command_has_help() {
 #[test]
 fn diagnostics_have_no_colours_in_a_pipe() {
     let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
-        .args(["--brokers", &unused_address(), "--timeout", "0.1", "topic", "list"])
+        .args([
+            "--brokers",
+            &unused_address(),
+            "--timeout",
+            "0.1",
+            "topic",
+            "list",
+        ])
         .env("RAFTLINE_LOG", "debug")
         .output()
         .expect("the binary runs");
@@ -143,12 +250,24 @@ fn diagnostics_have_no_colours_in_a_pipe() {
 #[test]
 fn version_includes_the_commit_in_a_git_checkout() {
     let text = |program: &str, arguments: &[&str]| {
-        let output = std::process::Command::new(program).args(arguments).output().ok()?;
-        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+        let output = std::process::Command::new(program)
+            .args(arguments)
+            .output()
+            .ok()?;
+        output
+            .status
+            .success()
+            .then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
     };
-    let is_checkout = text("git", &["rev-parse", "--show-prefix"]).is_some_and(|prefix| prefix == "tools/");
+    let is_checkout =
+        text("git", &["rev-parse", "--show-prefix"]).is_some_and(|prefix| prefix == "tools/");
     let commit = text("git", &["rev-parse", "--short=8", "HEAD"]).filter(|_| is_checkout);
-    let suffix = commit.map(|commit| format!(" ({commit})")).unwrap_or_default();
+    let suffix = commit
+        .map(|commit| format!(" ({commit})"))
+        .unwrap_or_default();
     let expected = format!("raftline {}{suffix}", env!("CARGO_PKG_VERSION"));
-    assert_eq!(text(env!("CARGO_BIN_EXE_raftline"), &["--version"]), Some(expected));
+    assert_eq!(
+        text(env!("CARGO_BIN_EXE_raftline"), &["--version"]),
+        Some(expected)
+    );
 }

@@ -18,14 +18,25 @@ fn read(path: &str) -> String {
 #[test]
 fn cli_guide_examples_print_the_documented_output() {
     let (broker, guide) = (Broker::start(), read("docs/cli.md"));
-    let path =
-        format!("{}:{}", Path::new(RAFTLINE).parent().unwrap().display(), std::env::var("PATH").unwrap());
-    let examples: Vec<_> =
-        guide.split("\n$ ").skip(1).map(|rest| rest.split("\n```").next().unwrap()).collect();
+    let path = format!(
+        "{}:{}",
+        Path::new(RAFTLINE).parent().unwrap().display(),
+        std::env::var("PATH").unwrap()
+    );
+    let examples: Vec<_> = guide
+        .split("\n$ ")
+        .skip(1)
+        .map(|rest| rest.split("\n```").next().unwrap())
+        .collect();
     assert!(examples.len() > 30);
-    for (line, expected) in examples.iter().map(|example| example.split_once('\n').unwrap()) {
+    for (line, expected) in examples
+        .iter()
+        .map(|example| example.split_once('\n').unwrap())
+    {
         let mut shell = Command::new("timeout");
-        shell.args(["90", "bash", "-c", &format!("exec 2>&1; {line}")]).current_dir(broker.data());
+        shell
+            .args(["90", "bash", "-c", &format!("exec 2>&1; {line}")])
+            .current_dir(broker.data());
         let output = shell
             .env("PATH", &path)
             .env("XDG_CONFIG_HOME", broker.data())
@@ -33,8 +44,11 @@ fn cli_guide_examples_print_the_documented_output() {
             .output()
             .unwrap();
         let said = String::from_utf8_lossy(&output.stdout);
-        let pattern =
-            regex::Regex::new(&format!("(?s)^{}\n$", regex::escape(expected).replace('…', ".*"))).unwrap();
+        let pattern = regex::Regex::new(&format!(
+            "(?s)^{}\n$",
+            regex::escape(expected).replace('…', ".*")
+        ))
+        .unwrap();
         assert!(pattern.is_match(&said), "$ {line}\n{said}");
         assert_eq!(
             output.status.success(),
@@ -56,12 +70,25 @@ fn generated_files_are_current_and_use_existing_metrics() {
         ("runbook", "docs/alerts.md"),
         ("config-reference", "docs/configuration.md"),
     ] {
-        let (made, kept) =
-            (Command::new(RAFTLINE).args(["generate", what]).output().unwrap().stdout, read(file));
-        assert!(made == kept.as_bytes(), "run: raftline generate {what} > {file}");
+        let (made, kept) = (
+            Command::new(RAFTLINE)
+                .args(["generate", what])
+                .output()
+                .unwrap()
+                .stdout,
+            read(file),
+        );
+        assert!(
+            made == kept.as_bytes(),
+            "run: raftline generate {what} > {file}"
+        );
         // `raftline_peer=debug` names a module in a log filter, not a metric.
         for found in name.captures_iter(&kept.replace("raftline_peer=debug", "")) {
-            assert!(metrics.contains(&format!("| `{}` |", &found[1])), "{file}: {}", &found[0]);
+            assert!(
+                metrics.contains(&format!("| `{}` |", &found[1])),
+                "{file}: {}",
+                &found[0]
+            );
         }
     }
 }
@@ -77,7 +104,9 @@ fn until_end_stops_after_compaction_removed_the_last_records() {
         b"",
     );
     run("produce t -K \\t -Z", b"a\t1\nz\t1\nz\t");
-    until_said("[a]", || format!("[{}]", run("consume t --until-end -f %k", b"")));
+    until_said("[a]", || {
+        format!("[{}]", run("consume t --until-end -f %k", b""))
+    });
 }
 
 /// A command that runs in the background until it is dropped.
@@ -94,9 +123,16 @@ impl Background {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let (printed, (sender, lines)) = (BufReader::new(child.stdout.take().unwrap()), mpsc::channel());
+        let (printed, (sender, lines)) = (
+            BufReader::new(child.stdout.take().unwrap()),
+            mpsc::channel(),
+        );
         std::thread::Builder::new()
-            .spawn(move || printed.lines().try_for_each(|line| sender.send(line.unwrap())))
+            .spawn(move || {
+                printed
+                    .lines()
+                    .try_for_each(|line| sender.send(line.unwrap()))
+            })
             .unwrap();
         Self { child, lines }
     }
@@ -127,7 +163,10 @@ fn dev_cluster_serves_long_running_commands_and_survives_restarts() {
         (dev.until("ready").parse::<Value>().unwrap(), dev)
     };
     let run = |ready: &Value, line: &str| {
-        Background::start(&format!("{line} --brokers {}", ready["brokers"].as_str().unwrap()))
+        Background::start(&format!(
+            "{line} --brokers {}",
+            ready["brokers"].as_str().unwrap()
+        ))
     };
     let (ready, dev) = start();
     let kill = |index: usize| {
@@ -152,7 +191,10 @@ fn dev_cluster_serves_long_running_commands_and_survives_restarts() {
     watching.until("Z healthy");
     kill(2).unwrap();
     watching.until("Z not healthy");
-    assert_eq!(run(&ready, "cluster health --wait --timeout 60").until("healthy"), "healthy");
+    assert_eq!(
+        run(&ready, "cluster health --wait --timeout 60").until("healthy"),
+        "healthy"
+    );
     dev.until("restarted");
     watching.until("Z healthy");
 
@@ -165,7 +207,10 @@ fn dev_cluster_serves_long_running_commands_and_survives_restarts() {
 fn a_group_with_a_pattern_follows_new_and_deleted_topics() {
     let broker = Broker::start();
     broker.ok(&["produce", "a"], b"first");
-    let reading = Background::start(&format!("consume --regex .* --group g -b {}", broker.address));
+    let reading = Background::start(&format!(
+        "consume --regex .* --group g -b {}",
+        broker.address
+    ));
     reading.until("first");
     broker.ok(&["produce", "b"], b"second");
     reading.until("second");
@@ -174,17 +219,30 @@ fn a_group_with_a_pattern_follows_new_and_deleted_topics() {
     reading.until("third");
     drop(reading);
     let offsets = broker.text(&["group", "export", "g"], b"");
-    let read: Vec<_> = offsets.lines().filter(|line| !line.ends_with(",0")).map(|line| &line[..2]).collect();
-    assert_eq!(read, ["b,", "c,"], "internal topics are not read: {offsets}");
+    let read: Vec<_> = offsets
+        .lines()
+        .filter(|line| !line.ends_with(",0"))
+        .map(|line| &line[..2])
+        .collect();
+    assert_eq!(
+        read,
+        ["b,", "c,"],
+        "internal topics are not read: {offsets}"
+    );
 }
 
 #[test]
 fn brokers_exit_when_dev_is_killed() {
     let folder = tempfile::tempdir().unwrap();
-    let mut dev = Background::start(&format!("dev --port 0 -o json --data-dir {}", folder.path().display()));
+    let mut dev = Background::start(&format!(
+        "dev --port 0 -o json --data-dir {}",
+        folder.path().display()
+    ));
     let ready: Value = dev.until("ready").parse().unwrap();
     dev.child.kill().unwrap();
     for address in ready["brokers"].as_str().unwrap().split(',') {
-        until_said("ConnectionRefused", || format!("{:?}", std::net::TcpStream::connect(address)));
+        until_said("ConnectionRefused", || {
+            format!("{:?}", std::net::TcpStream::connect(address))
+        });
     }
 }

@@ -28,13 +28,23 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Creates topic `t` with `records` records in each partition, and returns a client.
 async fn filled(broker: &Broker, partitions: u32, records: u32) -> Client {
-    let client = Client::connect([&broker.address], ClientConfig::default()).await.unwrap();
-    client.admin().create_topic(&NewTopic::new("t").partitions(partitions)).await.unwrap();
+    let client = Client::connect([&broker.address], ClientConfig::default())
+        .await
+        .unwrap();
+    client
+        .admin()
+        .create_topic(&NewTopic::new("t").partitions(partitions))
+        .await
+        .unwrap();
     let producer = client.producer(ProducerConfig::default());
     for number in 0..partitions * records {
         drop(
             producer
-                .send(Record::to("t").partition(PartitionIndex(number % partitions)).value("v"))
+                .send(
+                    Record::to("t")
+                        .partition(PartitionIndex(number % partitions))
+                        .value("v"),
+                )
                 .await
                 .unwrap(),
         );
@@ -47,13 +57,37 @@ async fn filled(broker: &Broker, partitions: u32, records: u32) -> Client {
 async fn examples_run() {
     let broker = Broker::start();
     let client = filled(&broker, 1, 0).await;
-    timeout(TEST_TIMEOUT, Box::pin(examples::worker_pool::run(&client))).await.unwrap().unwrap();
-    timeout(TEST_TIMEOUT, Box::pin(examples::idempotent_writes::run(&client))).await.unwrap().unwrap();
-    timeout(TEST_TIMEOUT, Box::pin(examples::job_queue::run(&client))).await.unwrap().unwrap();
-    timeout(TEST_TIMEOUT, Box::pin(examples::fan_out::run(&client))).await.unwrap().unwrap();
-    timeout(TEST_TIMEOUT, Box::pin(examples::replay::run(&client))).await.unwrap().unwrap();
-    timeout(TEST_TIMEOUT, Box::pin(examples::group_member::run(&client))).await.unwrap().unwrap();
-    timeout(TEST_TIMEOUT, Box::pin(examples::hooks::run(&client))).await.unwrap().unwrap();
+    timeout(TEST_TIMEOUT, Box::pin(examples::worker_pool::run(&client)))
+        .await
+        .unwrap()
+        .unwrap();
+    timeout(
+        TEST_TIMEOUT,
+        Box::pin(examples::idempotent_writes::run(&client)),
+    )
+    .await
+    .unwrap()
+    .unwrap();
+    timeout(TEST_TIMEOUT, Box::pin(examples::job_queue::run(&client)))
+        .await
+        .unwrap()
+        .unwrap();
+    timeout(TEST_TIMEOUT, Box::pin(examples::fan_out::run(&client)))
+        .await
+        .unwrap()
+        .unwrap();
+    timeout(TEST_TIMEOUT, Box::pin(examples::replay::run(&client)))
+        .await
+        .unwrap()
+        .unwrap();
+    timeout(TEST_TIMEOUT, Box::pin(examples::group_member::run(&client)))
+        .await
+        .unwrap()
+        .unwrap();
+    timeout(TEST_TIMEOUT, Box::pin(examples::hooks::run(&client)))
+        .await
+        .unwrap()
+        .unwrap();
     tokio::task::spawn_blocking(move || {
         let broker = broker;
         examples::blocking::run(&broker.address).unwrap()
@@ -68,12 +102,21 @@ async fn readme_example_runs() -> anyhow::Result<()> {
     broker.ok(&["topic", "create", "events"], b"");
     let client = Client::connect([&broker.address], ClientConfig::default()).await?;
     let producer = client.producer(ProducerConfig::default());
-    let ticket = producer.send(Record::to("events").key("user-7").value("clicked")).await?;
+    let ticket = producer
+        .send(Record::to("events").key("user-7").value("clicked"))
+        .await?;
     println!("durable on a majority at offset {}", ticket.await?.offset);
 
-    let shown = include_str!("../../../README.md").split("```").find_map(|block| block.strip_prefix("rust"));
-    let shown = shown.unwrap().replace("\"127.0.0.1:9192\"", "&broker.address");
-    assert!(include_str!("client.rs").contains(&shown.trim().replace('\n', "\n    ")), "{shown}");
+    let shown = include_str!("../../../README.md")
+        .split("```")
+        .find_map(|block| block.strip_prefix("rust"));
+    let shown = shown
+        .unwrap()
+        .replace("\"127.0.0.1:9192\"", "&broker.address");
+    assert!(
+        include_str!("client.rs").contains(&shown.trim().replace('\n', "\n    ")),
+        "{shown}"
+    );
     Ok(())
 }
 
@@ -88,12 +131,27 @@ fn restarted_static_member_waits_for_the_crashed_ones_session() {
     broker.ok(&["produce", "t"], b"v\n");
     for _ in 0..2 {
         // The member outlives its runtime, so it never sends a leave request.
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .unwrap();
         let _member = runtime.block_on(async {
-            let client = Client::connect([&broker.address], ClientConfig::default()).await.unwrap();
-            let mut member =
-                client.group_consumer("g", ["t"], GroupConsumerConfig::default().instance_id("one"));
-            assert_eq!(timeout(TEST_TIMEOUT, member.next()).await.unwrap().unwrap().offset, Offset(0));
+            let client = Client::connect([&broker.address], ClientConfig::default())
+                .await
+                .unwrap();
+            let mut member = client.group_consumer(
+                "g",
+                ["t"],
+                GroupConsumerConfig::default().instance_id("one"),
+            );
+            assert_eq!(
+                timeout(TEST_TIMEOUT, member.next())
+                    .await
+                    .unwrap()
+                    .unwrap()
+                    .offset,
+                Offset(0)
+            );
             member
         });
         drop(runtime);
@@ -108,12 +166,19 @@ async fn secured_example_runs() {
     broker.kill();
     let address = broker.address.clone();
     broker.address = format!("sasl+tls://{address}");
-    let files = [("cert", "node-1.pem"), ("key", "node-1.key"), ("ca", "ca.pem")]
-        .map(|(key, name)| format!("--tls-{key}={out}/{name}"));
+    let files = [
+        ("cert", "node-1.pem"),
+        ("key", "node-1.key"),
+        ("ca", "ca.pem"),
+    ]
+    .map(|(key, name)| format!("--tls-{key}={out}/{name}"));
     broker.start_no_wait(&files.each_ref().map(String::as_str));
     let deadline = tokio::time::Instant::now() + TEST_TIMEOUT;
     while let Err(error) = examples::secured::run(&address, folder.path()).await {
-        assert!(error.is::<ConnectError>() && tokio::time::Instant::now() < deadline, "{error}");
+        assert!(
+            error.is::<ConnectError>() && tokio::time::Instant::now() < deadline,
+            "{error}"
+        );
     }
 }
 
@@ -121,16 +186,27 @@ async fn secured_example_runs() {
 async fn commit_never_passes_an_unacknowledged_record() {
     let broker = Broker::start();
     let client = filled(&broker, 1, 5).await;
-    let config = GroupConsumerConfig::default().processed(Processed::WhenAcknowledged).unacknowledged_max(4);
+    let config = GroupConsumerConfig::default()
+        .processed(Processed::WhenAcknowledged)
+        .unacknowledged_max(4);
     let (mut consumer, mut records) = (client.group_consumer("g", ["t"], config), Vec::new());
     while records.len() < 4 {
         records.extend(consumer.next_batch(100).await.unwrap());
     }
-    assert_eq!((records.len(), consumer.next_within(Duration::from_millis(100)).await), (4, Ok(None)));
+    assert_eq!(
+        (
+            records.len(),
+            consumer.next_within(Duration::from_millis(100)).await
+        ),
+        (4, Ok(None))
+    );
     for (done, committed) in [(2, 0), (0, 1), (0, 1), (3, 1), (1, 4)] {
         consumer.acknowledger().acknowledge(&records[done]);
         consumer.commit().await.unwrap();
-        assert_eq!(client.admin().committed_offsets("g", &[]).await.unwrap()[0].offset, Some(committed));
+        assert_eq!(
+            client.admin().committed_offsets("g", &[]).await.unwrap()[0].offset,
+            Some(committed)
+        );
     }
     assert_eq!(consumer.next().await.unwrap().offset, Offset(4));
 }
@@ -163,14 +239,28 @@ async fn partition_moves_between_heartbeats_after_the_revoke_wait() {
     assert_eq!(told.try_recv().unwrap().kind, RebalanceKind::Assigned);
     let done = first.acknowledger();
     // Cancelled calls neither skip the hook nor run it again.
-    tokio::spawn(async move { while timeout(Duration::from_millis(100), first.next()).await.is_err() {} });
+    tokio::spawn(async move {
+        while timeout(Duration::from_millis(100), first.next())
+            .await
+            .is_err()
+        {}
+    });
 
     let mut second = client.group_consumer("g", ["t"], config);
     let news = timeout(TEST_TIMEOUT, told.recv()).await.unwrap().unwrap();
-    assert_eq!((news.kind, news.partitions.len()), (RebalanceKind::Revoking, 1));
-    records.iter().filter(|record| record.offset == Offset(0)).for_each(|record| done.acknowledge(record));
+    assert_eq!(
+        (news.kind, news.partitions.len()),
+        (RebalanceKind::Revoking, 1)
+    );
+    records
+        .iter()
+        .filter(|record| record.offset == Offset(0))
+        .for_each(|record| done.acknowledge(record));
     let record = timeout(TEST_TIMEOUT, second.next()).await.unwrap().unwrap();
-    assert!(tokio::time::Instant::now().into_std() >= news.deadline, "the hook had its time");
+    assert!(
+        tokio::time::Instant::now().into_std() >= news.deadline,
+        "the hook had its time"
+    );
     assert!(news.partitions.contains(&record.topic_partition()) && told.is_empty());
     assert_eq!(record.offset, Offset(1));
 }
@@ -180,8 +270,10 @@ async fn offsets_of_a_deleted_topic_do_not_apply_to_the_recreated_one() {
     let broker = Broker::start();
     let client = filled(&broker, 1, 1).await;
     let config = GroupConsumerConfig::default().auto_commit(AutoCommit::AtRelease);
-    let (mut member, mut alone) =
-        (client.group_consumer("g", ["t"], config), client.consumer(ConsumerConfig::default()));
+    let (mut member, mut alone) = (
+        client.group_consumer("g", ["t"], config),
+        client.consumer(ConsumerConfig::default()),
+    );
     alone.assign("t", PartitionIndex(0), StartAt::Start);
     assert_eq!(member.next().await.unwrap(), alone.next().await.unwrap());
     alone.pause("t", PartitionIndex(0)).unwrap();
@@ -189,34 +281,74 @@ async fn offsets_of_a_deleted_topic_do_not_apply_to_the_recreated_one() {
     filled(&broker, 1, 3).await;
 
     alone.resume("t", PartitionIndex(0)).unwrap();
-    assert!(matches!(alone.next().await, Err(ConsumeError::TopicReplaced { .. })));
-    assert!(member.commit().await.unwrap_err().to_string().contains("deleted and recreated"));
-    assert_eq!(timeout(TEST_TIMEOUT, member.next()).await.unwrap().unwrap().offset, Offset(0));
+    assert!(matches!(
+        alone.next().await,
+        Err(ConsumeError::TopicReplaced { .. })
+    ));
+    assert!(
+        member
+            .commit()
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("deleted and recreated")
+    );
+    assert_eq!(
+        timeout(TEST_TIMEOUT, member.next())
+            .await
+            .unwrap()
+            .unwrap()
+            .offset,
+        Offset(0)
+    );
     member.close().await.unwrap();
 }
 
 #[tokio::test]
 async fn rebalance_hook_sets_positions_and_does_not_block_next_within() {
     let broker = Broker::start();
-    let (client, gate) = (filled(&broker, 1, 5).await, Arc::new(tokio::sync::Mutex::new(())));
+    let (client, gate) = (
+        filled(&broker, 1, 5).await,
+        Arc::new(tokio::sync::Mutex::new(())),
+    );
     let closed = gate.clone().lock_owned().await;
-    let config = GroupConsumerConfig::default().auto_commit(AutoCommit::Never).on_rebalance(move |news| {
-        let gate = gate.clone();
-        async move {
-            let _open = gate.lock().await;
-            let next = if news.kind == RebalanceKind::Assigned { 3 } else { 2 };
-            news.set_position(news.partitions.first().unwrap(), Offset(next));
-        }
-    });
+    let config = GroupConsumerConfig::default()
+        .auto_commit(AutoCommit::Never)
+        .on_rebalance(move |news| {
+            let gate = gate.clone();
+            async move {
+                let _open = gate.lock().await;
+                let next = if news.kind == RebalanceKind::Assigned {
+                    3
+                } else {
+                    2
+                };
+                news.set_position(news.partitions.first().unwrap(), Offset(next));
+            }
+        });
     let mut member = client.group_consumer("g", ["t"], config);
-    while member.assignment().is_none_or(|partitions| partitions.is_empty()) {
-        assert_eq!(member.next_within(Duration::from_millis(10)).await, Ok(None));
+    while member
+        .assignment()
+        .is_none_or(|partitions| partitions.is_empty())
+    {
+        assert_eq!(
+            member.next_within(Duration::from_millis(10)).await,
+            Ok(None)
+        );
     }
     drop(closed);
     assert_eq!(member.next().await.unwrap().offset, Offset(3));
-    assert!(member.seek("t", PartitionIndex(0), StartAt::Offset(Offset(6))).await.is_err());
+    assert!(
+        member
+            .seek("t", PartitionIndex(0), StartAt::Offset(Offset(6)))
+            .await
+            .is_err()
+    );
     member.close().await.unwrap();
-    assert_eq!(client.admin().committed_offsets("g", &[]).await.unwrap()[0].offset, Some(2));
+    assert_eq!(
+        client.admin().committed_offsets("g", &[]).await.unwrap()[0].offset,
+        Some(2)
+    );
 }
 
 /// Named counters, usable as a metrics recorder and as an interceptor.
@@ -225,7 +357,12 @@ struct Tally(Arc<Mutex<BTreeMap<String, Arc<AtomicU64>>>>);
 
 impl Tally {
     fn of(&self, name: &str) -> Arc<AtomicU64> {
-        self.0.lock().unwrap().entry(name.to_owned()).or_default().clone()
+        self.0
+            .lock()
+            .unwrap()
+            .entry(name.to_owned())
+            .or_default()
+            .clone()
     }
 }
 
@@ -252,7 +389,10 @@ impl ProducerInterceptor for Tally {
         records: u32,
         result: Result<&Delivery, &DeliveryError>,
     ) {
-        self.of("acknowledged").store(result.unwrap().offset.0 + u64::from(records), Ordering::Relaxed);
+        self.of("acknowledged").store(
+            result.unwrap().offset.0 + u64::from(records),
+            Ordering::Relaxed,
+        );
     }
 }
 
@@ -261,7 +401,10 @@ impl ConsumerInterceptor for Tally {
         (record.value, record.offset) = (None, Offset(99));
     }
     fn on_commit(&self, offsets: &BTreeMap<TopicPartition, Offset>) {
-        self.of("committed").store(offsets.values().map(|offset| offset.0).sum(), Ordering::Relaxed);
+        self.of("committed").store(
+            offsets.values().map(|offset| offset.0).sum(),
+            Ordering::Relaxed,
+        );
     }
 }
 
@@ -270,8 +413,8 @@ async fn interceptors_and_metrics_observe_records_and_commits() {
     let (broker, tally) = (Broker::start(), Tally::default());
     let _recording = metrics::set_default_local_recorder(&tally);
     let client = filled(&broker, 1, 0).await;
-    let config =
-        GroupConsumerConfig::default().consumer(ConsumerConfig::default().interceptor(tally.clone()));
+    let config = GroupConsumerConfig::default()
+        .consumer(ConsumerConfig::default().interceptor(tally.clone()));
     let (mut consumer, mut sizes) = (client.group_consumer("g", ["t"], config), Vec::new());
     for level in [-5, 19] {
         let config = ProducerConfig::default()
@@ -286,7 +429,11 @@ async fn interceptors_and_metrics_observe_records_and_commits() {
             .await
             .unwrap();
         assert_eq!(consumer.next().await.unwrap().value, None);
-        sizes.push(tally.of("raftline_client_consumed_bytes_total").swap(0, Ordering::Relaxed));
+        sizes.push(
+            tally
+                .of("raftline_client_consumed_bytes_total")
+                .swap(0, Ordering::Relaxed),
+        );
     }
     assert!(sizes[1] < sizes[0], "{sizes:?}");
     consumer.close().await.unwrap();
@@ -298,13 +445,18 @@ async fn interceptors_and_metrics_observe_records_and_commits() {
     ] {
         assert_eq!(tally.of(name).load(Ordering::Relaxed), 2, "{name}");
     }
-    for listed in
-        include_str!("../../../docs/client.md").split('`').filter(|name| name.starts_with("raftline_client_"))
+    for listed in include_str!("../../../docs/client.md")
+        .split('`')
+        .filter(|name| name.starts_with("raftline_client_"))
     {
         assert!(tally.0.lock().unwrap().contains_key(listed), "{listed}");
     }
 
-    let astray = client
-        .producer(ProducerConfig::default().partitioner(|_: &Record, count| Some(PartitionIndex(count))));
-    assert!(matches!(astray.send(Record::to("t")).await, Err(SendError::NoSuchPartition { .. })));
+    let astray = client.producer(
+        ProducerConfig::default().partitioner(|_: &Record, count| Some(PartitionIndex(count))),
+    );
+    assert!(matches!(
+        astray.send(Record::to("t")).await,
+        Err(SendError::NoSuchPartition { .. })
+    ));
 }

@@ -8,51 +8,91 @@ fn produce_and_consume_preserve_every_byte() {
     let broker = Broker::start();
     broker.ok(&["topic", "create", "bytes", "--partitions", "1"], b"");
     let mut input =
-        b"carriage\rreturn\r\n\nno utf-8: \xff\xfe\0\nunicode \xe2\x80\xa8 line ends\x0b\x0c\x85\n".to_vec();
+        b"carriage\rreturn\r\n\nno utf-8: \xff\xfe\0\nunicode \xe2\x80\xa8 line ends\x0b\x0c\x85\n"
+            .to_vec();
     input.extend(std::iter::repeat_n(b'x', 1_000_000));
     input.extend(b"\nthe last line has no end");
     let produced = broker.json(&["produce", "bytes"], &input);
     assert_eq!(produced["records"], 6);
     assert_eq!(produced["partitions"][0]["last_offset"], 5);
     let mut output = broker.ok(&["consume", "bytes", "--until-end"], b"");
-    assert_eq!(output.pop(), Some(b'\n'), "consume ends every record with a newline");
+    assert_eq!(
+        output.pop(),
+        Some(b'\n'),
+        "consume ends every record with a newline"
+    );
     assert!(output == input, "the bytes differ");
     for codec in ["gzip", "snappy", "lz4", "zstd"] {
         broker.ok(&["produce", "packed", "-z", codec, "-p", "0"], &input);
     }
-    let output = broker.ok(&["consume", "packed", "-p", "0", "--until-end", "-f", "%s\\n"], b"");
-    assert!(output == [&input[..], b"\n"].concat().repeat(4), "the bytes differ");
+    let output = broker.ok(
+        &["consume", "packed", "-p", "0", "--until-end", "-f", "%s\\n"],
+        b"",
+    );
+    assert!(
+        output == [&input[..], b"\n"].concat().repeat(4),
+        "the bytes differ"
+    );
 }
 
 #[test]
 fn records_are_found_by_offset_time_and_key() {
     let broker = Broker::start();
     broker.ok(&["topic", "create", "t", "-p", "3"], b"");
-    broker.ok(&["produce", "t", "--key-separator", ":", "-H", "source=test"], b"a:1\nb:2\na:3\nnone\n");
+    broker.ok(
+        &["produce", "t", "--key-separator", ":", "-H", "source=test"],
+        b"a:1\nb:2\na:3\nnone\n",
+    );
     let lines = |args: &[&str]| {
         let output = broker.ok(&[&["consume", "t", "--until-end"], args].concat(), b"");
-        let mut lines: Vec<String> =
-            String::from_utf8(output).expect("text").lines().map(str::to_owned).collect();
+        let mut lines: Vec<String> = String::from_utf8(output)
+            .expect("text")
+            .lines()
+            .map(str::to_owned)
+            .collect();
         lines.sort();
         lines
     };
     assert_eq!(
         lines(&["-f", "%k=%s %h\\n"]),
-        ["=none source=test", "a=1 source=test", "a=3 source=test", "b=2 source=test"]
+        [
+            "=none source=test",
+            "a=1 source=test",
+            "a=3 source=test",
+            "b=2 source=test"
+        ]
     );
     assert_eq!(lines(&["--from", "@-1h"]), ["1", "2", "3", "none"]);
     assert_eq!(lines(&["--from", "end"]), Vec::<String>::new());
-    let to_come = broker.run(&["consume", "t", "--until-end", "--from", "@2100-01-01T00:00:00Z"], b"");
+    let to_come = broker.run(
+        &[
+            "consume",
+            "t",
+            "--until-end",
+            "--from",
+            "@2100-01-01T00:00:00Z",
+        ],
+        b"",
+    );
     let said = String::from_utf8_lossy(&to_come.stderr);
-    assert!(to_come.status.success() && said.contains("no record at or after that time"), "{said}");
+    assert!(
+        to_come.status.success() && said.contains("no record at or after that time"),
+        "{said}"
+    );
     let partition = raftline_client::partition_of_key(b"a", 3).to_string();
     let of_partition = lines(&["-p", &partition, "-f", "%k%o %s\\n"]);
     assert!(of_partition.contains(&"a0 1".into()), "{of_partition:?}");
-    assert_eq!(broker.ok(&["consume", "t", "-p", &partition, "-n", "1"], b""), b"1\n");
+    assert_eq!(
+        broker.ok(&["consume", "t", "-p", &partition, "-n", "1"], b""),
+        b"1\n"
+    );
     let error = broker.refused(&["consume", "t", "-p", &partition, "--from", "99"], b"");
     assert!(error.contains("has no offset 99"), "{error}");
     let error = broker.refused(&["consume", "t", "--from", "99999999", "--until-end"], b"");
-    assert!(error.contains("has no offset 99999999") && error.contains("start within"), "{error}");
+    assert!(
+        error.contains("has no offset 99999999") && error.contains("start within"),
+        "{error}"
+    );
     let document = broker.ok(&["consume", "t", "-n", "4", "-o", "json"], b"");
     let values: Vec<Value> = document
         .split(|byte| *byte == b'\n')
@@ -60,29 +100,65 @@ fn records_are_found_by_offset_time_and_key() {
         .map(|line| serde_json::from_slice(line).expect("a document"))
         .collect();
     assert_eq!(values.len(), 4);
-    assert!(values.iter().all(|record| record["headers"][0]["value"] == "test"));
+    assert!(
+        values
+            .iter()
+            .all(|record| record["headers"][0]["value"] == "test")
+    );
 }
 
 #[test]
 fn topics_are_created_altered_and_deleted() {
     let broker = Broker::start();
-    let create = ["topic", "create", "orders", "-p", "2", "--config", "retention.ms=60000"];
+    let create = [
+        "topic",
+        "create",
+        "orders",
+        "-p",
+        "2",
+        "--config",
+        "retention.ms=60000",
+    ];
     assert_eq!(broker.json(&create, b"")["partitions"], 2);
     assert!(broker.refused(&create, b"").contains("already"));
-    assert_eq!(broker.json(&[&create[..], &["--if-not-exists"]].concat(), b"")["created"], false);
+    assert_eq!(
+        broker.json(&[&create[..], &["--if-not-exists"]].concat(), b"")["created"],
+        false
+    );
     for flag in ["--reset", "--config"] {
-        let name = if flag == "--reset" { "nosuch" } else { "nosuch=1" };
+        let name = if flag == "--reset" {
+            "nosuch"
+        } else {
+            "nosuch=1"
+        };
         let error = broker.refused(&["topic", "alter", "orders", flag, name], b"");
         assert!(
             error.contains("Unknown topic config name: nosuch") && error.contains(" retention.ms"),
             "{error}"
         );
     }
-    broker.ok(&["topic", "alter", "orders", "--partitions", "4", "--reset", "retention.ms"], b"");
+    broker.ok(
+        &[
+            "topic",
+            "alter",
+            "orders",
+            "--partitions",
+            "4",
+            "--reset",
+            "retention.ms",
+        ],
+        b"",
+    );
     let again = broker.json(&["topic", "alter", "orders", "--partitions", "4"], b"");
     assert_eq!(again["altered"], false, "it has them already");
     let described = broker.json(&["topic", "describe", "orders"], b"");
-    assert_eq!(described["partitions"].as_array().expect("partitions").len(), 4);
+    assert_eq!(
+        described["partitions"]
+            .as_array()
+            .expect("partitions")
+            .len(),
+        4
+    );
     let retention = described["configs"]
         .as_array()
         .expect("configs")
@@ -91,24 +167,58 @@ fn topics_are_created_altered_and_deleted() {
     assert_eq!(retention.expect("there")["is_default"], true);
     assert!(
         broker
-            .refused(&["topic", "alter", "orders", "-c", "retention.ms=never"], b"")
+            .refused(
+                &["topic", "alter", "orders", "-c", "retention.ms=never"],
+                b""
+            )
             .contains("retention.ms")
     );
-    assert!(broker.refused(&["topic", "alter", "orders"], b"").contains("--config"));
-    assert!(broker.refused(&["topic", "create", "a/b"], b"").contains("a/b"));
-    assert!(broker.refused(&["partition", "describe", "orders/7"], b"").contains("no partition 7"));
-    assert_eq!(broker.json(&["partition", "describe", "orders/0"], b"")["replicas"][0]["role"], "leader");
+    assert!(
+        broker
+            .refused(&["topic", "alter", "orders"], b"")
+            .contains("--config")
+    );
+    assert!(
+        broker
+            .refused(&["topic", "create", "a/b"], b"")
+            .contains("a/b")
+    );
+    assert!(
+        broker
+            .refused(&["partition", "describe", "orders/7"], b"")
+            .contains("no partition 7")
+    );
+    assert_eq!(
+        broker.json(&["partition", "describe", "orders/0"], b"")["replicas"][0]["role"],
+        "leader"
+    );
     assert_eq!(broker.json(&["topic", "list"], b"")[0]["topic"], "orders");
     broker.ok(&["topic", "delete", "orders"], b"");
-    assert!(broker.refused(&["topic", "describe", "orders"], b"").contains("orders"));
+    assert!(
+        broker
+            .refused(&["topic", "describe", "orders"], b"")
+            .contains("orders")
+    );
     let node = &broker.json(&["cluster", "nodes"], b"")[0];
-    assert_eq!((&node["alive"], &node["messages_dropped"]["damaged"]), (&true.into(), &0.into()));
+    assert_eq!(
+        (&node["alive"], &node["messages_dropped"]["damaged"]),
+        (&true.into(), &0.into())
+    );
     let trusted = broker.json(&["cluster", "trust-clock", "1"], b"")["wall_time_ms"].as_i64();
-    assert!(trusted.is_some_and(|ms| ms > 1_700_000_000_000), "what the clock says: {trusted:?}");
+    assert!(
+        trusted.is_some_and(|ms| ms > 1_700_000_000_000),
+        "what the clock says: {trusted:?}"
+    );
     let levels = broker.json(&["cluster", "upgrade", "status"], b"");
     let level = levels["feature_level"].as_u64().expect("a level");
-    assert!(level >= 2 && levels["brokers"][0]["feature_level_max"] == level, "{levels}");
-    assert_eq!(broker.json(&["cluster", "upgrade", "finalize"], b"")["feature_level"], level);
+    assert!(
+        level >= 2 && levels["brokers"][0]["feature_level_max"] == level,
+        "{levels}"
+    );
+    assert_eq!(
+        broker.json(&["cluster", "upgrade", "finalize"], b"")["feature_level"],
+        level
+    );
     assert!(
         broker
             .refused(&["cluster", "upgrade", "finalize", "--to", "1"], b"")
@@ -125,34 +235,85 @@ fn topics_are_created_altered_and_deleted() {
 #[test]
 fn bench_reports_results_and_the_logs_verify() {
     let broker = Broker::start();
-    let short = ["--duration", "0.5", "--warmup", "0", "--size", "100", "--topic", "load"];
-    let produced = broker.json(&[&["bench", "produce", "--rate", "2000"], &short[..]].concat(), b"");
+    let short = [
+        "--duration",
+        "0.5",
+        "--warmup",
+        "0",
+        "--size",
+        "100",
+        "--topic",
+        "load",
+    ];
+    let produced = broker.json(
+        &[&["bench", "produce", "--rate", "2000"], &short[..]].concat(),
+        b"",
+    );
     assert!(produced["records"].as_u64().expect("a count") > 0);
     assert!(produced["latency_us"]["p9999"].as_u64() >= produced["latency_us"]["p50"].as_u64());
     assert!(
-        broker.json(&[&["bench", "e2e"], &short[..]].concat(), b"")["latency_us"]["p50"].as_u64() > Some(0)
+        broker.json(&[&["bench", "e2e"], &short[..]].concat(), b"")["latency_us"]["p50"].as_u64()
+            > Some(0)
     );
     let consumed = broker.json(&["bench", "consume", "--topic", "load"], b"");
     assert!(consumed["records"].as_u64() >= produced["records"].as_u64());
-    let shared =
-        broker.json(&["bench", "consume", "--topic", "load", "--groups", "3", "--members", "2"], b"");
-    assert_eq!(shared["records"].as_u64(), consumed["records"].as_u64().map(|records| 3 * records));
+    let shared = broker.json(
+        &[
+            "bench",
+            "consume",
+            "--topic",
+            "load",
+            "--groups",
+            "3",
+            "--members",
+            "2",
+        ],
+        b"",
+    );
+    assert_eq!(
+        shared["records"].as_u64(),
+        consumed["records"].as_u64().map(|records| 3 * records)
+    );
     assert!(!String::from_utf8_lossy(&broker.ok(&["group", "list"], b"")).contains("bench-"));
     let data = broker.data().join("data");
     let data = data.to_str().expect("UTF-8");
     let verified = broker.ok(&["log", "verify", data, "-o", "json"], b"");
     assert!(!verified.is_empty() && !String::from_utf8_lossy(&verified).contains("\"damage\":\""));
     let dumped = broker.ok(&["log", "dump", data, "--group", "0", "-o", "json"], b"");
-    assert!(String::from_utf8_lossy(&dumped).contains("load"), "the metadata log names the topic");
-    assert!(broker.refused(&["log", "dump", data, "--group", "99"], b"").contains("99"));
+    assert!(
+        String::from_utf8_lossy(&dumped).contains("load"),
+        "the metadata log names the topic"
+    );
+    assert!(
+        broker
+            .refused(&["log", "dump", data, "--group", "99"], b"")
+            .contains("99")
+    );
 }
 
 #[test]
 fn consumes_more_partitions_than_one_connection_has_streams() {
     let broker = Broker::start();
-    broker.ok(&["topic", "create", "wide", "--partitions", "300", "--timeout", "60"], b"");
-    let lines = (0..3000).map(|key| format!("{key}:v")).collect::<Vec<_>>().join("\n");
-    broker.ok(&["produce", "wide", "--key-separator", ":", "--timeout", "60"], lines.as_bytes());
+    broker.ok(
+        &[
+            "topic",
+            "create",
+            "wide",
+            "--partitions",
+            "300",
+            "--timeout",
+            "60",
+        ],
+        b"",
+    );
+    let lines = (0..3000)
+        .map(|key| format!("{key}:v"))
+        .collect::<Vec<_>>()
+        .join("\n");
+    broker.ok(
+        &["produce", "wide", "--key-separator", ":", "--timeout", "60"],
+        lines.as_bytes(),
+    );
     let read = broker.json(&["bench", "consume", "--topic", "wide"], b"");
     assert_eq!(read["records"], 3000, "{read}");
 }
@@ -164,14 +325,24 @@ fn bench_generates_the_requested_load_and_reports_its_cost() {
     let load = "--rate 400 --duration 1 --warmup 0 --topic mixed --topics 2 --partitions 2 --keys 3 --size 500 \
                 --size-max 1500 --values text -z zstd --html";
     let log = broker.data().join("latencies.csv");
-    let load: Vec<_> =
-        load.split_whitespace().chain(page.to_str()).chain(["--latency-log"]).chain(log.to_str()).collect();
+    let load: Vec<_> = load
+        .split_whitespace()
+        .chain(page.to_str())
+        .chain(["--latency-log"])
+        .chain(log.to_str())
+        .collect();
     for (bench, until) in [("produce", ",acknowledged,"), ("e2e", ",consumed,")] {
         let result = broker.json(&[&["bench", bench], &load[..]].concat(), b"");
         let number = |path| {
-            result.pointer(path).and_then(|found| found.as_f64()).unwrap_or_else(|| panic!("{result}"))
+            result
+                .pointer(path)
+                .and_then(|found| found.as_f64())
+                .unwrap_or_else(|| panic!("{result}"))
         };
-        assert!((510.0..1490.0).contains(&(number("/bytes") / number("/records"))), "{result}");
+        assert!(
+            (510.0..1490.0).contains(&(number("/bytes") / number("/records"))),
+            "{result}"
+        );
         assert!(
             number("/costs/brokers/cpu_seconds") > 0.0 && number("/costs/load_cpu_seconds") > 0.0,
             "{result}"
@@ -181,20 +352,45 @@ fn bench_generates_the_requested_load_and_reports_its_cost() {
             "{result}"
         );
         let lines = std::fs::read_to_string(&log).expect("a log");
-        assert!(lines.starts_with("due_unix_us,until,latency_us\n"), "{lines}");
+        assert!(
+            lines.starts_with("due_unix_us,until,latency_us\n"),
+            "{lines}"
+        );
         let unsent = result["unsent"].as_u64().expect("a count");
         assert_eq!(lines.matches(until).count() as u64 + unsent, 400, "{lines}");
         let html = std::fs::read_to_string(&page).expect("a page");
         assert!(
-            html.contains(&format!("<h1>raftline bench {bench}")) && html.matches("<svg").count() == 3,
+            html.contains(&format!("<h1>raftline bench {bench}"))
+                && html.matches("<svg").count() == 3,
             "{html}"
         );
-        assert!(!html.contains("NaN") && !html.contains("src=") && !html.contains("href="), "{html}");
+        assert!(
+            !html.contains("NaN") && !html.contains("src=") && !html.contains("href="),
+            "{html}"
+        );
     }
-    let read = broker.ok(&["consume", "mixed-2", "--from", "start", "--until-end", "-o", "json"], b"");
+    let read = broker.ok(
+        &[
+            "consume",
+            "mixed-2",
+            "--from",
+            "start",
+            "--until-end",
+            "-o",
+            "json",
+        ],
+        b"",
+    );
     let read = String::from_utf8_lossy(&read);
-    assert!(read.contains("key-2") && !read.contains("key-3") && read.contains("GET /shop"), "{read}");
-    assert!(broker.refused(&["bench", "produce", "--size-max", "9"], b"").contains("less than --size 1024"));
+    assert!(
+        read.contains("key-2") && !read.contains("key-3") && read.contains("GET /shop"),
+        "{read}"
+    );
+    assert!(
+        broker
+            .refused(&["bench", "produce", "--size-max", "9"], b"")
+            .contains("less than --size 1024")
+    );
     assert!(
         broker
             .refused(&["bench", "e2e", "--latency-log", "/dev/full"], b"")
@@ -213,17 +409,42 @@ fn consume_from_an_offset_that_only_some_partitions_have() {
         let args = ["consume", "t", "--from", offset, "-f", "%p/%o "];
         let output = broker.run(&[&args, more].concat(), b"");
         let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("text");
-        (output.status.code(), text(output.stdout), text(output.stderr))
+        (
+            output.status.code(),
+            text(output.stdout),
+            text(output.stderr),
+        )
     };
-    for more in [&["--until-end"][..], &["-n", "2"], &["--until-end", "-g", "g"]] {
+    for more in [
+        &["--until-end"][..],
+        &["-n", "2"],
+        &["--until-end", "-g", "g"],
+    ] {
         let (code, out, said) = from("18", more);
-        assert_eq!((code, out.as_str()), (Some(0), "0/18 0/19 "), "{more:?}: {said}");
-        assert!(said.contains("t/1 ends before offset 18: it has offsets 0 up to 5"), "{more:?}: {said}");
+        assert_eq!(
+            (code, out.as_str()),
+            (Some(0), "0/18 0/19 "),
+            "{more:?}: {said}"
+        );
+        assert!(
+            said.contains("t/1 ends before offset 18: it has offsets 0 up to 5"),
+            "{more:?}: {said}"
+        );
     }
     let (code, out, said) = from("20", &["--until-end"]);
-    assert_eq!((code, out.as_str()), (Some(0), ""), "nothing yet, and no mistake: {said}");
+    assert_eq!(
+        (code, out.as_str()),
+        (Some(0), ""),
+        "nothing yet, and no mistake: {said}"
+    );
     let (code, _, said) = from("21", &["--until-end"]);
-    assert!(code == Some(1) && said.contains("has no offset 21: it has offsets 0 up to 20"), "{said}");
+    assert!(
+        code == Some(1) && said.contains("has no offset 21: it has offsets 0 up to 20"),
+        "{said}"
+    );
     let (code, _, said) = from("21", &["--until-end", "-g", "h"]);
-    assert!(code == Some(1) && said.contains("has no offset 21"), "{said}");
+    assert!(
+        code == Some(1) && said.contains("has no offset 21"),
+        "{said}"
+    );
 }

@@ -6,10 +6,17 @@ use serde_json::{Value, json};
 /// Returns the number of replicas on each of brokers 1 to 3, according to `partition list`.
 fn held(broker: &Broker) -> Vec<u64> {
     let partitions = broker.json(&["partition", "list"], b"");
-    let replicas = partitions.as_array().expect("a list").iter().map(|found| found["replicas"].clone());
-    let replicas: Vec<u64> =
-        replicas.flat_map(|nodes| serde_json::from_value::<Vec<u64>>(nodes).expect("numbers")).collect();
-    (1..=3).map(|node| replicas.iter().filter(|replica| **replica == node).count() as u64).collect()
+    let replicas = partitions
+        .as_array()
+        .expect("a list")
+        .iter()
+        .map(|found| found["replicas"].clone());
+    let replicas: Vec<u64> = replicas
+        .flat_map(|nodes| serde_json::from_value::<Vec<u64>>(nodes).expect("numbers"))
+        .collect();
+    (1..=3)
+        .map(|node| replicas.iter().filter(|replica| **replica == node).count() as u64)
+        .collect()
 }
 
 #[test]
@@ -24,23 +31,43 @@ fn add_drain_and_replication_changes_move_replicas() {
     let second = Broker::join(&first, 2);
     assert_eq!(held(&first), [6, 0, 0]);
     let added = second.json(&["cluster", "add", "2"], b"");
-    assert_eq!((added["moved"].as_array().map(Vec::len), &added["done"]), (Some(3), &json!(true)));
+    assert_eq!(
+        (added["moved"].as_array().map(Vec::len), &added["done"]),
+        (Some(3), &json!(true))
+    );
     assert_eq!(held(&second), [3, 3, 0]);
     assert!(
-        second.text(&["cluster", "add", "2"], b"").contains("Nothing to move: broker 2 has its fair share")
+        second
+            .text(&["cluster", "add", "2"], b"")
+            .contains("Nothing to move: broker 2 has its fair share")
     );
     second.ok(&["topic", "alter", "t", "--replication", "2"], b"");
     assert_eq!(held(&first), [6, 6, 0]);
     let stuck = first.refused(&["cluster", "drain", "1"], b"");
-    assert!(stuck.contains("t/0") && stuck.contains("raftlined --join"), "{stuck}");
+    assert!(
+        stuck.contains("t/0") && stuck.contains("raftlined --join"),
+        "{stuck}"
+    );
 
     for _ in 0..2 {
-        assert!(second.text(&["cluster", "snapshot"], b"").contains("Took a snapshot"));
+        assert!(
+            second
+                .text(&["cluster", "snapshot"], b"")
+                .contains("Took a snapshot")
+        );
     }
     let third = Broker::join(&second, 3);
-    assert!(third.text(&["cluster", "drain", "2"], b"").contains("broker 2 has no partition replicas"));
+    assert!(
+        third
+            .text(&["cluster", "drain", "2"], b"")
+            .contains("broker 2 has no partition replicas")
+    );
     assert_eq!(held(&third), [6, 0, 6]);
-    assert!(third.text(&["cluster", "cancel", "2"], b"").contains("no replicas are moving"));
+    assert!(
+        third
+            .text(&["cluster", "cancel", "2"], b"")
+            .contains("no replicas are moving")
+    );
     let mut read: Vec<u32> = third
         .text(&["consume", "t", "--until-end"], b"")
         .lines()

@@ -23,7 +23,11 @@ impl Broker {
         let folder = tempfile::tempdir().expect("a folder");
         let address = free_addresses(1).expect("a free port").remove(0);
         let child = spawn(&address, folder.path());
-        let broker = Self { address, child, folder };
+        let broker = Self {
+            address,
+            child,
+            folder,
+        };
         broker.wait();
         broker
     }
@@ -33,8 +37,19 @@ impl Broker {
         let folder = tempfile::tempdir().expect("a folder");
         let address = free_addresses(1).expect("a free port").remove(0);
         let mut command = command(&address, folder.path());
-        command.args(["--node-id", &node.to_string(), "--join", &other.address, "--log-level", "error"]);
-        let broker = Self { child: command.spawn().expect("the binary runs"), address, folder };
+        command.args([
+            "--node-id",
+            &node.to_string(),
+            "--join",
+            &other.address,
+            "--log-level",
+            "error",
+        ]);
+        let broker = Self {
+            child: command.spawn().expect("the binary runs"),
+            address,
+            folder,
+        };
         broker.wait();
         broker
     }
@@ -45,8 +60,16 @@ impl Broker {
         let address = free_addresses(1).expect("a free port").remove(0);
         let log = std::fs::File::create(folder.path().join("log")).expect("made");
         let mut command = command(&address, folder.path());
-        let child = command.args(["--log-level", level]).stderr(log).spawn().expect("the binary runs");
-        let broker = Self { address, child, folder };
+        let child = command
+            .args(["--log-level", level])
+            .stderr(log)
+            .spawn()
+            .expect("the binary runs");
+        let broker = Self {
+            address,
+            child,
+            folder,
+        };
         broker.wait();
         broker
     }
@@ -58,15 +81,18 @@ impl Broker {
 
     /// Returns the address of the Kafka listener.
     pub fn kafka(&self) -> String {
-        let address =
-            std::fs::read_to_string(self.folder.path().join("data/kafka.addr")).expect("it listens");
+        let address = std::fs::read_to_string(self.folder.path().join("data/kafka.addr"))
+            .expect("it listens");
         address.trim().to_owned()
     }
 
     /// Waits until the broker responds and the cluster is healthy.
     fn wait(&self) {
         while !self.run(&["cluster", "health"], b"").status.success() {
-            assert!(self.run(&["cluster", "status"], b"").status.success(), "the broker answers");
+            assert!(
+                self.run(&["cluster", "status"], b"").status.success(),
+                "the broker answers"
+            );
         }
     }
 
@@ -78,10 +104,20 @@ impl Broker {
         for (node, address) in (1..).zip(&addresses) {
             command.arg("--peer").arg(format!("{node}={address}"));
         }
-        let child = command.args(["--log-level", "error"]).spawn().expect("the binary runs");
+        let child = command
+            .args(["--log-level", "error"])
+            .spawn()
+            .expect("the binary runs");
         let address = addresses[0].clone();
-        let broker = Self { address, child, folder };
-        assert!(broker.run(&["cluster", "status"], b"").status.success(), "the broker answers");
+        let broker = Self {
+            address,
+            child,
+            folder,
+        };
+        assert!(
+            broker.run(&["cluster", "status"], b"").status.success(),
+            "the broker answers"
+        );
         broker
     }
 
@@ -114,7 +150,11 @@ impl Broker {
     /// Restarts the broker with its data and extra flags, without waiting until it is healthy.
     pub fn start_no_wait(&mut self, more: &[&str]) {
         let mut command = command(&self.address, self.folder.path());
-        self.child = command.args(["--log-level", "off"]).args(more).spawn().expect("the binary runs");
+        self.child = command
+            .args(["--log-level", "off"])
+            .args(more)
+            .spawn()
+            .expect("the binary runs");
     }
 
     /// Restarts the broker with its data and extra flags, captures its warnings for [`Broker::log`], and waits until it
@@ -122,8 +162,12 @@ impl Broker {
     pub fn start_again_with_log(&mut self, more: &[&str]) {
         let log = std::fs::File::create(self.folder.path().join("log")).expect("created");
         let mut command = command(&self.address, self.folder.path());
-        self.child =
-            command.args(["--log-level", "warn"]).args(more).stderr(log).spawn().expect("the binary runs");
+        self.child = command
+            .args(["--log-level", "warn"])
+            .args(more)
+            .stderr(log)
+            .spawn()
+            .expect("the binary runs");
         self.wait();
     }
 
@@ -146,8 +190,11 @@ impl Broker {
     pub fn refuses_to_start_with(&self, more: &[&str]) -> String {
         let mut command = command(&self.address, self.folder.path());
         command.args(more);
-        let mut child =
-            command.args(["--log-level", "error"]).stderr(Stdio::piped()).spawn().expect("the binary runs");
+        let mut child = command
+            .args(["--log-level", "error"])
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("the binary runs");
         let began = monotonic();
         while child.try_wait().expect("it is ours").is_none() {
             if began.elapsed() > WAIT_MAX {
@@ -159,7 +206,11 @@ impl Broker {
         }
         let output = child.wait_with_output().expect("ended");
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert_eq!(output.status.code(), Some(1), "it should have refused to start: {said}");
+        assert_eq!(
+            output.status.code(),
+            Some(1),
+            "it should have refused to start: {said}"
+        );
         said
     }
 
@@ -209,7 +260,11 @@ impl Broker {
     /// Runs a command, asserts that it succeeds, and returns its stdout.
     pub fn ok(&self, args: &[&str], stdin: &[u8]) -> Vec<u8> {
         let output = self.run(args, stdin);
-        assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.status.success(),
+            "{args:?}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         output.stdout
     }
 
@@ -244,13 +299,25 @@ impl Drop for Broker {
 }
 
 fn spawn(address: &str, folder: &Path) -> Child {
-    command(address, folder).args(["--log-level", "error"]).spawn().expect("the binary runs")
+    command(address, folder)
+        .args(["--log-level", "error"])
+        .spawn()
+        .expect("the binary runs")
 }
 
 fn command(address: &str, folder: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_raftline"));
     command
-        .args(["broker", "--dev", "--grpc", address, "--kafka", "127.0.0.1:0", "--http", "127.0.0.1:0"])
+        .args([
+            "broker",
+            "--dev",
+            "--grpc",
+            address,
+            "--kafka",
+            "127.0.0.1:0",
+            "--http",
+            "127.0.0.1:0",
+        ])
         .arg("--data-dir")
         .arg(folder.join("data"))
         .stdin(Stdio::null());
@@ -259,10 +326,18 @@ fn command(address: &str, folder: &Path) -> Command {
 
 /// Lists the files in a directory and its subdirectories, sorted.
 pub fn files_below(directory: &Path) -> Vec<PathBuf> {
-    let paths =
-        std::fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("readable").path());
-    let mut files: Vec<PathBuf> =
-        paths.flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] }).collect();
+    let paths = std::fs::read_dir(directory)
+        .expect("a directory")
+        .map(|entry| entry.expect("readable").path());
+    let mut files: Vec<PathBuf> = paths
+        .flat_map(|path| {
+            if path.is_dir() {
+                files_below(&path)
+            } else {
+                vec![path]
+            }
+        })
+        .collect();
     files.sort();
     files
 }

@@ -17,7 +17,10 @@ const GROUP: GroupId = GroupId(5);
 /// have a key that occurs nowhere else.
 fn log_in(dir: &Path) -> Log<RealDisk> {
     let disk = RealDisk::new(dir).expect("there");
-    let options = LogOptions { segment_bytes: 1 << 20, segment_ms: i64::MAX };
+    let options = LogOptions {
+        segment_bytes: 1 << 20,
+        segment_ms: i64::MAX,
+    };
     let mut log = Log::open(disk, dir, GROUP, options, Position::ZERO).expect("opened");
     let mut header = EntryHeader {
         group: GROUP,
@@ -32,8 +35,12 @@ fn log_in(dir: &Path) -> Log<RealDisk> {
         let mut builder = Builder::new(Codec::Lz4);
         let own = format!("own {number}");
         let key = if number % 3 == 0 { "all" } else { own.as_str() };
-        builder.push(Timestamp(number), Some(key.as_bytes()), Some(b"value"), &[]).expect("fits");
-        builder.push(Timestamp(number), Some(b"all"), Some(b"value"), &[]).expect("fits");
+        builder
+            .push(Timestamp(number), Some(key.as_bytes()), Some(b"value"), &[])
+            .expect("fits");
+        builder
+            .push(Timestamp(number), Some(b"all"), Some(b"value"), &[])
+            .expect("fits");
         let batch = builder.build();
         header = EntryHeader {
             id: EntryId::new(Term(1), header.id.index.next()),
@@ -58,32 +65,56 @@ fn raftline(args: &[&str]) -> String {
         .stdin(Stdio::null())
         .output()
         .expect("the binary runs");
-    assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{args:?}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     String::from_utf8(output.stdout).expect("text")
 }
 
 #[test]
 fn compacted_log_is_dumped_verified_and_compared() {
-    let dirs = [tempfile::tempdir().expect("made"), tempfile::tempdir().expect("made")];
+    let dirs = [
+        tempfile::tempdir().expect("made"),
+        tempfile::tempdir().expect("made"),
+    ];
     let [raw, compacted] = dirs.each_ref().map(tempfile::TempDir::path);
     drop(log_in(raw));
     let mut log = log_in(compacted);
-    let rule =
-        CompactionRule { through: Index(9), tombstones_before: Offset::ZERO, memory_bytes_max: 1 << 20 };
-    let job = log.compaction(rule).expect("durable").expect("something to do");
+    let rule = CompactionRule {
+        through: Index(9),
+        tombstones_before: Offset::ZERO,
+        memory_bytes_max: 1 << 20,
+    };
+    let job = log
+        .compaction(rule)
+        .expect("durable")
+        .expect("something to do");
     let done = job.run().expect("compacted");
     log.install_all(done).expect("adopted");
     drop(log);
 
     let places = [raw, compacted].map(|dir| find(dir, None).expect("a log").remove(0));
     let checked = places.each_ref().map(check);
-    assert_eq!(checked.each_ref().map(|checked| checked.damage.clone()), [None, None]);
+    assert_eq!(
+        checked.each_ref().map(|checked| checked.damage.clone()),
+        [None, None]
+    );
     // Of the eight batches through entry 9, five keep their unique key, and the last one keeps the shared key's latest
     // record.
-    assert_eq!(checked.each_ref().map(|checked| (checked.entries, checked.records)), [(11, 20), (11, 10)]);
+    assert_eq!(
+        checked
+            .each_ref()
+            .map(|checked| (checked.entries, checked.records)),
+        [(11, 20), (11, 10)]
+    );
 
     let comparison = compare(&places.map(Some));
-    assert_eq!((comparison.compared, comparison.difference.clone()), (11, None));
+    assert_eq!(
+        (comparison.compared, comparison.difference.clone()),
+        (11, None)
+    );
     assert!(comparison.identical());
 
     let path = compacted.to_str().expect("text");
@@ -92,13 +123,24 @@ fn compacted_log_is_dumped_verified_and_compared() {
         dump.contains("entry 1 of term 1: placeholder for a removed entry that held no records\n"),
         "{dump}"
     );
-    assert!(dump.contains("entry 2 of term 1: offsets 0 to 1 dropped by topic compaction\n"), "{dump}");
+    assert!(
+        dump.contains("entry 2 of term 1: offsets 0 to 1 dropped by topic compaction\n"),
+        "{dump}"
+    );
     assert!(
         dump.contains("entry 3 of term 1: offsets 2 to 3 with 1 records left after compaction"),
         "{dump}"
     );
     let json = raftline(&["log", "dump", path, "-o", "json"]);
-    assert!(json.lines().next().is_some_and(|line| line.contains(r#""kind":"gap""#)), "{json}");
+    assert!(
+        json.lines()
+            .next()
+            .is_some_and(|line| line.contains(r#""kind":"gap""#)),
+        "{json}"
+    );
     let segments = raftline(&["log", "dump", path, "--segments"]);
-    assert!(segments.contains("compacted up to Raft index 9"), "{segments}");
+    assert!(
+        segments.contains("compacted up to Raft index 9"),
+        "{segments}"
+    );
 }

@@ -16,7 +16,9 @@ fn killed() -> (Broker, PathBuf) {
         broker.ok(&["produce", "t"], b"one\ntwo\n");
     }
     let described = broker.json(&["topic", "describe", "t"], b"");
-    let group = described["partitions"][0]["group"].as_u64().expect("a group");
+    let group = described["partitions"][0]["group"]
+        .as_u64()
+        .expect("a group");
     broker.kill();
     let dir = broker.data().join("data/groups").join(group.to_string());
     (broker, dir)
@@ -27,8 +29,11 @@ fn damage(dir: &Path) {
     let place = find(dir, None).expect("a log").remove(0);
     let segments = place.open().expect("whole").recovery().segments.clone();
     // Skip the next segment's file, which may have been preallocated.
-    let (file, end) =
-        segments.iter().rev().find_map(|segment| Some((&segment.file, segment.end?.1))).expect("entries");
+    let (file, end) = segments
+        .iter()
+        .rev()
+        .find_map(|segment| Some((&segment.file, segment.end?.1)))
+        .expect("entries");
     let mut bytes = std::fs::read(file).expect("readable");
     bytes[usize::try_from(end).expect("small") - 12] ^= 1;
     std::fs::write(file, bytes).expect("writable");
@@ -59,7 +64,10 @@ fn verify(path: &Path) -> (Option<i32>, String) {
         .arg(path)
         .output()
         .expect("the binary runs");
-    (output.status.code(), String::from_utf8(output.stdout).expect("text"))
+    (
+        output.status.code(),
+        String::from_utf8(output.stdout).expect("text"),
+    )
 }
 
 #[test]
@@ -71,21 +79,40 @@ fn group_directory_reports_the_same_damage_as_the_data_directory() {
     damage(&dir);
     let found = one(&dir).damage.expect("the last entry is damaged");
     let whole = find(&broker.data().join("data"), None).expect("logs");
-    let whole: Vec<String> = whole.iter().filter_map(|place| check(place).damage).collect();
+    let whole: Vec<String> = whole
+        .iter()
+        .filter_map(|place| check(place).damage)
+        .collect();
     assert_eq!(whole, [found]);
     assert_eq!(verify(&dir).0, Some(1));
 
     // Both kinds of directory can be compared, and the corrupt replica does not hide the result for the others.
-    let name = |of: &Path| of.join("data/groups").join(dir.file_name().expect("a name"));
+    let name = |of: &Path| {
+        of.join("data/groups")
+            .join(dir.file_name().expect("a name"))
+    };
     let (here, there) = (broker.data().join("data"), other.path().join("data"));
-    for dirs in [[dir.clone(), name(other.path()), name(other.path())], [here, there.clone(), there]] {
+    for dirs in [
+        [dir.clone(), name(other.path()), name(other.path())],
+        [here, there.clone(), there],
+    ] {
         let comparisons = compare_all(&dirs).expect("logs");
-        let damaged: Vec<_> = comparisons.values().filter(|comparison| comparison.damage.is_some()).collect();
+        let damaged: Vec<_> = comparisons
+            .values()
+            .filter(|comparison| comparison.damage.is_some())
+            .collect();
         assert_eq!(damaged.len(), 1, "{comparisons:?}");
         let reach: Vec<bool> = damaged[0].last.iter().map(Option::is_some).collect();
-        assert!(reach == [false, true, true] && damaged[0].compared > 0, "{damaged:?}");
         assert!(
-            comparisons.values().filter(|comparison| comparison.identical()).count() == comparisons.len() - 1
+            reach == [false, true, true] && damaged[0].compared > 0,
+            "{damaged:?}"
+        );
+        assert!(
+            comparisons
+                .values()
+                .filter(|comparison| comparison.identical())
+                .count()
+                == comparisons.len() - 1
         );
     }
 }
@@ -103,7 +130,10 @@ fn log_without_its_state_file_is_not_reported_as_intact() {
     );
     damage(&apart);
     let (code, text) = verify(&apart);
-    assert!(code == Some(1) && text.contains("UNKNOWN") && text.contains("`state` file"), "{code:?} {text}");
+    assert!(
+        code == Some(1) && text.contains("UNKNOWN") && text.contains("`state` file"),
+        "{code:?} {text}"
+    );
 }
 
 #[test]
@@ -116,8 +146,14 @@ fn group_that_lost_its_segments_is_reported_as_damaged() {
     std::fs::remove_dir(&dir).expect("removed");
     let (code, text) = verify(&broker.data().join("data"));
     assert_eq!(code, Some(1));
-    let gone = text.lines().filter(|line| line.contains("DAMAGED")).collect::<Vec<_>>();
-    assert!(gone.len() == 1 && gone[0].contains(dir.to_str().expect("text")), "{text}");
+    let gone = text
+        .lines()
+        .filter(|line| line.contains("DAMAGED"))
+        .collect::<Vec<_>>();
+    assert!(
+        gone.len() == 1 && gone[0].contains(dir.to_str().expect("text")),
+        "{text}"
+    );
 }
 
 #[test]
@@ -130,7 +166,10 @@ fn missing_state_or_floors_file_is_reported_as_damage() {
         std::fs::rename(&lost, &kept).expect("moved");
         for path in [&data, &dir] {
             let (code, text) = verify(path);
-            assert!(code == Some(1) && text.contains("DAMAGED"), "{lost:?}: {code:?} {text}");
+            assert!(
+                code == Some(1) && text.contains("DAMAGED"),
+                "{lost:?}: {code:?} {text}"
+            );
         }
         std::fs::rename(&kept, &lost).expect("moved back");
     }
@@ -141,7 +180,12 @@ fn missing_state_or_floors_file_is_reported_as_damage() {
 fn logs_of_different_groups_are_not_compared() {
     let (broker, dir) = killed();
     let coordinator = broker.data().join("data/groups/0");
-    let error = compare_all(&[dir.clone(), coordinator]).expect_err("nothing to compare").to_string();
-    assert!(error.contains("cannot compare different logs") && error.contains("Raft group 0"), "{error}");
+    let error = compare_all(&[dir.clone(), coordinator])
+        .expect_err("nothing to compare")
+        .to_string();
+    assert!(
+        error.contains("cannot compare different logs") && error.contains("Raft group 0"),
+        "{error}"
+    );
     assert!(compare_all(&[dir]).is_ok());
 }

@@ -8,9 +8,13 @@ use std::process::Command;
 fn no_acknowledged_record_is_lost_when_a_leader_is_killed() {
     let mut input = tempfile::NamedTempFile::new().expect("a file");
     for number in 0..3000 {
-        input.write_all(format!("line {number}\r \u{2028} \n").as_bytes()).expect("written");
+        input
+            .write_all(format!("line {number}\r \u{2028} \n").as_bytes())
+            .expect("written");
     }
-    input.write_all(b"\xff\xfe\n\nthe last line has no end").expect("written");
+    input
+        .write_all(b"\xff\xfe\n\nthe last line has no end")
+        .expect("written");
     let folder = tempfile::tempdir().expect("a folder");
     let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
         .args(["demo", "--spread", "2", "-o", "json", "--input"])
@@ -25,7 +29,9 @@ fn no_acknowledged_record_is_lost_when_a_leader_is_killed() {
     assert_eq!(report["acknowledged"], 3003);
     assert_eq!(report["findings"]["read"], 3003);
     assert!(report["pause_ms"].as_f64().is_some_and(|pause| pause > 0.0));
-    let left = std::fs::read_dir(folder.path()).expect("the folder").count();
+    let left = std::fs::read_dir(folder.path())
+        .expect("the folder")
+        .count();
     assert_eq!(left, 0, "nothing is left behind");
 }
 
@@ -41,7 +47,18 @@ fn keeping_the_data_does_not_change_the_verdict() {
         .output()
         .expect("the binary runs");
     let report = String::from_utf8_lossy(&output.stdout);
-    assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
-    assert!(report.contains("Verdict: everything") && !report.contains("BROKEN"), "{report}");
-    assert!(report.contains(&format!("kept in {}", folder.path().display())), "{report}");
+    assert_eq!(
+        output.status.code(),
+        Some(0),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+    assert!(
+        report.contains("Verdict: everything") && !report.contains("BROKEN"),
+        "{report}"
+    );
+    assert!(
+        report.contains(&format!("kept in {}", folder.path().display())),
+        "{report}"
+    );
 }

@@ -31,19 +31,32 @@ impl Deployment {
             addresses[0]
         );
         std::fs::write(directory.path().join("raftline.toml"), config).unwrap();
-        Self { directory, addresses, processes: BTreeMap::new() }
+        Self {
+            directory,
+            addresses,
+            processes: BTreeMap::new(),
+        }
     }
 
     fn broker(&self, node: usize) -> Command {
         let mut command = Command::new(RAFTLINE);
-        command.args(["broker", "--config", "raftline.toml", "--grpc", &self.addresses[node - 1]]);
-        command.env("RAFTLINE_HOSTNAME", format!("pod-{}", node - 1)).current_dir(&self.directory);
+        command.args([
+            "broker",
+            "--config",
+            "raftline.toml",
+            "--grpc",
+            &self.addresses[node - 1],
+        ]);
+        command
+            .env("RAFTLINE_HOSTNAME", format!("pod-{}", node - 1))
+            .current_dir(&self.directory);
         command
     }
 
     fn start(&mut self, node: usize) {
         let log = std::fs::File::create(self.directory.path().join(format!("{node}.log"))).unwrap();
-        self.processes.insert(node, self.broker(node).stderr(log).spawn().unwrap());
+        self.processes
+            .insert(node, self.broker(node).stderr(log).spawn().unwrap());
     }
 
     fn stop(&mut self, node: usize) {
@@ -58,7 +71,11 @@ impl Deployment {
 
     fn run(&self, line: &str) -> Output {
         let mut command = Command::new(RAFTLINE);
-        command.args(line.split(' ')).env("RAFTLINE_BROKERS", &self.addresses[0]).output().unwrap()
+        command
+            .args(line.split(' '))
+            .env("RAFTLINE_BROKERS", &self.addresses[0])
+            .output()
+            .unwrap()
     }
 
     fn json(&self, line: &str) -> Value {
@@ -75,12 +92,27 @@ impl Deployment {
 
     /// Returns one field of every broker in `cluster nodes`.
     fn nodes(&self, field: &str) -> Value {
-        self.json("cluster nodes").as_array().unwrap().iter().map(|node| node[field].clone()).collect()
+        self.json("cluster nodes")
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|node| node[field].clone())
+            .collect()
     }
 
     fn renamed_directories(&self) -> usize {
         let entries = self.directory.path().read_dir().unwrap();
-        entries.filter(|entry| entry.as_ref().unwrap().path().to_str().unwrap().contains(".removed-")).count()
+        entries
+            .filter(|entry| {
+                entry
+                    .as_ref()
+                    .unwrap()
+                    .path()
+                    .to_str()
+                    .unwrap()
+                    .contains(".removed-")
+            })
+            .count()
     }
 }
 
@@ -97,27 +129,50 @@ impl Drop for Deployment {
 fn a_cluster_grows_shrinks_and_grows_again_on_the_old_directories() {
     let mut cluster = Deployment::new("");
     cluster.start(1);
-    assert_eq!(cluster.json("cluster scale 1"), json!({ "removed": [], "filled": [] }));
+    assert_eq!(
+        cluster.json("cluster scale 1"),
+        json!({ "removed": [], "filled": [] })
+    );
     cluster.json("topic create t --partitions 6");
     cluster.json("produce t --template x --count 60");
-    assert!(cluster.error("cluster scale 3 --timeout 2").contains("these brokers are not up: 2,3"));
+    assert!(
+        cluster
+            .error("cluster scale 3 --timeout 2")
+            .contains("these brokers are not up: 2,3")
+    );
     cluster.start(2);
     cluster.start(3);
-    assert_eq!(cluster.json("cluster scale 3"), json!({ "removed": [], "filled": [2, 3] }));
-    assert_eq!(cluster.json("cluster scale 3"), json!({ "removed": [], "filled": [] }));
+    assert_eq!(
+        cluster.json("cluster scale 3"),
+        json!({ "removed": [], "filled": [2, 3] })
+    );
+    assert_eq!(
+        cluster.json("cluster scale 3"),
+        json!({ "removed": [], "filled": [] })
+    );
 
     cluster.json("topic create wide --partitions 1 --replication 3");
-    assert!(cluster.error("cluster scale 1 --remove-only").contains("no broker was removed"));
+    assert!(
+        cluster
+            .error("cluster scale 1 --remove-only")
+            .contains("no broker was removed")
+    );
     assert_eq!(cluster.nodes("cordoned"), json!([false, false, false]));
     cluster.json("topic delete wide");
 
     // Broker 2 runs while it is removed. Broker 3 is down, and learns of its removal at its next start.
     cluster.json("cluster drain 3");
     cluster.stop(3);
-    assert_eq!(cluster.json("cluster scale 1 --remove-only")["removed"], json!([2, 3]));
+    assert_eq!(
+        cluster.json("cluster scale 1 --remove-only")["removed"],
+        json!([2, 3])
+    );
     until_said("waits to be stopped", || cluster.log(2));
     cluster.stop(2);
-    assert_eq!((cluster.nodes("node"), cluster.renamed_directories()), (json!([1]), 0));
+    assert_eq!(
+        (cluster.nodes("node"), cluster.renamed_directories()),
+        (json!([1]), 0)
+    );
 
     assert_eq!(cluster.broker(3).output().unwrap().status.code(), Some(1));
     cluster.start(2);
@@ -125,7 +180,10 @@ fn a_cluster_grows_shrinks_and_grows_again_on_the_old_directories() {
     assert_eq!(cluster.json("cluster scale 3")["filled"], json!([2, 3]));
     assert_eq!(cluster.renamed_directories(), 2);
     cluster.json("cluster health --wait");
-    assert_eq!(cluster.run("consume t --until-end").stdout, b"x\n".repeat(60));
+    assert_eq!(
+        cluster.run("consume t --until-end").stdout,
+        b"x\n".repeat(60)
+    );
 }
 
 #[test]
@@ -135,11 +193,18 @@ fn brokers_identify_each_other_by_dns_name() {
             "peer-tls = 'required'\npeer-tls-name = '{name}'\ntls-ca = 'ca.pem'\ntls-cert = '{files}.pem'\n\
              tls-key = '{files}.key'\n"
         ));
-        let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis().try_into().unwrap();
+        let now = std::time::UNIX_EPOCH
+            .elapsed()
+            .unwrap()
+            .as_millis()
+            .try_into()
+            .unwrap();
         let authority = Authority::create(cluster.directory.path(), Timestamp(now), 30).unwrap();
         // The URIs name another cluster, so only the DNS names count.
         for (node, host) in [(1, "pod-0.test"), (2, "pod-1.test"), (9, "*.test")] {
-            authority.issue_node("other", NodeId(node), &[host.to_owned()]).unwrap();
+            authority
+                .issue_node("other", NodeId(node), &[host.to_owned()])
+                .unwrap();
         }
         cluster.start(1);
         cluster.start(2);
@@ -148,8 +213,12 @@ fn brokers_identify_each_other_by_dns_name() {
         cluster.json("cluster health --wait");
 
         let others = ["--check", "--tls-cert=node-2.pem", "--tls-key=node-2.key"];
-        let message = String::from_utf8(cluster.broker(3).args(others).output().unwrap().stderr).unwrap();
-        assert!(message.contains(&format!("DNS:{}", name.replace("{id-1}", "2"))), "{message}");
+        let message =
+            String::from_utf8(cluster.broker(3).args(others).output().unwrap().stderr).unwrap();
+        assert!(
+            message.contains(&format!("DNS:{}", name.replace("{id-1}", "2"))),
+            "{message}"
+        );
     }
 }
 
@@ -159,17 +228,32 @@ fn users_are_imported_from_a_directory() {
     let import = ["user", "import", directory.path().to_str().unwrap()];
     let write = |name, password: &str| {
         std::fs::write(directory.path().join(name), password).unwrap();
-        std::fs::set_permissions(directory.path().join(name), PermissionsExt::from_mode(0o600)).unwrap();
+        std::fs::set_permissions(
+            directory.path().join(name),
+            PermissionsExt::from_mode(0o600),
+        )
+        .unwrap();
     };
     write(".hidden", "skipped");
     assert!(broker.refused(&import, b"").contains("has no files"));
     write("ann", "pencil\n");
     write("bob", "");
-    assert!(broker.refused(&import, b"").contains("bob: the file is empty"));
+    assert!(
+        broker
+            .refused(&import, b"")
+            .contains("bob: the file is empty")
+    );
     assert_eq!(broker.json(&["user", "list"], b""), json!([]));
     write("bob", "eraser");
     for _ in 0..2 {
         assert_eq!(broker.text(&import, b""), "Imported users: ann, bob\n");
     }
-    assert_eq!(broker.json(&["user", "list"], b"").as_array().unwrap().len(), 2);
+    assert_eq!(
+        broker
+            .json(&["user", "list"], b"")
+            .as_array()
+            .unwrap()
+            .len(),
+        2
+    );
 }

@@ -49,21 +49,36 @@ fn dev_broker_prints_a_banner_whose_commands_work() {
         }
     }
     let kafka = std::fs::read_to_string(folder.path().join("data/kafka.addr")).expect("it listens");
-    assert!(greeting.iter().any(|line| line.contains("is ready")), "{greeting:?}");
     assert!(
-        greeting.iter().any(|line| line.contains("Kafka") && line.contains(kafka.trim())),
+        greeting.iter().any(|line| line.contains("is ready")),
+        "{greeting:?}"
+    );
+    assert!(
+        greeting
+            .iter()
+            .any(|line| line.contains("Kafka") && line.contains(kafka.trim())),
         "{greeting:?}"
     );
 
     let path = std::env::var("PATH").unwrap_or_default();
     let path = format!("{}:{path}", program.parent().expect("a folder").display());
-    let said: Vec<&String> = greeting.iter().filter(|line| line.contains("raftline ")).collect();
+    let said: Vec<&String> = greeting
+        .iter()
+        .filter(|line| line.contains("raftline "))
+        .collect();
     let commands: Vec<&&String> = said.iter().filter(|line| line.starts_with("  ")).collect();
     let mut read = 0;
     for command in commands.iter().filter(|line| !line.contains("(gRPC)")) {
-        let output =
-            Command::new("sh").args(["-c", command.trim()]).env("PATH", &path).output().expect("a shell");
-        assert!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
+        let output = Command::new("sh")
+            .args(["-c", command.trim()])
+            .env("PATH", &path)
+            .output()
+            .expect("a shell");
+        assert!(
+            output.status.success(),
+            "{command}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         if command.contains("consume") {
             read = String::from_utf8_lossy(&output.stdout).lines().count();
         }

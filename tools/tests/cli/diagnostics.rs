@@ -22,7 +22,9 @@ fn a_client_is_listed_until_it_disconnects() {
 
     let list = |flags: &str| broker.json(&words(&format!("cluster clients {flags}")), b"");
     let sent = format!(r#""sent_bytes":{}"#, u32::from_be_bytes(size) + 4);
-    let listed: Value = until_said(&sent, || list("--client-id bill").to_string()).parse().unwrap();
+    let listed: Value = until_said(&sent, || list("--client-id bill").to_string())
+        .parse()
+        .unwrap();
     assert_eq!(listed.as_array().unwrap().len(), 1, "{listed}");
     for (field, expected) in [
         ("address", json!(kafka.local_addr().unwrap().to_string())),
@@ -36,7 +38,11 @@ fn a_client_is_listed_until_it_disconnects() {
     let text = broker.text(&words("cluster clients"), b"");
     assert!(text.contains("billing?") && text.contains("grpc"), "{text}");
     assert_eq!(list("--user ann"), json!([]));
-    assert!(broker.refused(&words("cluster clients --broker 9"), b"").contains("no broker 9"));
+    assert!(
+        broker
+            .refused(&words("cluster clients --broker 9"), b"")
+            .contains("no broker 9")
+    );
 
     drop(kafka);
     until_said("[]", || list("--client-id bill").to_string());
@@ -45,7 +51,8 @@ fn a_client_is_listed_until_it_disconnects() {
 #[test]
 fn the_log_level_changes_at_run_time() {
     let broker = Broker::start_with_log("error");
-    let level = |flags: &str| broker.json(&words(format!("cluster log-level {flags}").trim_end()), b"");
+    let level =
+        |flags: &str| broker.json(&words(format!("cluster log-level {flags}").trim_end()), b"");
     let is_logged = || {
         let count = || broker.log().matches("trusted again").count();
         let before = count();
@@ -53,10 +60,18 @@ fn the_log_level_changes_at_run_time() {
         count() > before
     };
     assert!(!is_logged());
-    assert_eq!(level("info"), json!([{ "node": 1, "level": "info", "configured_level": "error" }]));
+    assert_eq!(
+        level("info"),
+        json!([{ "node": 1, "level": "info", "configured_level": "error" }])
+    );
     assert!(is_logged());
     for invalid in ["inof", "", "debug,", "a=loud", "info\nforged"] {
-        assert!(broker.refused(&["cluster", "log-level", invalid], b"").contains("not valid"), "{invalid}");
+        assert!(
+            broker
+                .refused(&["cluster", "log-level", invalid], b"")
+                .contains("not valid"),
+            "{invalid}"
+        );
     }
     assert_eq!(level("")[0]["level"], "info");
     assert_eq!(level("--reset")[0]["level"], "error");
@@ -72,16 +87,31 @@ fn each_broker_is_asked_and_a_change_is_audited() {
     let began = raftline_tools::clock::monotonic();
     three.run(&words("cluster log-level warn --broker 2"));
     let (_, levels) = three.run(&words("cluster log-level"));
-    assert_eq!([0, 1, 2].map(|nth| &levels[nth]["level"]), ["info", "warn", "info"]);
-    let audit = until_said("set-log-level", || three.text(&words("consume __audit --until-end")));
-    assert!(audit.contains(r#""resource":"broker:2""#) && audit.contains(r#""level":"warn""#), "{audit}");
+    assert_eq!(
+        [0, 1, 2].map(|nth| &levels[nth]["level"]),
+        ["info", "warn", "info"]
+    );
+    let audit = until_said("set-log-level", || {
+        three.text(&words("consume __audit --until-end"))
+    });
+    assert!(
+        audit.contains(r#""resource":"broker:2""#) && audit.contains(r#""level":"warn""#),
+        "{audit}"
+    );
 
     let (_, clients) = three.run(&words("cluster clients"));
     let clients = clients.as_array().unwrap();
-    assert!((1..=3).all(|node| clients.iter().any(|client| client["node"] == node)), "{clients:?}");
-    let is_own =
-        |client: &Value| client["age_ms"].as_u64().map(u128::from) <= Some(began.elapsed().as_millis());
-    assert!(clients.iter().all(is_own), "connections between brokers are not listed: {clients:?}");
+    assert!(
+        (1..=3).all(|node| clients.iter().any(|client| client["node"] == node)),
+        "{clients:?}"
+    );
+    let is_own = |client: &Value| {
+        client["age_ms"].as_u64().map(u128::from) <= Some(began.elapsed().as_millis())
+    };
+    assert!(
+        clients.iter().all(is_own),
+        "connections between brokers are not listed: {clients:?}"
+    );
 
     three.kill(3);
     let (code, levels) = three.run(&words("cluster log-level error"));
@@ -97,7 +127,11 @@ fn top_sorts_and_filters_its_output() {
     }
     let topics = |flags: &str| {
         let top = broker.json(&words(&format!("top --interval 1s {flags}")), b"");
-        let names = top["topics"].as_array().unwrap().iter().map(|topic| topic["name"].as_str().unwrap());
+        let names = top["topics"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|topic| topic["name"].as_str().unwrap());
         names.collect::<Vec<_>>().join(" ")
     };
     until_said("web-b other web-a", || topics("--sort size"));

@@ -17,7 +17,11 @@ fn stopped() -> Broker {
 /// Asserts that the broker starts and still has the stored records.
 fn assert_intact(broker: &mut Broker, more: &[&str]) {
     broker.start_again(more);
-    assert_eq!(broker.ok(&["consume", "t", "--until-end"], b""), RECORDS, "{more:?}");
+    assert_eq!(
+        broker.ok(&["consume", "t", "--until-end"], b""),
+        RECORDS,
+        "{more:?}"
+    );
     broker.kill();
 }
 
@@ -42,9 +46,15 @@ fn restored_identity_file_can_be_adopted() {
     let kept = broker.data().join("identity.kept");
     std::fs::copy(&file, &kept).expect("copied");
     std::fs::remove_file(&file).expect("there");
-    assert_start_fails(&broker, &["no identity file", "restore the file `identity`"]);
+    assert_start_fails(
+        &broker,
+        &["no identity file", "restore the file `identity`"],
+    );
     std::fs::write(&file, b"nonsense").expect("written");
-    assert_start_fails(&broker, &["is damaged", "after this broker's last successful start"]);
+    assert_start_fails(
+        &broker,
+        &["is damaged", "after this broker's last successful start"],
+    );
     std::fs::remove_file(&file).expect("there");
     std::fs::copy(&kept, &file).expect("copied");
     assert_start_fails(&broker, &["is a copy", "--adopt-copy"]);
@@ -72,16 +82,23 @@ fn restored_segment_reopens_the_replica() {
     let mut broker = stopped();
     broker.start_again(&[]);
     let described = broker.json(&["topic", "describe", "t"], b"");
-    let group = described["partitions"][0]["group"].as_u64().expect("a group");
+    let group = described["partitions"][0]["group"]
+        .as_u64()
+        .expect("a group");
     broker.kill();
-    let file = broker.data().join(format!("data/groups/{group}/0000000000000001.segment"));
+    let file = broker
+        .data()
+        .join(format!("data/groups/{group}/0000000000000001.segment"));
     let kept = back_up(&file);
     let mut bytes = std::fs::read(&file).expect("readable");
     bytes[0] ^= 1;
     std::fs::write(&file, bytes).expect("written");
     broker.start_no_wait(&[]);
     let health = broker.unhealthy("took its replica of t/0 offline");
-    assert!(health.contains("restore an intact copy of the log, and restart"), "{health}");
+    assert!(
+        health.contains("restore an intact copy of the log, and restart"),
+        "{health}"
+    );
     broker.kill();
     std::fs::rename(&kept, &file).expect("renamed");
     assert_intact(&mut broker, &[]);
@@ -92,23 +109,35 @@ fn restored_segment_reopens_the_replica() {
 fn named_commands() -> Vec<(PathBuf, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut found = Vec::new();
-    let mut folders: Vec<PathBuf> =
-        ["broker", "client", "docs", "storage", "tools/src"].map(|name| root.join(name)).into();
+    let mut folders: Vec<PathBuf> = ["broker", "client", "docs", "storage", "tools/src"]
+        .map(|name| root.join(name))
+        .into();
     let mut files = vec![root.join("README.md"), root.join("ARCHITECTURE.md")];
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(&folder).expect("listed") {
             let path = entry.expect("listed").path();
             if path.is_dir() && !path.ends_with("target") {
                 folders.push(path);
-            } else if path.extension().is_some_and(|kind| kind == "rs" || kind == "md") {
+            } else if path
+                .extension()
+                .is_some_and(|kind| kind == "rs" || kind == "md")
+            {
                 files.push(path);
             }
         }
     }
     for file in files {
         let text = std::fs::read_to_string(&file).expect("text");
-        for part in text.split('`').skip(1).step_by(2).chain(text.split('`').skip(2).step_by(2)) {
-            if let Some(command) = part.strip_prefix("raftline ").filter(|command| !command.contains('\n')) {
+        for part in text
+            .split('`')
+            .skip(1)
+            .step_by(2)
+            .chain(text.split('`').skip(2).step_by(2))
+        {
+            if let Some(command) = part
+                .strip_prefix("raftline ")
+                .filter(|command| !command.contains('\n'))
+            {
                 found.push((file.clone(), command.to_owned()));
             }
         }
@@ -124,17 +153,25 @@ fn every_quoted_command_exists_with_its_flags() {
             .arg("--help")
             .output()
             .expect("the binary runs");
-        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+        output
+            .status
+            .success()
+            .then(|| String::from_utf8_lossy(&output.stdout).into_owned())
     };
     let named = named_commands();
     assert!(named.len() > 30, "{named:?}");
     for (file, command) in named {
         let words: Vec<&str> = command.split_whitespace().collect();
-        let is_name = |word: &&&str| word.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit());
+        let is_name = |word: &&&str| {
+            word.chars()
+                .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit())
+        };
         let names: Vec<&str> = words.iter().take(2).take_while(is_name).copied().collect();
         // The second word may be an argument rather than a subcommand, as in `consume t`.
         let text = help(&names).or_else(|| help(&names[..names.len().min(1)]));
-        let Some(text) = text else { panic!("{}: `raftline {command}`: no such command", file.display()) };
+        let Some(text) = text else {
+            panic!("{}: `raftline {command}`: no such command", file.display())
+        };
         for flag in words.iter().filter(|word| word.starts_with("--")) {
             assert!(
                 text.contains(flag) || *flag == "--help",

@@ -28,17 +28,23 @@ fn a_damaged_last_entry_is_replicated_again_and_leaves_only_a_warning() {
         let synced_floors = std::fs::read(&floors).expect("readable");
         written.push(number);
         three.write("t", &format!("{number}\n"));
-        let find_record = || find_in_files(&directory.join("groups/1"), number.to_string().as_bytes());
+        let find_record =
+            || find_in_files(&directory.join("groups/1"), number.to_string().as_bytes());
         until_said("true", || find_record().is_some().to_string());
         three.until_healthy();
         three.kill(3);
         std::fs::write(&floors, synced_floors).expect("written");
         let (segment, at) = find_record().expect("the record is still there");
-        let segment = std::fs::File::options().write(true).open(segment).expect("writable");
+        let segment = std::fs::File::options()
+            .write(true)
+            .open(segment)
+            .expect("writable");
         segment.write_all_at(b"0", at).expect("written");
         three.start_one(3, &["--shards", "1"]);
-        until_said("\"healthy\":true", || three.run(&["cluster", "health"]).1.to_string())
-            .contains("damaged log tail")
+        until_said("\"healthy\":true", || {
+            three.run(&["cluster", "health"]).1.to_string()
+        })
+        .contains("damaged log tail")
     });
     assert!(has_warned, "{}", three.log(3));
     three.kill(1);
@@ -54,8 +60,10 @@ enum Outage {
 }
 
 fn flip_a_bit_in_each_file(outage: Outage) {
-    let seed = std::env::var("SEED")
-        .map_or_else(|_| u64::from(std::process::id()), |seed| seed.parse().expect("a number"));
+    let seed = std::env::var("SEED").map_or_else(
+        |_| u64::from(std::process::id()),
+        |seed| seed.parse().expect("a number"),
+    );
     println!("SEED={seed}");
     let mut three = ThreeBrokers::start_all_with(2, &["--shards", "1"]);
     let directory = three.data_dir(3);
@@ -77,7 +85,10 @@ fn flip_a_bit_in_each_file(outage: Outage) {
         "shard-0/floors",
         "groups/0/0000000000000001.segment",
     ] {
-        assert!(files.contains(&directory.join(kind)), "{kind} is not among {files:?}");
+        assert!(
+            files.contains(&directory.join(kind)),
+            "{kind} is not among {files:?}"
+        );
     }
     let mut written = Vec::new();
     for (round, (file, is_at_end)) in
@@ -96,7 +107,9 @@ fn flip_a_bit_in_each_file(outage: Outage) {
         println!("{}: flipped byte {flipped:?}", file.display());
         three.start_one(3, &["--shards", "1"]);
         until_said("\"healthy\":true", || {
-            let ended = three.brokers[2].as_ref().is_some_and(|child| has_ended(child.id()));
+            let ended = three.brokers[2]
+                .as_ref()
+                .is_some_and(|child| has_ended(child.id()));
             assert!(!ended, "{}", three.log(3));
             three.run(&["cluster", "health"]).1.to_string()
         });
@@ -107,10 +120,12 @@ fn flip_a_bit_in_each_file(outage: Outage) {
 
 /// Returns the first file below `directory` that contains `wanted`, and the position in it.
 fn find_in_files(directory: &Path, wanted: &[u8]) -> Option<(PathBuf, u64)> {
-    crate::common::files_below(directory).into_iter().find_map(|path| {
-        let at = memchr::memmem::find(&std::fs::read(&path).ok()?, wanted)?;
-        Some((path, at as u64))
-    })
+    crate::common::files_below(directory)
+        .into_iter()
+        .find_map(|path| {
+            let at = memchr::memmem::find(&std::fs::read(&path).ok()?, wanted)?;
+            Some((path, at as u64))
+        })
 }
 
 fn has_ended(process: u32) -> bool {
@@ -121,10 +136,23 @@ fn has_ended(process: u32) -> bool {
 /// is missing, since a broker deletes some files itself.
 fn flip(path: &Path, is_at_end: bool, seed: u64) -> Option<u64> {
     let bytes = std::fs::read(path).ok()?;
-    let used = bytes.iter().rposition(|byte| *byte != 0).map_or(bytes.len(), |last| last + 1);
-    let distance = usize::try_from(seed.wrapping_mul(31) % 48).expect("small").checked_rem(used)?;
-    let at = if is_at_end { used - 1 - distance } else { distance };
-    let file = std::fs::File::options().write(true).open(path).expect("writable");
-    file.write_all_at(&[bytes[at] ^ (1 << (seed % 8))], at as u64).expect("written");
+    let used = bytes
+        .iter()
+        .rposition(|byte| *byte != 0)
+        .map_or(bytes.len(), |last| last + 1);
+    let distance = usize::try_from(seed.wrapping_mul(31) % 48)
+        .expect("small")
+        .checked_rem(used)?;
+    let at = if is_at_end {
+        used - 1 - distance
+    } else {
+        distance
+    };
+    let file = std::fs::File::options()
+        .write(true)
+        .open(path)
+        .expect("writable");
+    file.write_all_at(&[bytes[at] ^ (1 << (seed % 8))], at as u64)
+        .expect("written");
     Some(at as u64)
 }

@@ -2,8 +2,8 @@
 
 use crate::common::Broker;
 use raftline_client::{
-    AutoCommit, Client, ClientConfig, CommitError, ConsumedRecord, GroupConsumeError, GroupConsumer,
-    GroupConsumerConfig, ProducerConfig, Record,
+    AutoCommit, Client, ClientConfig, CommitError, ConsumedRecord, GroupConsumeError,
+    GroupConsumer, GroupConsumerConfig, ProducerConfig, Record,
 };
 use raftline_proto::ids::PartitionIndex;
 use serde_json::Value;
@@ -15,13 +15,19 @@ use std::time::Duration;
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn numbers(range: std::ops::Range<u32>) -> Vec<u8> {
-    range.map(|number| format!("{number}\n")).collect::<String>().into_bytes()
+    range
+        .map(|number| format!("{number}\n"))
+        .collect::<String>()
+        .into_bytes()
 }
 
 /// Parses the printed numbers, and sorts them.
 fn printed(stdout: &[u8]) -> Vec<u32> {
     let text = String::from_utf8(stdout.to_vec()).expect("text");
-    let mut numbers: Vec<u32> = text.lines().map(|line| line.parse().expect("a number")).collect();
+    let mut numbers: Vec<u32> = text
+        .lines()
+        .map(|line| line.parse().expect("a number"))
+        .collect();
     numbers.sort_unstable();
     numbers
 }
@@ -29,7 +35,10 @@ fn printed(stdout: &[u8]) -> Vec<u32> {
 fn committed(broker: &Broker, group: &str) -> Vec<(Value, Value)> {
     let described = broker.json(&["group", "describe", group], b"");
     let partitions = described["partitions"].as_array().expect("partitions");
-    partitions.iter().map(|found| (found["committed_offset"].clone(), found["lag"].clone())).collect()
+    partitions
+        .iter()
+        .map(|found| (found["committed_offset"].clone(), found["lag"].clone()))
+        .collect()
 }
 
 #[test]
@@ -42,28 +51,59 @@ fn group_resumes_at_its_committed_offsets() {
     let mut all = broker.ok(&[&consume[..], &["-n", "40"]].concat(), b"");
     assert_eq!(printed(&all).len(), 40);
     let described = broker.json(&["group", "describe", "billing"], b"");
-    assert_eq!((&described["lag"], &described["state"]), (&60.into(), &"Empty".into()), "{described}");
+    assert_eq!(
+        (&described["lag"], &described["state"]),
+        (&60.into(), &"Empty".into()),
+        "{described}"
+    );
     all.extend(broker.ok(&until_end, b""));
     assert_eq!(printed(&all), (0..100).collect::<Vec<_>>(), "each once");
-    assert_eq!(broker.json(&["group", "describe", "billing"], b"")["lag"], 0);
+    assert_eq!(
+        broker.json(&["group", "describe", "billing"], b"")["lag"],
+        0
+    );
 
     broker.kill_and_restart();
     broker.ok(&["produce", "t"], &numbers(100..110));
     let text = String::from_utf8(broker.ok(&["group", "describe", "billing"], b"")).expect("text");
-    assert!(text.contains("lag: 10") && text.contains("LOG END"), "{text}");
-    assert_eq!(printed(&broker.ok(&until_end, b"")), (100..110).collect::<Vec<_>>());
+    assert!(
+        text.contains("lag: 10") && text.contains("LOG END"),
+        "{text}"
+    );
+    assert_eq!(
+        printed(&broker.ok(&until_end, b"")),
+        (100..110).collect::<Vec<_>>()
+    );
     assert_eq!(printed(&broker.ok(&until_end, b"")), Vec::<u32>::new());
     // `--from` applies only to a group's first run, so records produced between runs are not skipped.
-    let other = ["consume", "t", "--group", "audit", "--from", "end", "--until-end"];
+    let other = [
+        "consume",
+        "t",
+        "--group",
+        "audit",
+        "--from",
+        "end",
+        "--until-end",
+    ];
     assert_eq!(printed(&broker.ok(&other, b"")), Vec::<u32>::new());
     broker.ok(&["produce", "t"], &numbers(110..120));
-    assert_eq!(printed(&broker.ok(&other, b"")), (110..120).collect::<Vec<_>>());
+    assert_eq!(
+        printed(&broker.ok(&other, b"")),
+        (110..120).collect::<Vec<_>>()
+    );
     let json = [&consume[..2], &["-g", "shipping", "-n", "1", "-o", "json"]].concat();
     let record: Value = serde_json::from_slice(&broker.ok(&json, b"")).expect("one document");
     assert_eq!(record["offset"], 0);
     let groups = broker.json(&["group", "list"], b"");
-    let names = groups.as_array().expect("groups").iter().map(|group| group["group"].as_str());
-    assert_eq!(names.collect::<Vec<_>>(), [Some("audit"), Some("billing"), Some("shipping")]);
+    let names = groups
+        .as_array()
+        .expect("groups")
+        .iter()
+        .map(|group| group["group"].as_str());
+    assert_eq!(
+        names.collect::<Vec<_>>(),
+        [Some("audit"), Some("billing"), Some("shipping")]
+    );
 }
 
 #[test]
@@ -80,45 +120,105 @@ fn group_can_be_reset_and_deleted_only_without_members() {
     }
     let described = broker.json(&["group", "describe", "g"], b"");
     assert_eq!(described["state"], "Stable", "{described}");
-    assert_eq!(described["members"][0]["assignment"][0]["partitions"], serde_json::json!([0, 1]));
+    assert_eq!(
+        described["members"][0]["assignment"][0]["partitions"],
+        serde_json::json!([0, 1])
+    );
     assert_eq!(described["members"][0]["host"], "127.0.0.1");
-    assert_eq!(described["partitions"][1]["member_id"], described["members"][0]["member_id"]);
+    assert_eq!(
+        described["partitions"][1]["member_id"],
+        described["members"][0]["member_id"]
+    );
     let to_earliest = ["group", "reset", "g", "--topic", "t", "--to-earliest"];
     let refused = broker.refused(&to_earliest, b"");
-    assert!(refused.contains("has members") && refused.contains("stop its consumers"), "{refused}");
-    assert!(broker.refused(&["group", "delete", "g"], b"").contains("has members"));
+    assert!(
+        refused.contains("has members") && refused.contains("stop its consumers"),
+        "{refused}"
+    );
+    assert!(
+        broker
+            .refused(&["group", "delete", "g"], b"")
+            .contains("has members")
+    );
     let of_topic = ["group", "delete", "g", "--topic", "t"];
-    assert_eq!(broker.run(&of_topic, b"").status.code(), Some(1), "nothing to delete, or a member reads it");
+    assert_eq!(
+        broker.run(&of_topic, b"").status.code(),
+        Some(1),
+        "nothing to delete, or a member reads it"
+    );
 
     // On SIGTERM, the member commits and leaves the group.
     let pid = rustix::process::Pid::from_child(&member);
     rustix::process::kill_process(pid, rustix::process::Signal::TERM).expect("it runs");
     assert!(member.wait().expect("ended").success());
     let (ten, zero) = (Value::from(10), Value::from(0));
-    assert_eq!(committed(&broker, "g"), [(ten.clone(), zero.clone()), (ten.clone(), zero.clone())]);
+    assert_eq!(
+        committed(&broker, "g"),
+        [(ten.clone(), zero.clone()), (ten.clone(), zero.clone())]
+    );
 
     let dry = broker.json(&[&to_earliest[..], &["--dry-run"]].concat(), b"");
-    assert_eq!((&dry["reset"], &dry["partitions"][0]["to_offset"]), (&false.into(), &zero));
+    assert_eq!(
+        (&dry["reset"], &dry["partitions"][0]["to_offset"]),
+        (&false.into(), &zero)
+    );
     assert_eq!(committed(&broker, "g")[0].0, 10, "nothing was changed");
-    broker.ok(&["group", "reset", "g", "--topic", "t", "-p", "1", "--to-offset", "4"], b"");
-    assert_eq!(committed(&broker, "g"), [(ten.clone(), zero), (4.into(), 6.into())]);
+    broker.ok(
+        &[
+            "group",
+            "reset",
+            "g",
+            "--topic",
+            "t",
+            "-p",
+            "1",
+            "--to-offset",
+            "4",
+        ],
+        b"",
+    );
+    assert_eq!(
+        committed(&broker, "g"),
+        [(ten.clone(), zero), (4.into(), 6.into())]
+    );
     let until_end = ["consume", "t", "-g", "g", "--until-end"];
-    assert_eq!(printed(&broker.ok(&until_end, b"")), (4..10).collect::<Vec<_>>());
-    broker.ok(&["group", "reset", "g", "--topic", "t", "--to-time", "-1h"], b"");
+    assert_eq!(
+        printed(&broker.ok(&until_end, b"")),
+        (4..10).collect::<Vec<_>>()
+    );
+    broker.ok(
+        &["group", "reset", "g", "--topic", "t", "--to-time", "-1h"],
+        b"",
+    );
     assert_eq!(printed(&broker.ok(&until_end, b"")).len(), 20);
     broker.ok(&["group", "reset", "g", "--topic", "t", "--to-latest"], b"");
     assert_eq!(printed(&broker.ok(&until_end, b"")).len(), 0);
-    let beyond = broker.refused(&["group", "reset", "g", "--topic", "t", "--to-offset", "11"], b"");
+    let beyond = broker.refused(
+        &["group", "reset", "g", "--topic", "t", "--to-offset", "11"],
+        b"",
+    );
     assert!(beyond.contains("from 0 through 10"), "{beyond}");
     let nowhere = broker.refused(&["group", "reset", "g", "--topic", "u", "--to-latest"], b"");
     assert!(nowhere.contains("topic `u` does not exist"), "{nowhere}");
 
     assert_eq!(broker.json(&of_topic, b"")["partitions"], 2);
-    assert!(broker.refused(&of_topic, b"").contains("no offsets in topic `t`"));
+    assert!(
+        broker
+            .refused(&of_topic, b"")
+            .contains("no offsets in topic `t`")
+    );
     broker.ok(&["group", "delete", "g"], b"");
-    for command in [&["group", "describe", "g"][..], &["group", "delete", "g"], &of_topic, &to_earliest] {
+    for command in [
+        &["group", "describe", "g"][..],
+        &["group", "delete", "g"],
+        &of_topic,
+        &to_earliest,
+    ] {
         let unknown = broker.refused(command, b"");
-        assert!(unknown.contains("no consumer group `g`") && unknown.contains("group list"), "{unknown}");
+        assert!(
+            unknown.contains("no consumer group `g`") && unknown.contains("group list"),
+            "{unknown}"
+        );
     }
     assert!(broker.refused(&to_earliest, b"").contains("--new"));
     broker.ok(&[&to_earliest[..], &["--new"]].concat(), b"");
@@ -126,7 +226,9 @@ fn group_can_be_reset_and_deleted_only_without_members() {
 }
 
 async fn client(broker: &Broker) -> Client {
-    Client::connect([broker.address.clone()], ClientConfig::default()).await.expect("it answers")
+    Client::connect([broker.address.clone()], ClientConfig::default())
+        .await
+        .expect("it answers")
 }
 
 fn member(client: &Client, auto_commit: AutoCommit) -> GroupConsumer {
@@ -139,20 +241,27 @@ fn member(client: &Client, auto_commit: AutoCommit) -> GroupConsumer {
 async fn produce(client: &Client, partitions: u32, values: std::ops::Range<u32>) {
     let producer = client.producer(ProducerConfig::default());
     for value in values {
-        let record = Record::to("t").partition(PartitionIndex(value % partitions)).value(value.to_string());
+        let record = Record::to("t")
+            .partition(PartitionIndex(value % partitions))
+            .value(value.to_string());
         drop(producer.send(record).await.expect("taken"));
     }
     producer.close().await.expect("stored");
 }
 
 async fn read(consumer: &mut GroupConsumer) -> u32 {
-    let record = tokio::time::timeout(TEST_TIMEOUT, consumer.next()).await.expect("a record comes");
+    let record = tokio::time::timeout(TEST_TIMEOUT, consumer.next())
+        .await
+        .expect("a record comes");
     value(&record.expect("readable"))
 }
 
 fn value(record: &ConsumedRecord) -> u32 {
     let value = record.value.as_deref().expect("a value");
-    std::str::from_utf8(value).expect("text").parse().expect("a number")
+    std::str::from_utf8(value)
+        .expect("text")
+        .parse()
+        .expect("a number")
 }
 
 /// Polls both consumers until each owns the number of partitions that `counts` gives for it. Fails if a record arrives
@@ -168,7 +277,9 @@ async fn settle(first: &mut GroupConsumer, second: &mut GroupConsumer, counts: (
             }
         }
     };
-    tokio::time::timeout(TEST_TIMEOUT, settled).await.expect("the partitions move");
+    tokio::time::timeout(TEST_TIMEOUT, settled)
+        .await
+        .expect("the partitions move");
 }
 
 #[tokio::test]
@@ -185,7 +296,12 @@ async fn members_share_partitions_and_take_over_without_duplicates() {
     // A revoked partition is committed before it moves, so no record is delivered twice.
     let mut second = member(&client, AutoCommit::Every(Duration::from_secs(3600)));
     settle(&mut first, &mut second, (2, 2)).await;
-    assert!(first.assignment().expect("joined").is_disjoint(second.assignment().expect("joined")));
+    assert!(
+        first
+            .assignment()
+            .expect("joined")
+            .is_disjoint(second.assignment().expect("joined"))
+    );
     produce(&client, 4, 100..200).await;
     let mut counts = (0, 0);
     while seen.len() < 200 {
@@ -199,7 +315,10 @@ async fn members_share_partitions_and_take_over_without_duplicates() {
     first.close().await.expect("committed");
     produce(&client, 4, 200..300).await;
     for _ in 0..100 {
-        assert!(seen.insert(read(&mut second).await), "the one that is left has all, each once");
+        assert!(
+            seen.insert(read(&mut second).await),
+            "the one that is left has all, each once"
+        );
     }
     second.close().await.expect("committed");
     let lag = broker.json(&["group", "describe", "g"], b"")["lag"].clone();
@@ -234,7 +353,10 @@ async fn only_uncommitted_records_are_redelivered() {
     // The member survives a restart of its coordinator.
     broker.kill_and_restart();
     produce(&client, 1, 10..12).await;
-    assert_eq!((read(&mut consumer).await, read(&mut consumer).await), (10, 11));
+    assert_eq!(
+        (read(&mut consumer).await, read(&mut consumer).await),
+        (10, 11)
+    );
     consumer.close_without_last().await.expect("committed");
     assert_eq!(committed(&broker, "g"), [(11.into(), 1.into())]);
 }
@@ -258,12 +380,21 @@ async fn removed_member_cannot_commit_and_rejoins() {
         seen.insert(read(&mut fast).await);
     }
     let refused = slow.commit().await;
-    assert!(matches!(refused, Err(CommitError::NotAMember { .. })), "{refused:?}");
+    assert!(
+        matches!(refused, Err(CommitError::NotAMember { .. })),
+        "{refused:?}"
+    );
     fast.commit().await.expect("it is a member");
     settle(&mut slow, &mut fast, (1, 1)).await;
     slow.close().await.expect("nothing to commit");
     fast.close().await.expect("nothing to commit");
     assert_eq!(broker.json(&["group", "describe", "g"], b"")["lag"], 0);
-    let refused = client.group_consumer("", ["t"], GroupConsumerConfig::default()).next().await;
-    assert!(matches!(refused, Err(GroupConsumeError::Refused { .. })), "{refused:?}");
+    let refused = client
+        .group_consumer("", ["t"], GroupConsumerConfig::default())
+        .next()
+        .await;
+    assert!(
+        matches!(refused, Err(GroupConsumeError::Refused { .. })),
+        "{refused:?}"
+    );
 }

@@ -16,7 +16,10 @@ fn broker_failure_logs_a_few_lines_and_health_reports_its_effects() {
     three.kill(3);
     // Each leader reports its own partitions, at its own pace.
     three.until_named(
-        &["broker 3 does not answer", "broker 3 is not in sync in t/0, t/1, t/2 and 33 more"],
+        &[
+            "broker 3 does not answer",
+            "broker 3 is not in sync in t/0, t/1, t/2 and 33 more",
+        ],
         &[],
     );
     assert_eq!(three.under_replicated(), PARTITIONS);
@@ -29,7 +32,10 @@ fn broker_failure_logs_a_few_lines_and_health_reports_its_effects() {
     assert_eq!(lines("WARN") + lines("ERROR"), 1, "{log}");
     assert_eq!(lines("broker 3 is down"), 1, "{log}");
     assert!(lines("leaders changed") <= 3 && lines(" t/") >= 1, "{log}");
-    assert!(log.lines().count() <= 8, "not a line for each partition: {log}");
+    assert!(
+        log.lines().count() <= 8,
+        "not a line for each partition: {log}"
+    );
     assert!(!three.log(1).contains("group="), "{}", three.log(1));
 
     // An unreachable peer is retried repeatedly, but logged only once.
@@ -49,7 +55,12 @@ fn broker_failure_logs_a_few_lines_and_health_reports_its_effects() {
     three.start_one(1, &[]);
     three.start_one(2, &[]);
     three.until_healthy();
-    assert_eq!(said(&three.log(3)[before..]), 2, "of each peer once: {}", three.log(3));
+    assert_eq!(
+        said(&three.log(3)[before..]),
+        2,
+        "of each peer once: {}",
+        three.log(3)
+    );
 }
 
 #[test]
@@ -57,19 +68,40 @@ fn health_reports_each_problem_of_a_broker() {
     let mut three = ThreeBrokers::start(PARTITIONS);
     // Another group's segment in a log closes the replica. Unlike corruption, this does not trigger a rebuild.
     let (_, described) = three.run(&["topic", "describe", "t"]);
-    let group = described["partitions"][4]["group"].as_u64().expect("a group");
+    let group = described["partitions"][4]["group"]
+        .as_u64()
+        .expect("a group");
     three.kill(2);
-    let segment = three.data_dir(2).join(format!("groups/{group}/0000000000000001.segment"));
-    std::fs::copy(three.data_dir(2).join("groups/0/0000000000000001.segment"), segment).expect("writable");
+    let segment = three
+        .data_dir(2)
+        .join(format!("groups/{group}/0000000000000001.segment"));
+    std::fs::copy(
+        three.data_dir(2).join("groups/0/0000000000000001.segment"),
+        segment,
+    )
+    .expect("writable");
     three.start_one(2, &["--disk-reserve", "1024TiB"]);
     // A broker with a full disk transfers its leaderships. Any resulting imbalance is only a warning.
-    three.until_named(&["broker 2 took its replica of t/4 offline", "it rejects produce requests"], &[]);
+    three.until_named(
+        &[
+            "broker 2 took its replica of t/4 offline",
+            "it rejects produce requests",
+        ],
+        &[],
+    );
     assert_eq!(three.under_replicated(), 1);
     let (_, topics) = three.run(&["topic", "list"]);
     assert_eq!(topics[0]["partitions"][4]["under_replicated"], true);
-    assert!(three.log(2).contains("partition=\"t/4\""), "{}", three.log(2));
+    assert!(
+        three.log(2).contains("partition=\"t/4\""),
+        "{}",
+        three.log(2)
+    );
     let refused = three.text(&["partition", "transfer", "t/4", "--to", "2"]);
-    assert!(refused.contains("broker 2 cannot lead t/4, because its replica is offline"), "{refused}");
+    assert!(
+        refused.contains("broker 2 cannot lead t/4, because its replica is offline"),
+        "{refused}"
+    );
 
     // Leave one free file descriptor, which the health request's connection takes.
     let pid = rustix::process::Pid::from_child(three.brokers[0].as_ref().expect("it runs"));
@@ -82,7 +114,11 @@ fn health_reports_each_problem_of_a_broker() {
     let is_open = |descriptor: &u64| {
         std::fs::exists(format!("/proc/{}/fd/{descriptor}", pid.as_raw_pid())).expect("it is ours")
     };
-    limit((0..).find(|descriptor| !is_open(descriptor)).map(|free| free + 1));
+    limit(
+        (0..)
+            .find(|descriptor| !is_open(descriptor))
+            .map(|free| free + 1),
+    );
     let others = [
         "produce requests",
         "does not",
@@ -92,9 +128,23 @@ fn health_reports_each_problem_of_a_broker() {
         "not in sync",
         "rejected connections",
     ];
-    three.until_named(&["broker 2 took its replica of t/4 offline", "descriptors open"], &others);
+    three.until_named(
+        &[
+            "broker 2 took its replica of t/4 offline",
+            "descriptors open",
+        ],
+        &others,
+    );
     // Logs wait for a descriptor, to be opened or written, and resume as soon as one is available.
-    three.run(&["topic", "create", "u", "--partitions", "9", "--replication", "3"]);
+    three.run(&[
+        "topic",
+        "create",
+        "u",
+        "--partitions",
+        "9",
+        "--replication",
+        "3",
+    ]);
     let began = monotonic();
     let waits = |log: &str| {
         log.contains("logs cannot be opened because no file descriptor")
@@ -125,6 +175,15 @@ fn health_warns_if_one_broker_leads_all_partitions() {
         }
     }
     let (code, health) = three.run(&["cluster", "health"]);
-    assert_eq!((code, &health["healthy"]), (Some(0), &Value::Bool(true)), "{health}");
-    assert!(health["warnings"][0].as_str().is_some_and(|text| text.contains("leads all 36")), "{health}");
+    assert_eq!(
+        (code, &health["healthy"]),
+        (Some(0), &Value::Bool(true)),
+        "{health}"
+    );
+    assert!(
+        health["warnings"][0]
+            .as_str()
+            .is_some_and(|text| text.contains("leads all 36")),
+        "{health}"
+    );
 }

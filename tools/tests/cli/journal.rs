@@ -11,14 +11,23 @@ use std::path::Path;
 /// Simulates a power failure on a killed broker: zeroes the bytes of its segments that its write-ahead journals also
 /// hold. Returns the number of bytes zeroed.
 fn lose_unsynced(data_dir: &Path) -> usize {
-    let journals =
-        Overlay::of(RealDisk::new(data_dir).expect("it is there"), data_dir, None).expect("readable");
-    let within = |dir: &Path| dir.read_dir().expect("a directory").map(|it| it.expect("readable").path());
+    let journals = Overlay::of(
+        RealDisk::new(data_dir).expect("it is there"),
+        data_dir,
+        None,
+    )
+    .expect("readable");
+    let within = |dir: &Path| {
+        dir.read_dir()
+            .expect("a directory")
+            .map(|it| it.expect("readable").path())
+    };
     let mut lost = 0;
     for path in within(&data_dir.join("groups")).flat_map(|log| within(&log)) {
         let file = File::options().write(true).open(&path).expect("a file");
         for redo in journals.records_of(&path) {
-            file.write_all_at(&vec![0; redo.bytes.len()], redo.at).expect("writable");
+            file.write_all_at(&vec![0; redo.bytes.len()], redo.at)
+                .expect("writable");
             lost += redo.bytes.len();
         }
     }
@@ -28,10 +37,16 @@ fn lose_unsynced(data_dir: &Path) -> usize {
 /// Produces the next 500 numbers, spread over all partitions.
 fn write_more(cluster: &ThreeBrokers, written: &mut u32) {
     for _ in 0..5 {
-        let lines: Vec<String> =
-            (*written..*written + 100).map(|number| format!("{number}:{number}\n")).collect();
+        let lines: Vec<String> = (*written..*written + 100)
+            .map(|number| format!("{number}:{number}\n"))
+            .collect();
         let mut producer = cluster.spawn(&["produce", "t", "--key-separator", ":"]);
-        producer.stdin.take().expect("piped").write_all(lines.concat().as_bytes()).expect("it reads them");
+        producer
+            .stdin
+            .take()
+            .expect("piped")
+            .write_all(lines.concat().as_bytes())
+            .expect("it reads them");
         assert!(producer.wait().expect("ended").success());
         *written += 100;
     }
@@ -45,7 +60,11 @@ fn records_only_in_journals_are_verified_restored_and_served() {
         assert!(attempt < 10, "nothing goes through the journals");
         write_more(&cluster, &mut written);
         (1..=3).for_each(|node| cluster.kill(node));
-        if [1, 2, 3].map(|node| lose_unsynced(&cluster.data_dir(node))).iter().all(|lost| *lost > 1000) {
+        if [1, 2, 3]
+            .map(|node| lose_unsynced(&cluster.data_dir(node)))
+            .iter()
+            .all(|lost| *lost > 1000)
+        {
             break;
         }
         (1..=3).for_each(|node| cluster.start_one(node, &[]));
@@ -58,7 +77,12 @@ fn records_only_in_journals_are_verified_restored_and_served() {
 
     let restored = tempfile::tempdir().expect("a folder");
     let to = restored.path().display().to_string();
-    assert_eq!(cluster.run(&[&["cluster", "restore", "--to", &to][..], &dirs].concat()).0, Some(0));
+    assert_eq!(
+        cluster
+            .run(&[&["cluster", "restore", "--to", &to][..], &dirs].concat())
+            .0,
+        Some(0)
+    );
     let verified = cluster.text(&["-o", "json", "log", "verify", &format!("{to}/node-1")]);
     let logs = serde_json::Deserializer::from_str(&verified).into_iter::<serde_json::Value>();
     let records = logs.map(|log| log.expect("JSON")["records"].as_u64().expect("a count"));
@@ -100,7 +124,10 @@ fn killed_brokers_restart_with_a_different_shard_count() {
     assert_eq!(cluster.numbers(), (0..written).collect::<Vec<_>>());
     for node in 1..=3 {
         let log = cluster.log(node);
-        assert!(!log.contains("replica closed") && !log.contains("Rebuilding the file"), "{log}");
+        assert!(
+            !log.contains("replica closed") && !log.contains("Rebuilding the file"),
+            "{log}"
+        );
         assert!(!cluster.data_dir(node).join("shard-2").exists());
     }
 
@@ -109,6 +136,12 @@ fn killed_brokers_restart_with_a_different_shard_count() {
     std::fs::remove_file(dir.join("shard-0/state")).expect("removed");
     cluster.start_one(1, &["--shards", "1"]);
     until_said("rebuilt a lost Raft state file", || cluster.log(1));
-    until_said("3", || cluster.log(1).matches("the number of shards has changed").count().to_string());
+    until_said("3", || {
+        cluster
+            .log(1)
+            .matches("the number of shards has changed")
+            .count()
+            .to_string()
+    });
     cluster.until_healthy();
 }

@@ -13,7 +13,9 @@ use std::process::Command;
 fn controller_refuses_to_empty_a_partition_with_a_live_replica() {
     let mut three = ThreeBrokers::start(1);
     three.write("t", "1\n2\n");
-    until_said(" now", || three.text(&["partition", "move", "t/0", "--replicas", "1,2"]));
+    until_said(" now", || {
+        three.text(&["partition", "move", "t/0", "--replicas", "1,2"])
+    });
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let client = Client::connect([three.addresses[2].clone()], ClientConfig::default());
     let admin = runtime.block_on(client).expect("it is up").admin();
@@ -21,11 +23,20 @@ fn controller_refuses_to_empty_a_partition_with_a_live_replica() {
         runtime.block_on(async {
             let change = admin.cluster(vec!["t".into()]).await?.topics[0].partitions[0].change;
             admin
-                .recover_partition(&PartitionRecovery::default().topic("t".into()).node(3).change(change))
+                .recover_partition(
+                    &PartitionRecovery::default()
+                        .topic("t".into())
+                        .node(3)
+                        .change(change),
+                )
                 .await
         })
     };
-    let refusal = || empty_on_node_3().expect_err("the records would be lost").to_string();
+    let refusal = || {
+        empty_on_node_3()
+            .expect_err("the records would be lost")
+            .to_string()
+    };
     until_said("because it has a leader", refusal);
     // Without a leader, the one reachable copy still blocks the request.
     three.kill(2);
@@ -41,18 +52,31 @@ fn controller_refuses_to_empty_a_partition_with_a_live_replica() {
 /// `at` of node 1's first segment.
 fn with_a_flipped_bit(at: u64) -> ThreeBrokers {
     let three = ThreeBrokers::start(1);
-    assert_eq!(three.run(&["topic", "alter", "t", "--config", "segment.bytes=1048576"]).0, Some(0));
+    assert_eq!(
+        three
+            .run(&["topic", "alter", "t", "--config", "segment.bytes=1048576"])
+            .0,
+        Some(0)
+    );
     // Node 1 must not read its log for a client or a follower, which would find the corruption.
-    until_said("led by broker 2", || three.text(&["partition", "transfer", "t/0", "--to", "2"]));
+    until_said("led by broker 2", || {
+        three.text(&["partition", "transfer", "t/0", "--to", "2"])
+    });
     for hundred in 0..20 {
         three.write(
             "t",
-            &(0..100).map(|number| format!("{:01000}\n", hundred * 100 + number)).collect::<String>(),
+            &(0..100)
+                .map(|number| format!("{:01000}\n", hundred * 100 + number))
+                .collect::<String>(),
         );
     }
     three.until_healthy();
     let segment = three.data_dir(1).join("groups/1/0000000000000001.segment");
-    let file = std::fs::File::options().read(true).write(true).open(segment).expect("it is there");
+    let file = std::fs::File::options()
+        .read(true)
+        .write(true)
+        .open(segment)
+        .expect("it is there");
     let mut byte = [0];
     file.read_exact_at(&mut byte, at).expect("readable");
     file.write_all_at(&[byte[0] ^ 1], at).expect("written");
@@ -64,7 +88,9 @@ fn the_remaining_copy_is_repaired_before_the_others_are_deleted() {
     // In a record, and in the segment's header.
     for at in [300_000, 20] {
         let three = with_a_flipped_bit(at);
-        until_said(" now", || three.text(&["partition", "move", "t/0", "--replicas", "1"]));
+        until_said(" now", || {
+            three.text(&["partition", "move", "t/0", "--replicas", "1"])
+        });
         three.until_healthy();
         assert_eq!(three.numbers(), (0..2000).collect::<Vec<_>>(), "byte {at}");
         assert!(three.log(1).contains("replica closed"), "{}", three.log(1));
@@ -74,17 +100,29 @@ fn the_remaining_copy_is_repaired_before_the_others_are_deleted() {
 #[test]
 fn move_to_an_unrepairable_copy_stalls_and_keeps_the_other() {
     let mut three = ThreeBrokers::start(1);
-    until_said(" now", || three.text(&["partition", "move", "t/0", "--replicas", "1,2"]));
+    until_said(" now", || {
+        three.text(&["partition", "move", "t/0", "--replicas", "1,2"])
+    });
     three.write("t", "1\n2\n");
     three.kill(1);
     // A log that is gone cannot be repaired by range, and one of two replicas cannot be rebuilt.
     std::fs::remove_dir_all(three.data_dir(1).join("groups/1")).expect("removed");
     three.start_one(1, &[]);
     three.until_named(&["t/0 has no leader"], &["t/0"]);
-    assert_eq!(three.run(&["topic", "alter", "t", "--replication", "1", "--no-wait"]).0, Some(0));
+    assert_eq!(
+        three
+            .run(&["topic", "alter", "t", "--replication", "1", "--no-wait"])
+            .0,
+        Some(0)
+    );
     let repeated = three.text(&["topic", "alter", "t", "--replication", "1"]);
-    assert!(repeated.contains("is stalled") && repeated.contains("on broker 1 is offline"), "{repeated}");
-    until_said("recovered: 1 of 1", || three.typing(&["partition", "recover", "t/0"], "accept data loss"));
+    assert!(
+        repeated.contains("is stalled") && repeated.contains("on broker 1 is offline"),
+        "{repeated}"
+    );
+    until_said("recovered: 1 of 1", || {
+        three.typing(&["partition", "recover", "t/0"], "accept data loss")
+    });
     assert_eq!(three.numbers(), [1, 2]);
 }
 
@@ -97,7 +135,12 @@ fn a_lone_founder_with_an_empty_disk_does_not_start_a_second_cluster() {
     until_said("3 vote", || {
         format!(
             "{} vote",
-            cluster.run(&["cluster", "nodes"]).1.to_string().matches(r#""voter":true"#).count()
+            cluster
+                .run(&["cluster", "nodes"])
+                .1
+                .to_string()
+                .matches(r#""voter":true"#)
+                .count()
         )
     });
     cluster.until_healthy();
@@ -107,16 +150,39 @@ fn a_lone_founder_with_an_empty_disk_does_not_start_a_second_cluster() {
     for refusals in 1..=2 {
         cluster.start_with(1, &alone, &[]);
         until_said(&format!("({refusals})"), || {
-            format!("({})", cluster.log(1).matches("and so created a second cluster").count())
+            format!(
+                "({})",
+                cluster
+                    .log(1)
+                    .matches("and so created a second cluster")
+                    .count()
+            )
         });
-        assert!(!cluster.brokers[0].take().expect("started").wait().expect("ended").success());
+        assert!(
+            !cluster.brokers[0]
+                .take()
+                .expect("started")
+                .wait()
+                .expect("ended")
+                .success()
+        );
     }
     assert_eq!(cluster.log(1).matches("formatted=").count(), 2);
     // The message's advice works.
-    until_said("Some(0)", || format!("{:?}", cluster.run(&["cluster", "replace", "1", "--no-wait"]).0));
+    until_said("Some(0)", || {
+        format!(
+            "{:?}",
+            cluster.run(&["cluster", "replace", "1", "--no-wait"]).0
+        )
+    });
     std::fs::remove_dir_all(cluster.data_dir(1)).expect("removed");
     cluster.join(1, 2);
-    until_said("3 up", || format!("{} up", cluster.text(&["cluster", "nodes"]).matches(" up ").count()));
+    until_said("3 up", || {
+        format!(
+            "{} up",
+            cluster.text(&["cluster", "nodes"]).matches(" up ").count()
+        )
+    });
 }
 
 #[test]
@@ -126,13 +192,31 @@ fn a_token_adopts_one_copy_once() {
     broker.kill();
     let (data, backup) = (broker.data().join("data"), broker.data().join("backup"));
     std::fs::rename(&data, &backup).expect("renamed");
-    let restore =
-        || assert!(Command::new("cp").arg("-a").arg(&backup).arg(&data).status().expect("cp runs").success());
-    let token =
-        |refusal: String| refusal.split("--adopt-copy-token ").nth(1).expect("a token")[..8].to_owned();
+    let restore = || {
+        assert!(
+            Command::new("cp")
+                .arg("-a")
+                .arg(&backup)
+                .arg(&data)
+                .status()
+                .expect("cp runs")
+                .success()
+        )
+    };
+    let token = |refusal: String| {
+        refusal
+            .split("--adopt-copy-token ")
+            .nth(1)
+            .expect("a token")[..8]
+            .to_owned()
+    };
     restore();
     let first = token(broker.refuses_to_start());
-    assert_eq!(token(broker.refuses_to_start()), first, "a refused start changes nothing");
+    assert_eq!(
+        token(broker.refuses_to_start()),
+        first,
+        "a refused start changes nothing"
+    );
     // The token stays in the configuration.
     for _ in 0..2 {
         broker.start_again(&["--adopt-copy-token", &first]);
@@ -141,7 +225,10 @@ fn a_token_adopts_one_copy_once() {
     }
     std::fs::remove_dir_all(&data).expect("removed");
     restore();
-    assert_ne!(token(broker.refuses_to_start_with(&["--adopt-copy-token", &first])), first);
+    assert_ne!(
+        token(broker.refuses_to_start_with(&["--adopt-copy-token", &first])),
+        first
+    );
 }
 
 #[test]
@@ -157,12 +244,17 @@ fn a_replica_that_failed_to_open_opens_once_the_cause_is_gone() {
     three.write("t", "1\n");
     three.kill(3);
     // A link to itself cannot be listed, even by root.
-    let (log, aside) = (three.data_dir(3).join("groups/1"), three.data_dir(3).join("aside"));
+    let (log, aside) = (
+        three.data_dir(3).join("groups/1"),
+        three.data_dir(3).join("aside"),
+    );
     std::fs::rename(&log, &aside).expect("renamed");
     std::os::unix::fs::symlink("1", &log).expect("linked");
     three.start_one(3, &[]);
     three.until_named(&["broker 3 took its replica of t/0 offline"], &[]);
-    std::fs::remove_file(&log).and_then(|()| std::fs::rename(&aside, &log)).expect("restored");
+    std::fs::remove_file(&log)
+        .and_then(|()| std::fs::rename(&aside, &log))
+        .expect("restored");
     three.until_healthy();
     three.kill(1);
     three.write("t", "2\n");

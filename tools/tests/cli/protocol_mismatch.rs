@@ -12,12 +12,18 @@ const API_VERSIONS: &[u8] = &[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 7, 255, 255];
 
 fn closed_after(address: &str, first: &[u8]) {
     let mut stream = TcpStream::connect(address).expect("it listens");
-    stream.set_read_timeout(Some(Duration::from_secs(20))).expect("set");
+    stream
+        .set_read_timeout(Some(Duration::from_secs(20)))
+        .expect("set");
     stream.write_all(first).expect("taken");
     let mut answer = Vec::new();
     match stream.read_to_end(&mut answer) {
         Ok(_) => {}
-        Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset, "closed at once"),
+        Err(error) => assert_eq!(
+            error.kind(),
+            std::io::ErrorKind::ConnectionReset,
+            "closed at once"
+        ),
     }
 }
 
@@ -34,30 +40,60 @@ fn client_at_the_wrong_port_is_shown_both_ports() {
         .expect("the binary runs");
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{said}");
-    assert!(said.contains("is a Kafka port") && said.contains(&kafka) && said.contains(&grpc), "{said}");
-    assert!(!said.contains("is the cluster up"), "it is, and answered: {said}");
+    assert!(
+        said.contains("is a Kafka port") && said.contains(&kafka) && said.contains(&grpc),
+        "{said}"
+    );
+    assert!(
+        !said.contains("is the cluster up"),
+        "it is, and answered: {said}"
+    );
     closed_after(&kafka, b"GET / HTTP/1.1\r\n\r\n");
 
-    assert_eq!(broker.json(&["topic", "list"], b""), serde_json::json!([]), "others are served");
+    assert_eq!(
+        broker.json(&["topic", "list"], b""),
+        serde_json::json!([]),
+        "others are served"
+    );
     let log = broker.log();
-    let lines = |what: &str| log.lines().filter(|line| line.contains(what)).collect::<Vec<_>>();
+    let lines = |what: &str| {
+        log.lines()
+            .filter(|line| line.contains(what))
+            .collect::<Vec<_>>()
+    };
     let at_grpc = lines("a Kafka client connected to the gRPC port");
     let at_kafka = lines("a gRPC client connected to the Kafka port");
-    for (lines, text) in [(&at_grpc, "at the gRPC port"), (&at_kafka, "at Kafka's port")] {
+    for (lines, text) in [
+        (&at_grpc, "at the gRPC port"),
+        (&at_kafka, "at Kafka's port"),
+    ] {
         assert_eq!(lines.len(), 1, "one line for those {text}: {log}");
-        assert!(lines[0].contains(&grpc) && lines[0].contains(&kafka) && lines[0].contains("WARN"), "{log}");
+        assert!(
+            lines[0].contains(&grpc) && lines[0].contains(&kafka) && lines[0].contains("WARN"),
+            "{log}"
+        );
     }
 }
 
 /// Encodes a Kafka request with correlation id 7.
 fn request(api: i16, version: i16, client: &str, body: &[u8]) -> Vec<u8> {
-    let header = [&api.to_be_bytes()[..], &version.to_be_bytes(), &[0, 0, 0, 7], &short(client)].concat();
+    let header = [
+        &api.to_be_bytes()[..],
+        &version.to_be_bytes(),
+        &[0, 0, 0, 7],
+        &short(client),
+    ]
+    .concat();
     let size = u32::try_from(header.len() + body.len()).expect("small");
     [&size.to_be_bytes()[..], &header, body].concat()
 }
 
 fn short(text: &str) -> Vec<u8> {
-    [&i16::try_from(text.len()).expect("short").to_be_bytes()[..], text.as_bytes()].concat()
+    [
+        &i16::try_from(text.len()).expect("short").to_be_bytes()[..],
+        text.as_bytes(),
+    ]
+    .concat()
 }
 
 /// The broker's log must explain that the feature level is too low for transactions, because a transactional client
@@ -67,8 +103,11 @@ fn clients_that_request_transactions_are_named_in_the_log() {
     let mut broker = Broker::start();
     broker.kill();
     std::fs::remove_dir_all(broker.data().join("data")).expect("removed");
-    let older_data = flate2::read::GzDecoder::new(&include_bytes!("../released/0887b714.tar.gz")[..]);
-    tar::Archive::new(older_data).unpack(broker.data()).expect("it is intact");
+    let older_data =
+        flate2::read::GzDecoder::new(&include_bytes!("../released/0887b714.tar.gz")[..]);
+    tar::Archive::new(older_data)
+        .unpack(broker.data())
+        .expect("it is intact");
     broker.start_again_with_log(&["--adopt-copy", "--shards", "2"]);
     let refusal = broker.refused(&["transaction", "describe", "x"], b"");
     assert!(refusal.contains("does not exist"), "{refusal}");
@@ -76,19 +115,24 @@ fn clients_that_request_transactions_are_named_in_the_log() {
     let find = request(10, 1, "seeks", &[short("x"), vec![1]].concat());
     let begin = request(22, 0, "begins", &[&short("x")[..], &timeout].concat());
     let mut stream = TcpStream::connect(broker.kafka()).expect("it listens");
-    stream.set_read_timeout(Some(Duration::from_secs(20))).expect("set");
+    stream
+        .set_read_timeout(Some(Duration::from_secs(20)))
+        .expect("set");
     for asked in [find, begin] {
         stream.write_all(&asked).expect("taken");
         let mut answer = [0; 8];
         stream.read_exact(&mut answer).expect("answered");
         assert_eq!(answer[4..], [0, 0, 0, 7]);
         let size = u32::from_be_bytes(answer[..4].try_into().expect("four bytes"));
-        stream.read_exact(&mut vec![0; size as usize - 4]).expect("whole");
+        stream
+            .read_exact(&mut vec![0; size as usize - 4])
+            .expect("whole");
     }
     let log = broker.log();
     let names = |client: &str| {
-        let named =
-            |line: &&str| line.contains("transactions are not available yet") && line.contains(client);
+        let named = |line: &&str| {
+            line.contains("transactions are not available yet") && line.contains(client)
+        };
         log.lines().filter(named).count()
     };
     assert_eq!(["seeks", "begins"].map(names), [1; 2], "{log}");
@@ -99,14 +143,19 @@ fn the_http_port_or_a_url_as_the_broker_address_is_explained() {
     let broker = Broker::start();
     let http = std::fs::read_to_string(broker.data().join("data/http.addr")).expect("it listens");
     let url = format!("http://{}", broker.address);
-    let use_grpc =
-        format!("is an HTTP port, but this client uses gRPC. Connect to the gRPC port {}\n", broker.address);
+    let use_grpc = format!(
+        "is an HTTP port, but this client uses gRPC. Connect to the gRPC port {}\n",
+        broker.address
+    );
     for (address, advice) in [(http.trim(), &*use_grpc), (&url, "not as a URL")] {
         let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
             .args(["--brokers", address, "--timeout", "3", "topic", "list"])
             .output()
             .expect("the binary runs");
         let said = String::from_utf8_lossy(&output.stderr);
-        assert!(said.contains(advice) && !said.contains("is the cluster up"), "{said}");
+        assert!(
+            said.contains(advice) && !said.contains("is the cluster up"),
+            "{said}"
+        );
     }
 }

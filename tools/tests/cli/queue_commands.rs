@@ -34,8 +34,16 @@ fn reject_all(broker: &Broker, group: &str, copies: bool) {
     let configs = format!(
         "-c {EARLIEST} -c {DEAD_LETTERS}=dlq.t -c errors.deadletterqueue.copy.record.enable={copies}"
     );
-    run(broker, &format!("share alter {group} {configs} --create-dlq"), "");
-    run(broker, &format!("consume t --share {group} --reject --until-end"), "");
+    run(
+        broker,
+        &format!("share alter {group} {configs} --create-dlq"),
+        "",
+    );
+    run(
+        broker,
+        &format!("consume t --share {group} --reject --until-end"),
+        "",
+    );
 }
 
 const EARLIEST: &str = "share.auto.offset.reset=earliest";
@@ -46,14 +54,29 @@ fn members_share_records_and_reset_repeats_them() {
     let broker = start();
     run(&broker, "produce t", "a\nb\nc\nd\ne\nf\ng");
     assert_refused(&broker, "share reset g --topic t --to-earliest", "--new");
-    assert_eq!(json(&broker, "share reset g --topic t --to-offset 1 --new --dry-run")["reset"], false);
+    assert_eq!(
+        json(
+            &broker,
+            "share reset g --topic t --to-offset 1 --new --dry-run"
+        )["reset"],
+        false
+    );
     assert_eq!(json(&broker, "share list"), json!([]));
     run(&broker, "share reset g --topic t --to-earliest --new", "");
     // A record that was only prefetched must not reach the delivery limit of 5.
-    let singly: String = (0..6).map(|_| run(&broker, "consume t --share g -n 1", "")).collect();
+    let singly: String = (0..6)
+        .map(|_| run(&broker, "consume t --share g -n 1", ""))
+        .collect();
     assert_eq!(singly, "a\nb\nc\nd\ne\nf\n");
     let described = json(&broker, "share describe g");
-    assert_eq!([&described["backlog"], &described["partitions"][0]["start_offset"]], [1, 6], "{described}");
+    assert_eq!(
+        [
+            &described["backlog"],
+            &described["partitions"][0]["start_offset"]
+        ],
+        [1, 6],
+        "{described}"
+    );
     assert_eq!(run(&broker, "consume t --share g --until-end", ""), "g\n");
 
     let reset = json(&broker, "share reset g --all-topics --to-offset 5");
@@ -61,8 +84,15 @@ fn members_share_records_and_reset_repeats_them() {
         reset["partitions"],
         json!([{ "topic": "t", "partition": 0, "from_offset": 7, "to_offset": 5 }])
     );
-    assert_eq!(run(&broker, "consume t --share g --until-end", ""), "f\ng\n");
-    assert_refused(&broker, "share reset g --topic t --to-offset 8", "no offset 8");
+    assert_eq!(
+        run(&broker, "consume t --share g --until-end", ""),
+        "f\ng\n"
+    );
+    assert_refused(
+        &broker,
+        "share reset g --topic t --to-offset 8",
+        "no offset 8",
+    );
     assert_refused(&broker, "consume t --group g", "is a share group");
     assert_refused(&broker, "group describe g", "raftline share list");
     assert_refused(&broker, "share delete g --topic other", "no progress");
@@ -70,21 +100,36 @@ fn members_share_records_and_reset_repeats_them() {
     assert_eq!(json(&broker, "share describe g")["partitions"], json!([]));
     run(&broker, "share delete g", "");
     assert_refused(&broker, "share describe g", "does not exist");
-    for line in ["consume t --share g --from end", "consume t --share g -p 0", "consume t --reject"] {
-        assert_eq!(broker.run(&words(line), b"").status.code(), Some(2), "{line}");
+    for line in [
+        "consume t --share g --from end",
+        "consume t --share g -p 0",
+        "consume t --reject",
+    ] {
+        assert_eq!(
+            broker.run(&words(line), b"").status.code(),
+            Some(2),
+            "{line}"
+        );
     }
 }
 
 #[test]
 fn list_shows_delayed_records_and_waiting_dead_letters() {
     let broker = start();
-    let line =
-        format!("share alter g -c {EARLIEST} -c raftline.due.header=raftline-due -c {DEAD_LETTERS}=dlq.t");
+    let line = format!(
+        "share alter g -c {EARLIEST} -c raftline.due.header=raftline-due -c {DEAD_LETTERS}=dlq.t"
+    );
     let said = broker.run(&words(&line), b"");
-    assert!(String::from_utf8_lossy(&said.stderr).contains("--create-dlq"), "{said:?}");
+    assert!(
+        String::from_utf8_lossy(&said.stderr).contains("--create-dlq"),
+        "{said:?}"
+    );
     run(&broker, "produce t --delay 1h --timestamp=-2h", "later");
     run(&broker, "produce t", "now");
-    assert_eq!(run(&broker, "consume t --share g -n 1 --reject", ""), "now\n");
+    assert_eq!(
+        run(&broker, "consume t --share g -n 1 --reject", ""),
+        "now\n"
+    );
     let mut listed = json(&broker, "share list")[0].take();
     assert!(listed["oldest_age_ms"].take().as_u64().unwrap() >= 7_200_000);
     let expected = json!({
@@ -93,18 +138,34 @@ fn list_shows_delayed_records_and_waiting_dead_letters() {
     });
     assert_eq!(listed, expected);
     let warning = || String::from_utf8(broker.run(&words("share describe g"), b"").stderr).unwrap();
-    assert!(warning().contains("topic dlq.t does not exist"), "{}", warning());
+    assert!(
+        warning().contains("topic dlq.t does not exist"),
+        "{}",
+        warning()
+    );
     run(&broker, "topic create dlq.t", "");
-    assert!(warning().contains("errors.deadletterqueue.group.enable=true"), "{}", warning());
+    assert!(
+        warning().contains("errors.deadletterqueue.group.enable=true"),
+        "{}",
+        warning()
+    );
     run(&broker, "topic delete dlq.t --yes", "");
-    assert_eq!(json(&broker, "share alter g --create-dlq")["created_topic"], "dlq.t");
+    assert_eq!(
+        json(&broker, "share alter g --create-dlq")["created_topic"],
+        "dlq.t"
+    );
     assert_eq!(warning(), "");
-    until_said(r#""pending_dead_letters":0"#, || json(&broker, "share list").to_string());
+    until_said(r#""pending_dead_letters":0"#, || {
+        json(&broker, "share list").to_string()
+    });
 
     // A group without the config says why it does not wait.
     run(&broker, &format!("share alter hasty -c {EARLIEST}"), "");
     let said = broker.run(&words("consume t --share hasty -n 1"), b"");
-    assert!(String::from_utf8_lossy(&said.stderr).contains("raftline.due.header"), "{said:?}");
+    assert!(
+        String::from_utf8_lossy(&said.stderr).contains("raftline.due.header"),
+        "{said:?}"
+    );
 }
 
 #[test]
@@ -112,21 +173,59 @@ fn configs_are_set_validated_and_reset() {
     let broker = start();
     let backoff = || {
         let configs = json(&broker, "share configs g");
-        configs.as_array().unwrap().iter().find(|it| it["name"] == "raftline.retry.backoff.ms").unwrap()["value"].clone()
+        configs
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|it| it["name"] == "raftline.retry.backoff.ms")
+            .unwrap()["value"]
+            .clone()
     };
     run(&broker, "share alter g -c raftline.retry.backoff.ms=2m", "");
     assert_eq!(backoff(), "120000");
-    assert_refused(&broker, "share alter g --reset raftline.retry.backoff.ms -c nosuch=1", "valid names");
-    assert_refused(&broker, "share alter g -c raftline.retry.backoff.ms=soon", "duration");
-    assert_refused(&broker, &format!("share alter g -c {DEAD_LETTERS}=t2 --create-dlq"), "dlq.");
-    assert_refused(&broker, "share alter g --create-dlq", "no dead-letter topic");
+    assert_refused(
+        &broker,
+        "share alter g --reset raftline.retry.backoff.ms -c nosuch=1",
+        "valid names",
+    );
+    assert_refused(
+        &broker,
+        "share alter g -c raftline.retry.backoff.ms=soon",
+        "duration",
+    );
+    assert_refused(
+        &broker,
+        &format!("share alter g -c {DEAD_LETTERS}=t2 --create-dlq"),
+        "dlq.",
+    );
+    assert_refused(
+        &broker,
+        "share alter g --create-dlq",
+        "no dead-letter topic",
+    );
     assert_refused(&broker, "share alter g", "nothing to change");
-    assert_refused(&broker, "share alter g -c share.heartbeat.interval.ms=50s", "must be below");
-    run(&broker, &format!("share alter late -c {DEAD_LETTERS}=dlq.late"), "");
+    assert_refused(
+        &broker,
+        "share alter g -c share.heartbeat.interval.ms=50s",
+        "must be below",
+    );
+    run(
+        &broker,
+        &format!("share alter late -c {DEAD_LETTERS}=dlq.late"),
+        "",
+    );
     run(&broker, "topic create dlq.late", "");
-    assert_refused(&broker, "share alter late --create-dlq", "does not accept dead-letter records");
+    assert_refused(
+        &broker,
+        "share alter late --create-dlq",
+        "does not accept dead-letter records",
+    );
     assert_eq!(backoff(), "120000");
-    run(&broker, "share alter g --reset raftline.retry.backoff.ms", "");
+    run(
+        &broker,
+        "share alter g --reset raftline.retry.backoff.ms",
+        "",
+    );
     assert_eq!(backoff(), "0");
 }
 
@@ -138,8 +237,15 @@ fn each_record_is_redriven_once_with_or_without_a_copy() {
         reject_all(&broker, "g", copies);
         reject_all(&broker, "other", !copies);
         let letters = json(&broker, "dlq list dlq.t --group g");
-        assert_eq!(letters[1]["source"], json!({ "topic": "t", "partition": 0, "offset": 1 }), "{letters}");
-        assert_eq!((letters.as_array().unwrap().len(), &letters[1]["has_copy"]), (3, &json!(copies)));
+        assert_eq!(
+            letters[1]["source"],
+            json!({ "topic": "t", "partition": 0, "offset": 1 }),
+            "{letters}"
+        );
+        assert_eq!(
+            (letters.as_array().unwrap().len(), &letters[1]["has_copy"]),
+            (3, &json!(copies))
+        );
 
         assert_eq!(json(&broker, "dlq redrive dlq.t --dry-run")["records"], 3);
         let first = broker.run(&words("dlq redrive dlq.t -n 1"), b"");
@@ -147,7 +253,10 @@ fn each_record_is_redriven_once_with_or_without_a_copy() {
             String::from_utf8_lossy(&first.stderr).contains("Every share group and consumer group"),
             "{first:?}"
         );
-        assert_eq!(json(&broker, "dlq list"), json!([{ "topic": "dlq.t", "letters": 6, "not_redriven": 5 }]));
+        assert_eq!(
+            json(&broker, "dlq list"),
+            json!([{ "topic": "dlq.t", "letters": 6, "not_redriven": 5 }])
+        );
         let second = json(&broker, "dlq redrive dlq.t");
         assert_eq!([&second["records"], &second["duplicates"]], [2, 3]);
         assert_eq!(json(&broker, "dlq redrive dlq.t")["records"], 0);
@@ -172,8 +281,18 @@ fn concurrent_redrives_do_not_repeat_each_other() {
         child.wait_with_output().unwrap();
     }
     run(&broker, "dlq redrive dlq.t", "");
-    let redriven = run(&broker, "consume t --from 1200 --until-end --isolation read-committed", "");
-    assert!(redriven.lines().map(|line| line.parse::<u32>().unwrap()).eq(1..=1200), "{redriven}");
+    let redriven = run(
+        &broker,
+        "consume t --from 1200 --until-end --isolation read-committed",
+        "",
+    );
+    assert!(
+        redriven
+            .lines()
+            .map(|line| line.parse::<u32>().unwrap())
+            .eq(1..=1200),
+        "{redriven}"
+    );
 }
 
 #[test]
@@ -200,7 +319,11 @@ fn commands_need_their_permissions_and_are_audited() {
     let mut broker = start();
     run(&broker, "produce t", "a");
     for user in ["root", "ann"] {
-        run(&broker, &format!("user create {user} --password-stdin"), "password-of-test");
+        run(
+            &broker,
+            &format!("user create {user} --password-stdin"),
+            "password-of-test",
+        );
     }
     run(&broker, "share reset g --topic t --to-earliest --new", "");
     broker.kill();
@@ -223,26 +346,38 @@ fn commands_need_their_permissions_and_are_audited() {
         ("share describe g", &["describe group:g"][..]),
         ("share configs g", &["describe-configs group:g"]),
         (&alter, &["alter-configs group:g", "write topic:dlq.t"]),
-        ("consume t --share g -n 1", &["describe topic:t", "read group:g", "read topic:t"]),
+        (
+            "consume t --share g -n 1",
+            &["describe topic:t", "read group:g", "read topic:t"],
+        ),
         ("share delete g", &["delete group:g"]),
     ] {
         for permission in permissions {
             let (is_done, said) = run_as("ann", line);
-            assert!(!is_done && said.contains("permission"), "{line} without {permission}: {said}");
+            assert!(
+                !is_done && said.contains("permission"),
+                "{line} without {permission}: {said}"
+            );
             assert!(run_as("root", &format!("acl create ann {permission}")).0);
         }
         let (is_done, said) = run_as("ann", line);
         assert!(is_done, "{line}: {said}");
     }
     for action in ["alter-configs", "delete-group"] {
-        until_said(&format!(r#""{action}" "group:g" "User:ann" "done""#), || {
-            let said = run_as("root", "consume __audit --until-end").1;
-            let events = said.lines().flat_map(str::parse::<Value>);
-            events
-                .map(|it| {
-                    format!("{} {} {} {}\n", it["action"], it["resource"], it["principal"], it["outcome"])
-                })
-                .collect()
-        });
+        until_said(
+            &format!(r#""{action}" "group:g" "User:ann" "done""#),
+            || {
+                let said = run_as("root", "consume __audit --until-end").1;
+                let events = said.lines().flat_map(str::parse::<Value>);
+                events
+                    .map(|it| {
+                        format!(
+                            "{} {} {} {}\n",
+                            it["action"], it["resource"], it["principal"], it["outcome"]
+                        )
+                    })
+                    .collect()
+            },
+        );
     }
 }

@@ -15,10 +15,23 @@ use tonic::transport::Channel;
 
 /// Connects, creates topic `t` with one partition unless it exists, and configures group `g`.
 async fn connect(addresses: &[String], configs: &[(&str, &str)]) -> Client {
-    let client = Client::connect(addresses, ClientConfig::default().request_timeout(WAIT_MAX)).await.unwrap();
-    drop(client.admin().create_topic(&NewTopic::new("t").partitions(1)).await);
-    let configs = configs.iter().map(|(name, value)| ((*name).into(), (*value).into()));
-    client.admin().alter_group_configs("g", configs.collect(), Vec::new()).await.unwrap();
+    let client = Client::connect(addresses, ClientConfig::default().request_timeout(WAIT_MAX))
+        .await
+        .unwrap();
+    drop(
+        client
+            .admin()
+            .create_topic(&NewTopic::new("t").partitions(1))
+            .await,
+    );
+    let configs = configs
+        .iter()
+        .map(|(name, value)| ((*name).into(), (*value).into()));
+    client
+        .admin()
+        .alter_group_configs("g", configs.collect(), Vec::new())
+        .await
+        .unwrap();
     client
 }
 
@@ -29,12 +42,20 @@ async fn start(configs: &[(&str, &str)]) -> (Broker, Client) {
 }
 
 async fn channel(broker: &Broker) -> Channel {
-    Channel::from_shared(format!("http://{}", broker.address)).unwrap().connect().await.unwrap()
+    Channel::from_shared(format!("http://{}", broker.address))
+        .unwrap()
+        .connect()
+        .await
+        .unwrap()
 }
 
 async fn join(client: &Client, in_flight_max: usize) -> QueueConsumer {
     client
-        .queue_consumer("g", ["t"], QueueConsumerConfig::default().in_flight_max(in_flight_max))
+        .queue_consumer(
+            "g",
+            ["t"],
+            QueueConsumerConfig::default().in_flight_max(in_flight_max),
+        )
         .await
         .unwrap()
 }
@@ -42,7 +63,16 @@ async fn join(client: &Client, in_flight_max: usize) -> QueueConsumer {
 async fn send(client: &Client, numbers: Range<u32>) {
     let producer = client.producer(ProducerConfig::default().delivery_timeout(WAIT_MAX));
     for number in numbers {
-        drop(producer.send(Record::to("t").key(number.to_string()).value(number.to_string())).await.unwrap());
+        drop(
+            producer
+                .send(
+                    Record::to("t")
+                        .key(number.to_string())
+                        .value(number.to_string()),
+                )
+                .await
+                .unwrap(),
+        );
     }
     producer.close().await.unwrap();
 }
@@ -61,7 +91,10 @@ async fn take(consumer: &mut QueueConsumer, count: usize) -> Vec<QueueDelivery> 
 
 fn seen(delivery: &QueueDelivery) -> (u32, u32) {
     (
-        std::str::from_utf8(delivery.value.as_ref().unwrap()).unwrap().parse().unwrap(),
+        std::str::from_utf8(delivery.value.as_ref().unwrap())
+            .unwrap()
+            .parse()
+            .unwrap(),
         delivery.delivery_count(),
     )
 }
@@ -87,8 +120,14 @@ async fn each_verdict_has_its_effect() {
     let mut consumer = join(&client, 10).await;
     send(&client, 0..4).await;
     let [accepted, rejected, dropped, delayed] = take(&mut consumer, 4).await.try_into().unwrap();
-    assert_eq!([&accepted, &rejected, &dropped, &delayed].map(seen), [(0, 1), (1, 1), (2, 1), (3, 1)]);
-    until(&client, |group| group.members.len() == 1 && group.partitions[0].in_flight == 4).await;
+    assert_eq!(
+        [&accepted, &rejected, &dropped, &delayed].map(seen),
+        [(0, 1), (1, 1), (2, 1), (3, 1)]
+    );
+    until(&client, |group| {
+        group.members.len() == 1 && group.partitions[0].in_flight == 4
+    })
+    .await;
     accepted.ack().await.unwrap();
     rejected.reject().await.unwrap();
     drop(dropped);
@@ -110,9 +149,14 @@ async fn each_verdict_has_its_effect() {
 #[tokio::test]
 async fn record_is_not_delivered_before_its_due_time() {
     let (_broker, client) = start(&[("raftline.due.header", DUE_HEADER)]).await;
-    let (mut consumer, producer) = (join(&client, 10).await, client.producer(ProducerConfig::default()));
+    let (mut consumer, producer) = (
+        join(&client, 10).await,
+        client.producer(ProducerConfig::default()),
+    );
     for (value, millis) in [("0", 3_600_000), ("1", 600)] {
-        let record = Record::to("t").value(value).delay(Duration::from_millis(millis));
+        let record = Record::to("t")
+            .value(value)
+            .delay(Duration::from_millis(millis));
         producer.send(record).await.unwrap().await.unwrap();
     }
     let due = next(&mut consumer).await;
@@ -127,7 +171,11 @@ async fn acknowledgements_are_batched_and_prefetching_is_bounded() {
     send(&client, 0..600).await;
     let held = take(&mut consumer, 500).await;
     let mut other = join(&client, 500).await;
-    assert_eq!(seen(&next(&mut other).await), (500, 1), "the first member has stopped at its limit");
+    assert_eq!(
+        seen(&next(&mut other).await),
+        (500, 1),
+        "the first member has stopped at its limit"
+    );
     for result in join_all(held.into_iter().map(QueueDelivery::ack)).await {
         result.unwrap();
     }
@@ -135,7 +183,13 @@ async fn acknowledgements_are_batched_and_prefetching_is_bounded() {
     let counted = metrics.lines().find(|line| {
         line.starts_with("raftline_api_duration_seconds_count") && line.contains("ConsumeQueue")
     });
-    let requests: u32 = counted.expect(&metrics).rsplit(' ').next().unwrap().parse().unwrap();
+    let requests: u32 = counted
+        .expect(&metrics)
+        .rsplit(' ')
+        .next()
+        .unwrap()
+        .parse()
+        .unwrap();
     assert!((1..100).contains(&requests), "{requests} requests");
 }
 
@@ -147,8 +201,15 @@ async fn prefetched_records_keep_their_delivery_count() {
     let held = next(&mut first).await;
     until(&client, |group| group.partitions[0].in_flight == 3).await;
     first.close().await.unwrap();
-    assert!(matches!(held.ack().await, Err(AcknowledgeError::LockLost { .. })));
-    let again: BTreeSet<_> = take(&mut join(&client, 10).await, 3).await.iter().map(seen).collect();
+    assert!(matches!(
+        held.ack().await,
+        Err(AcknowledgeError::LockLost { .. })
+    ));
+    let again: BTreeSet<_> = take(&mut join(&client, 10).await, 3)
+        .await
+        .iter()
+        .map(seen)
+        .collect();
     assert_eq!(again, [(0, 2), (1, 1), (2, 1)].into());
 }
 
@@ -165,7 +226,10 @@ async fn stalled_member_gives_its_prefetched_records_back() {
 
 #[tokio::test]
 async fn extended_lock_outlasts_one_that_expires() {
-    let configs = [("share.record.lock.duration.ms", "3000"), ("raftline.retry.backoff.ms", "3600000")];
+    let configs = [
+        ("share.record.lock.duration.ms", "3000"),
+        ("raftline.retry.backoff.ms", "3600000"),
+    ];
     let (_broker, client) = start(&configs).await;
     let mut consumer = join(&client, 2).await;
     send(&client, 0..2).await;
@@ -182,7 +246,10 @@ async fn extended_lock_outlasts_one_that_expires() {
     assert!(extended.lock_time_left() > expired.lock_time_left());
     // Both travel in one request, and only one of them fails.
     let (kept, lost) = tokio::join!(extended.ack(), expired.ack());
-    assert!(kept.is_ok() && matches!(lost, Err(AcknowledgeError::LockLost { .. })), "{kept:?} {lost:?}");
+    assert!(
+        kept.is_ok() && matches!(lost, Err(AcknowledgeError::LockLost { .. })),
+        "{kept:?} {lost:?}"
+    );
 }
 
 #[tokio::test]
@@ -210,13 +277,26 @@ async fn consumer_survives_a_transfer_and_a_killed_leader() {
         for step in 0.. {
             let delivery = next(&mut consumer).await;
             let number = seen(&delivery).0;
-            assert!(!confirmed.contains(&number), "{number} was delivered after its confirmation");
+            assert!(
+                !confirmed.contains(&number),
+                "{number} was delivered after its confirmation"
+            );
             delivered.insert(number);
             if step == 50 {
                 admin.transfer("t", delivery.partition, None).await.unwrap();
             } else if step == 150 {
-                let partitions = admin.describe_topic("t").await.unwrap().topic.unwrap().partitions;
-                three.kill(partitions[delivery.partition.0 as usize].leader_node.unwrap_or(1) as usize);
+                let partitions = admin
+                    .describe_topic("t")
+                    .await
+                    .unwrap()
+                    .topic
+                    .unwrap()
+                    .partitions;
+                three.kill(
+                    partitions[delivery.partition.0 as usize]
+                        .leader_node
+                        .unwrap_or(1) as usize,
+                );
             }
             match delivery.ack().await {
                 Ok(()) => confirmed.extend([number]),
@@ -243,28 +323,56 @@ async fn consumer_reads_a_topic_that_is_created_again() {
     send(&client, 0..1).await;
     let old = next(&mut consumer).await;
     client.admin().delete_topic("t").await.unwrap();
-    client.admin().create_topic(&NewTopic::new("t").partitions(1)).await.unwrap();
+    client
+        .admin()
+        .create_topic(&NewTopic::new("t").partitions(1))
+        .await
+        .unwrap();
     send(&client, 7..8).await;
     let new = next(&mut consumer).await;
     assert_eq!((seen(&new), new.offset), ((7, 1), old.offset));
-    assert!(matches!(old.ack().await, Err(AcknowledgeError::LockLost { .. })));
+    assert!(matches!(
+        old.ack().await,
+        Err(AcknowledgeError::LockLost { .. })
+    ));
     new.ack().await.unwrap();
 }
 
 #[tokio::test]
 async fn fetch_quota_delays_later_fetches() {
     let (broker, client) = start(&[]).await;
-    broker.ok(&["quota", "create", "--user", "ANONYMOUS", "consumer_byte_rate=20000"], b"");
-    let (mut consumer, producer) = (join(&client, 1).await, client.producer(ProducerConfig::default()));
+    broker.ok(
+        &[
+            "quota",
+            "create",
+            "--user",
+            "ANONYMOUS",
+            "consumer_byte_rate=20000",
+        ],
+        b"",
+    );
+    let (mut consumer, producer) = (
+        join(&client, 1).await,
+        client.producer(ProducerConfig::default()),
+    );
     for _ in 0..8 {
-        producer.send(Record::to("t").value(vec![0; 10_000])).await.unwrap().await.unwrap();
+        producer
+            .send(Record::to("t").value(vec![0; 10_000]))
+            .await
+            .unwrap()
+            .await
+            .unwrap();
     }
     let began = monotonic();
     for _ in 0..8 {
         next(&mut consumer).await.ack().await.unwrap();
     }
     // The first seven records take 3.5 s at this rate, less the allowed burst.
-    assert!(began.elapsed() >= Duration::from_secs(2), "{:?}", began.elapsed());
+    assert!(
+        began.elapsed() >= Duration::from_secs(2),
+        "{:?}",
+        began.elapsed()
+    );
 }
 
 #[tokio::test]
@@ -273,16 +381,51 @@ async fn group_id_names_one_kind_of_group() {
     let (admin, _member) = (client.admin(), join(&client, 1).await);
     let offsets = BTreeMap::from([(TopicPartition::new("t", PartitionIndex(0)), Offset(0))]);
     let mismatch = Some(ErrorCode::GroupTypeMismatch);
-    assert_eq!(admin.commit_offsets("g", &offsets).await.unwrap_err().code(), mismatch);
-    let error = client.group_consumer("g", ["t"], GroupConsumerConfig::default()).next().await.unwrap_err();
+    assert_eq!(
+        admin
+            .commit_offsets("g", &offsets)
+            .await
+            .unwrap_err()
+            .code(),
+        mismatch
+    );
+    let error = client
+        .group_consumer("g", ["t"], GroupConsumerConfig::default())
+        .next()
+        .await
+        .unwrap_err();
     assert!(error.to_string().contains("is a share group"), "{error}");
-    assert!(admin.groups(Vec::new(), Vec::new()).await.unwrap().is_empty());
+    assert!(
+        admin
+            .groups(Vec::new(), Vec::new())
+            .await
+            .unwrap()
+            .is_empty()
+    );
 
     admin.commit_offsets("classic", &offsets).await.unwrap();
-    assert_eq!(client.queue_consumer("classic", ["t"], <_>::default()).await.unwrap_err().code(), mismatch);
-    assert_eq!(admin.reset_share_group("classic", &offsets).await.unwrap_err().code(), mismatch);
     assert_eq!(
-        admin.reset_share_group("g", &offsets).await.unwrap_err().code(),
+        client
+            .queue_consumer("classic", ["t"], <_>::default())
+            .await
+            .unwrap_err()
+            .code(),
+        mismatch
+    );
+    assert_eq!(
+        admin
+            .reset_share_group("classic", &offsets)
+            .await
+            .unwrap_err()
+            .code(),
+        mismatch
+    );
+    assert_eq!(
+        admin
+            .reset_share_group("g", &offsets)
+            .await
+            .unwrap_err()
+            .code(),
         Some(ErrorCode::GroupNotEmpty)
     );
 }
@@ -291,13 +434,29 @@ async fn group_id_names_one_kind_of_group() {
 async fn malformed_stream_requests_are_rejected() {
     let (broker, _client) = start(&[]).await;
     let stub = QueuesClient::new(channel(&broker).await);
-    let partition = |topic_id: &str| pb::QueuePartition { topic_id: topic_id.into(), partition: 0 };
+    let partition = |topic_id: &str| pb::QueuePartition {
+        topic_id: topic_id.into(),
+        partition: 0,
+    };
     let fetch = |max_records, partitions| {
-        Request::Fetch(pb::Fetch { partitions, max_records, max_bytes: 0, max_wait_ms: 30_000 })
+        Request::Fetch(pb::Fetch {
+            partitions,
+            max_records,
+            max_bytes: 0,
+            max_wait_ms: 30_000,
+        })
     };
     let acknowledge = |r#type, offsets| {
-        let one = pb::Acknowledgement { partition: Some(partition("1")), offsets, r#type, delay_ms: None };
-        Request::Acknowledge(pb::Acknowledge { correlation_id: 1, acknowledgements: vec![one] })
+        let one = pb::Acknowledgement {
+            partition: Some(partition("1")),
+            offsets,
+            r#type,
+            delay_ms: None,
+        };
+        Request::Acknowledge(pb::Acknowledge {
+            correlation_id: 1,
+            acknowledgements: vec![one],
+        })
     };
     let group = || Request::Group("g".into());
     for requests in [
@@ -309,9 +468,17 @@ async fn malformed_stream_requests_are_rejected() {
         vec![group(), acknowledge(99, vec![0])],
         vec![group(), acknowledge(1, vec![0; 10_001])],
     ] {
-        let messages =
-            requests.clone().into_iter().map(|request| pb::QueueRequest { request: Some(request) });
-        let mut replies = stub.clone().consume_queue(futures_util::stream::iter(messages)).await.unwrap();
+        let messages = requests
+            .clone()
+            .into_iter()
+            .map(|request| pb::QueueRequest {
+                request: Some(request),
+            });
+        let mut replies = stub
+            .clone()
+            .consume_queue(futures_util::stream::iter(messages))
+            .await
+            .unwrap();
         let status = replies.get_mut().message().await.unwrap_err();
         assert_eq!(status.code(), tonic::Code::InvalidArgument, "{requests:?}");
     }
@@ -321,17 +488,40 @@ async fn malformed_stream_requests_are_rejected() {
 async fn only_one_of_several_conditional_appends_succeeds() {
     let (_broker, client) = start(&[]).await;
     let partition = &TopicPartition::new("t", PartitionIndex(0));
-    let producers: Vec<_> = (0..4).map(|_| client.producer(ProducerConfig::default())).collect();
+    let producers: Vec<_> = (0..4)
+        .map(|_| client.producer(ProducerConfig::default()))
+        .collect();
     for expected in (0..10).step_by(2).map(Offset) {
         let events = || [Record::to("t").value("a"), Record::to("t").value("b")];
-        let results = join_all(producers.iter().map(|it| it.append_at(partition, expected, events()))).await;
+        let results = join_all(
+            producers
+                .iter()
+                .map(|it| it.append_at(partition, expected, events())),
+        )
+        .await;
         let (won, lost): (Vec<_>, Vec<_>) = results.into_iter().partition(Result::is_ok);
-        assert_eq!(won.into_iter().map(|it| it.unwrap().offset).collect::<Vec<_>>(), [expected]);
+        assert_eq!(
+            won.into_iter()
+                .map(|it| it.unwrap().offset)
+                .collect::<Vec<_>>(),
+            [expected]
+        );
         let actual = Offset(expected.0 + 2);
-        let conflict = AppendError::UnexpectedOffset { partition: partition.clone(), expected, actual };
+        let conflict = AppendError::UnexpectedOffset {
+            partition: partition.clone(),
+            expected,
+            actual,
+        };
         assert_eq!(lost, vec![Err(conflict); 3]);
     }
-    assert_eq!(client.admin().offset("t", PartitionIndex(0), StartAt::End).await.unwrap(), Offset(10));
+    assert_eq!(
+        client
+            .admin()
+            .offset("t", PartitionIndex(0), StartAt::End)
+            .await
+            .unwrap(),
+        Offset(10)
+    );
 }
 
 #[tokio::test]
@@ -340,15 +530,39 @@ async fn broker_recognises_the_retry_of_a_conditional_append() {
     use raftline_proto::batch::{Builder, Codec};
     let (broker, _client) = start(&[]).await;
     let mut stub = BrokerClient::new(channel(&broker).await);
-    let id = stub.init_producer(api::InitProducerRequest::default()).await.unwrap().into_inner().producer_id;
+    let id = stub
+        .init_producer(api::InitProducerRequest::default())
+        .await
+        .unwrap()
+        .into_inner()
+        .producer_id;
     let mut builder = Builder::new(Codec::None);
-    builder.push(Timestamp(wall_ms()), None, Some(b"v"), &[]).unwrap();
+    builder
+        .push(Timestamp(wall_ms()), None, Some(b"v"), &[])
+        .unwrap();
     let id = raftline_proto::ids::ProducerId(id);
-    builder.set_producer(raftline_proto::entry::ProducerBatch { id, epoch: 0, base_sequence: 0 });
-    let produce = api::ProduceRequest { topic: "t".into(), batch: builder.build(), ..<_>::default() };
-    let request = api::ProduceAtRequest { produce: Some(produce), expected_offset: 0 };
+    builder.set_producer(raftline_proto::entry::ProducerBatch {
+        id,
+        epoch: 0,
+        base_sequence: 0,
+    });
+    let produce = api::ProduceRequest {
+        topic: "t".into(),
+        batch: builder.build(),
+        ..<_>::default()
+    };
+    let request = api::ProduceAtRequest {
+        produce: Some(produce),
+        expected_offset: 0,
+    };
     for duplicate in [false, true] {
-        let produced = stub.produce_at(request.clone()).await.unwrap().into_inner().produced.unwrap();
+        let produced = stub
+            .produce_at(request.clone())
+            .await
+            .unwrap()
+            .into_inner()
+            .produced
+            .unwrap();
         assert_eq!((produced.base_offset, produced.duplicate), (0, duplicate));
     }
 }

@@ -12,9 +12,12 @@ use std::process::Command;
 const FLAGS: [&str; 3] = ["--adopt-copy", "--offsets-retention-minutes", "100000000"];
 
 fn unpack(release: &str, into: &Path) {
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/released/{release}.tar.gz"));
+    let archive =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/released/{release}.tar.gz"));
     let file = std::fs::File::open(archive).expect("the archive is there");
-    tar::Archive::new(flate2::read::GzDecoder::new(file)).unpack(into).expect("it is intact");
+    tar::Archive::new(flate2::read::GzDecoder::new(file))
+        .unpack(into)
+        .expect("it is intact");
 }
 
 /// Starts a broker on a release's fixture, and runs `check`. Then raises the feature level, restarts the broker, and
@@ -36,33 +39,73 @@ fn opens_whole(release: &str, check: impl Fn(&Broker)) -> Broker {
 
 fn has_topics_and_groups(broker: &Broker) {
     let read = |topic, partition| {
-        broker.text(&["consume", topic, "-p", partition, "--until-end", "-f", "%o %k %s\\n"], b"")
+        broker.text(
+            &[
+                "consume",
+                topic,
+                "-p",
+                partition,
+                "--until-end",
+                "-f",
+                "%o %k %s\\n",
+            ],
+            b"",
+        )
     };
     let record = |offset: u32| format!("{offset} k{} v{offset}\n", offset % 10);
-    assert_eq!(read("orders", "0"), (0..500).map(record).collect::<String>());
+    assert_eq!(
+        read("orders", "0"),
+        (0..500).map(record).collect::<String>()
+    );
     assert_eq!(read("orders", "1"), (0..10).map(record).collect::<String>());
     let first = broker.json(&["consume", "orders", "-p", "0", "-n", "1"], b"");
     assert!(first["headers"].to_string().contains("fixture"), "{first}");
 
     let compacted = read("compacted", "0");
-    let offsets: Vec<u32> =
-        compacted.lines().filter_map(|line| line.split(' ').next()?.parse().ok()).collect();
-    assert_eq!(compacted, offsets.iter().copied().map(record).collect::<String>());
-    assert!(offsets.len() < 500 && offsets.ends_with(&Vec::from_iter(990..1000)), "{offsets:?}");
+    let offsets: Vec<u32> = compacted
+        .lines()
+        .filter_map(|line| line.split(' ').next()?.parse().ok())
+        .collect();
+    assert_eq!(
+        compacted,
+        offsets.iter().copied().map(record).collect::<String>()
+    );
+    assert!(
+        offsets.len() < 500 && offsets.ends_with(&Vec::from_iter(990..1000)),
+        "{offsets:?}"
+    );
 
     let topics = broker.text(&["topic", "list"], b"");
-    assert!(topics.contains("orders") && !topics.contains("deleted"), "{topics}");
+    assert!(
+        topics.contains("orders") && !topics.contains("deleted"),
+        "{topics}"
+    );
     let configs = broker.text(&["topic", "describe", "compacted"], b"");
-    assert!(configs.lines().any(|line| line.contains("segment.bytes") && line.contains("4096")), "{configs}");
-    assert_eq!(broker.text(&["group", "export", "billing"], b""), "orders,0,123\n");
-    assert_eq!(broker.text(&["group", "export", "audit"], b""), "compacted,0,1000\n");
+    assert!(
+        configs
+            .lines()
+            .any(|line| line.contains("segment.bytes") && line.contains("4096")),
+        "{configs}"
+    );
+    assert_eq!(
+        broker.text(&["group", "export", "billing"], b""),
+        "orders,0,123\n"
+    );
+    assert_eq!(
+        broker.text(&["group", "export", "audit"], b""),
+        "compacted,0,1000\n"
+    );
 }
 
 #[test]
 fn a_directory_of_the_first_release_opens_whole() {
     let broker = opens_whole("b2ea973", has_topics_and_groups);
     broker.ok(&["produce", "orders", "-p", "1"], b"more\n");
-    assert!(broker.text(&["consume", "orders", "-p", "1", "--until-end"], b"").ends_with("v9\nmore\n"));
+    assert!(
+        broker
+            .text(&["consume", "orders", "-p", "1", "--until-end"], b"")
+            .ends_with("v9\nmore\n")
+    );
 }
 
 #[test]
@@ -75,7 +118,10 @@ fn a_directory_of_feature_level_10_opens_whole() {
             ("items-value", "1", 3, "string sku = 1;"),
         ] {
             let schema = broker.json(&["schema", "get", subject, "--version", version], b"");
-            assert!(schema["id"] == id && schema.to_string().contains(text), "{schema}");
+            assert!(
+                schema["id"] == id && schema.to_string().contains(text),
+                "{schema}"
+            );
         }
         let acls = broker.json(&["acl", "list"], b"");
         assert_eq!(acls.as_array().map(Vec::len), Some(2), "{acls}");
@@ -90,8 +136,15 @@ fn a_directory_of_feature_level_10_opens_whole() {
         let output = command.args(args).output().expect("the binary runs");
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
     };
-    until_said("v9\n", || as_alice("fixture-password", &["consume", "orders", "-p", "1", "--until-end"]));
-    assert!(!as_alice("fixture-password", &["consume", "compacted", "--until-end"]).contains("v999"));
+    until_said("v9\n", || {
+        as_alice(
+            "fixture-password",
+            &["consume", "orders", "-p", "1", "--until-end"],
+        )
+    });
+    assert!(
+        !as_alice("fixture-password", &["consume", "compacted", "--until-end"]).contains("v999")
+    );
     assert!(!as_alice("another", &["consume", "orders", "-p", "1", "--until-end"]).contains("v9"));
 }
 
@@ -99,26 +152,38 @@ fn a_directory_of_feature_level_10_opens_whole() {
 fn a_directory_of_the_first_release_is_left_alone_while_peers_run_that_release() {
     // That release answers UNIMPLEMENTED to the service that later brokers ask each other by.
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).expect("a port");
+    let listener = runtime
+        .block_on(tokio::net::TcpListener::bind("127.0.0.1:0"))
+        .expect("a port");
     let old_peer = listener.local_addr().expect("bound");
     let server = tonic::transport::Server::builder().add_routes(tonic::service::Routes::default());
-    runtime.spawn(server.serve_with_incoming(tonic::transport::server::TcpIncoming::from(listener)));
+    runtime
+        .spawn(server.serve_with_incoming(tonic::transport::server::TcpIncoming::from(listener)));
 
     let mut broker = Broker::start();
     broker.kill();
     std::fs::remove_dir_all(broker.data().join("data")).expect("removed");
     unpack("b2ea973", broker.data());
     let before = contents(broker.data());
-    let refusal = broker
-        .refuses_to_start_with(&[&format!("--peer=1={}", broker.address), &format!("--peer=2={old_peer}")]);
+    let refusal = broker.refuses_to_start_with(&[
+        &format!("--peer=1={}", broker.address),
+        &format!("--peer=2={old_peer}"),
+    ]);
     assert!(
-        refusal.contains(&format!("broker 2 at {old_peer}")) && refusal.contains("stop all brokers"),
+        refusal.contains(&format!("broker 2 at {old_peer}"))
+            && refusal.contains("stop all brokers"),
         "{refusal}"
     );
-    assert!(contents(broker.data()) == before, "the directory was changed");
+    assert!(
+        contents(broker.data()) == before,
+        "the directory was changed"
+    );
 }
 
 fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let read = |file: PathBuf| (file.clone(), std::fs::read(file).expect("readable"));
-    crate::common::files_below(directory).into_iter().map(read).collect()
+    crate::common::files_below(directory)
+        .into_iter()
+        .map(read)
+        .collect()
 }

@@ -13,7 +13,15 @@ fn a_lost_data_directory_is_replaced_by_one_command() {
     let mut three = ThreeBrokers::start(4);
     let lines: String = (0..500).map(|number| format!("{number}\n")).collect();
     three.write("t", &lines);
-    three.run(&["topic", "create", "large", "--partitions", "1", "--config", "segment.bytes=1048576"]);
+    three.run(&[
+        "topic",
+        "create",
+        "large",
+        "--partitions",
+        "1",
+        "--config",
+        "segment.bytes=1048576",
+    ]);
     three.write("large", &format!("{}\n", "x".repeat(1000)).repeat(4000));
     three.kill(3);
     std::fs::remove_dir_all(three.data_dir(3)).expect("removed");
@@ -24,7 +32,10 @@ fn a_lost_data_directory_is_replaced_by_one_command() {
             break said;
         }
     };
-    assert!(given_up.contains("start broker 3 with an empty data directory"), "{given_up}");
+    assert!(
+        given_up.contains("start broker 3 with an empty data directory"),
+        "{given_up}"
+    );
     let health = three.text(&["cluster", "health"]);
     assert!(health.contains("broker 3 has lost its data"), "{health}");
 
@@ -34,9 +45,16 @@ fn a_lost_data_directory_is_replaced_by_one_command() {
     assert!(first.contains("waiting for broker 3"), "{first}");
     three.start_one(3, &[]);
     let back = String::from_utf8(waiting.wait_with_output().expect("ours").stdout).expect("text");
-    assert!(back.contains("broker 3 has all its replicas again"), "{back}");
+    assert!(
+        back.contains("broker 3 has all its replicas again"),
+        "{back}"
+    );
     three.until_healthy();
-    assert!(three.log(3).contains("copied the leader's segment files"), "{}", three.log(3));
+    assert!(
+        three.log(3).contains("copied the leader's segment files"),
+        "{}",
+        three.log(3)
+    );
     three.kill(1);
     assert!(three.numbers().into_iter().eq(0..500), "all is there, once");
 }
@@ -45,26 +63,61 @@ fn a_lost_data_directory_is_replaced_by_one_command() {
 fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
     let mut three = ThreeBrokers::start(1);
     three.write("t", "1\n");
-    three.run(&["topic", "create", "single", "--partitions", "3", "--replication", "1"]);
-    three.run(&["topic", "create", "double", "--partitions", "3", "--replication", "2"]);
+    three.run(&[
+        "topic",
+        "create",
+        "single",
+        "--partitions",
+        "3",
+        "--replication",
+        "1",
+    ]);
+    three.run(&[
+        "topic",
+        "create",
+        "double",
+        "--partitions",
+        "3",
+        "--replication",
+        "2",
+    ]);
     three.until_healthy();
     three.kill(3);
     std::fs::remove_dir_all(three.data_dir(3)).expect("removed");
     let accept = ["cluster", "replace", "3", "--accept-loss", "--no-wait"];
-    let refused = until_said("too few replicas of double/", || three.typing(&accept, "accept data loss"));
-    assert!(!refused.contains("To continue, type"), "it asks in vain: {refused}");
-    until_said("Deleted topic", || three.text(&["topic", "delete", "double"]));
-    until_said("moved, because too few replicas of single/", || three.text(&["cluster", "drain", "3"]));
-    let refused = until_said("only copy of single/", || three.text(&["cluster", "replace", "3"]));
-    assert!(refused.contains("cluster replace 3 --accept-loss"), "{refused}");
-    until_said("the answer was not `accept data loss`", || three.typing(&accept, "yes"));
+    let refused = until_said("too few replicas of double/", || {
+        three.typing(&accept, "accept data loss")
+    });
+    assert!(
+        !refused.contains("To continue, type"),
+        "it asks in vain: {refused}"
+    );
+    until_said("Deleted topic", || {
+        three.text(&["topic", "delete", "double"])
+    });
+    until_said("moved, because too few replicas of single/", || {
+        three.text(&["cluster", "drain", "3"])
+    });
+    let refused = until_said("only copy of single/", || {
+        three.text(&["cluster", "replace", "3"])
+    });
+    assert!(
+        refused.contains("cluster replace 3 --accept-loss"),
+        "{refused}"
+    );
+    until_said("the answer was not `accept data loss`", || {
+        three.typing(&accept, "yes")
+    });
     let given_up = three.typing(&accept, "accept data loss");
     assert!(
-        given_up.contains("ALL records of single/") && given_up.contains("never again use the old data"),
+        given_up.contains("ALL records of single/")
+            && given_up.contains("never again use the old data"),
         "{given_up}"
     );
     three.start_one(3, &[]);
-    until_said("recovered: 1 of 1", || three.typing(&["partition", "recover", "--all"], "accept data loss"));
+    until_said("recovered: 1 of 1", || {
+        three.typing(&["partition", "recover", "--all"], "accept data loss")
+    });
     three.until_healthy();
     assert_eq!(three.numbers(), [1]);
 }
@@ -73,19 +126,41 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
 fn broker_is_removed_once_others_have_its_replicas() {
     let mut three = ThreeBrokers::start(2);
     let stuck = three.text(&["cluster", "remove", "2"]);
-    assert!(stuck.contains("Nothing was moved") && stuck.contains("t/0"), "{stuck}");
     assert!(
-        three.text(&["cluster", "voters", "2"]).contains("an odd number"),
+        stuck.contains("Nothing was moved") && stuck.contains("t/0"),
+        "{stuck}"
+    );
+    assert!(
+        three
+            .text(&["cluster", "voters", "2"])
+            .contains("an odd number"),
         "two decide no better than one"
     );
     three.run(&["topic", "alter", "t", "--replication", "2"]);
     let removed = three.text(&["cluster", "remove", "2"]);
-    assert!(removed.contains("Removed broker 2 from the cluster"), "{removed}");
-    let ended = three.brokers[1].take().expect("started").wait().expect("ours");
+    assert!(
+        removed.contains("Removed broker 2 from the cluster"),
+        "{removed}"
+    );
+    let ended = three.brokers[1]
+        .take()
+        .expect("started")
+        .wait()
+        .expect("ours");
     assert_eq!(ended.code(), Some(1));
-    assert!(three.log(2).contains("broker 2 was removed from the cluster"), "{}", three.log(2));
+    assert!(
+        three
+            .log(2)
+            .contains("broker 2 was removed from the cluster"),
+        "{}",
+        three.log(2)
+    );
     three.until_healthy();
-    assert!(three.text(&["cluster", "remove", "2"]).contains("its brokers are 1,3"));
+    assert!(
+        three
+            .text(&["cluster", "remove", "2"])
+            .contains("its brokers are 1,3")
+    );
 }
 
 #[test]
@@ -93,7 +168,9 @@ fn drain_waits_for_replicas_that_are_already_moving() {
     let mut three = ThreeBrokers::start(1);
     three.write("t", "1\n");
     three.join(4, 1);
-    until_said("broker 4 is uncordoned", || three.text(&["cluster", "uncordon", "4"]));
+    until_said("broker 4 is uncordoned", || {
+        three.text(&["cluster", "uncordon", "4"])
+    });
     three.until_healthy();
     // A frozen broker still counts as alive for a moment, but copies nothing.
     let pid = Pid::from_child(three.brokers[3].as_ref().expect("it runs"));
@@ -101,34 +178,71 @@ fn drain_waits_for_replicas_that_are_already_moving() {
         kill_process(pid, Signal::CONT).expect("it runs");
         three.until_healthy();
         kill_process(pid, Signal::STOP).expect("it runs");
-        three.text(&["partition", "move", "t/0", "--replicas", "1,2,4", "--no-wait"])
+        three.text(&[
+            "partition",
+            "move",
+            "t/0",
+            "--replicas",
+            "1,2,4",
+            "--no-wait",
+        ])
     };
     until_said("Moving the replicas of t/0 to brokers 1, 2 and 4", moves);
     until_said("1 moving", || three.text(&["topic", "list"]));
     let mut drain = three.spawn(&["cluster", "drain", "3"]);
     let mut progress = BufReader::new(drain.stderr.take().expect("piped")).lines();
     let first = progress.next().expect("a line").expect("text");
-    assert!(first.contains("waiting for t/0 to be copied to brokers 1,2,4"), "{first}");
+    assert!(
+        first.contains("waiting for t/0 to be copied to brokers 1,2,4"),
+        "{first}"
+    );
     kill_process(pid, Signal::CONT).expect("it runs");
     assert!(drain.wait().expect("ours").success());
-    assert_eq!(three.run(&["partition", "list"]).1[0]["replicas"], serde_json::json!([1, 2, 4]));
+    assert_eq!(
+        three.run(&["partition", "list"]).1[0]["replicas"],
+        serde_json::json!([1, 2, 4])
+    );
 }
 
 #[test]
 fn a_cordoned_broker_gets_no_new_replicas() {
     let three = ThreeBrokers::start(1);
-    assert!(three.text(&["cluster", "cordon", "9"]).contains("there is no broker 9"));
-    assert!(three.text(&["cluster", "cordon", "2"]).contains("broker 2 is cordoned: no new replicas"));
+    assert!(
+        three
+            .text(&["cluster", "cordon", "9"])
+            .contains("there is no broker 9")
+    );
+    assert!(
+        three
+            .text(&["cluster", "cordon", "2"])
+            .contains("broker 2 is cordoned: no new replicas")
+    );
     assert!(three.text(&["cluster", "nodes"]).contains("cordoned"));
     let refused = three.text(&["topic", "create", "u", "--replication", "3"]);
-    assert!(refused.contains("only 2 can take new replicas"), "{refused}");
-    three.run(&["topic", "create", "u", "--partitions", "3", "--replication", "2"]);
+    assert!(
+        refused.contains("only 2 can take new replicas"),
+        "{refused}"
+    );
+    three.run(&[
+        "topic",
+        "create",
+        "u",
+        "--partitions",
+        "3",
+        "--replication",
+        "2",
+    ]);
     for partition in ["u/0", "u/1", "u/2"] {
         let refused = three.text(&["partition", "move", partition, "--replicas", "1,2"]);
         assert!(refused.contains("cluster uncordon 2"), "{refused}");
     }
     three.run(&["cluster", "uncordon", "2"]);
-    assert_eq!(three.run(&["partition", "move", "u/0", "--replicas", "1,2"]).0, Some(0));
+    assert_eq!(
+        three
+            .run(&["partition", "move", "u/0", "--replicas", "1,2"])
+            .0,
+        Some(0)
+    );
 }
 
 /// Waits until every replica of t/0 has a high watermark of `records`.
@@ -146,20 +260,36 @@ fn until_all_hold(three: &ThreeBrokers, records: u64) {
 fn last_of_three_brokers_is_recovered_and_the_others_rejoin_empty() {
     let mut three = ThreeBrokers::start(1);
     three.write("t", "1\n2\n");
-    assert!(three.text(&["cluster", "recover"]).contains("that store the metadata is reachable"));
-    assert!(three.text(&["partition", "recover", "t/0"]).contains("every selected partition has a leader"));
+    assert!(
+        three
+            .text(&["cluster", "recover"])
+            .contains("that store the metadata is reachable")
+    );
+    assert!(
+        three
+            .text(&["partition", "recover", "t/0"])
+            .contains("every selected partition has a leader")
+    );
     until_all_hold(&three, 2);
     three.kill(2);
     three.kill(3);
-    until_said("t/0: the copy on broker 1 will be kept (offsets 0 up to 2", || {
-        three.text(&["cluster", "recover", "--dry-run"])
-    });
-    assert!(three.typing(&["cluster", "recover"], "yes").contains("the answer was not `accept data loss`"));
+    until_said(
+        "t/0: the copy on broker 1 will be kept (offsets 0 up to 2",
+        || three.text(&["cluster", "recover", "--dry-run"]),
+    );
+    assert!(
+        three
+            .typing(&["cluster", "recover"], "yes")
+            .contains("the answer was not `accept data loss`")
+    );
     until_said("Recovered the metadata", || {
         three.typing(&["cluster", "recover", "--to", "1"], "accept data loss")
     });
     until_said("recovered: 1 of 1", || {
-        three.typing(&["partition", "recover", "t/0", "--to", "1"], "accept data loss")
+        three.typing(
+            &["partition", "recover", "t/0", "--to", "1"],
+            "accept data loss",
+        )
     });
     three.write("t", "3\n");
     assert_eq!(three.log(1).matches("unsafe recovery").count(), 2);
@@ -190,16 +320,34 @@ fn new_cluster_is_restored_from_backups_of_different_ages() {
     three.kill(1);
     three.kill(2);
     let [first, second, third] = [1, 2, 3].map(|node| three.data_dir(node).display().to_string());
-    let restore =
-        ["cluster", "restore", &first, &second, &third, "--to", folder.path().to_str().expect("text")];
-    assert!(three.text(&[&restore[..], &["--dry-run"]].concat()).contains("t/1: offsets 0 up to"));
+    let restore = [
+        "cluster",
+        "restore",
+        &first,
+        &second,
+        &third,
+        "--to",
+        folder.path().to_str().expect("text"),
+    ];
+    assert!(
+        three
+            .text(&[&restore[..], &["--dry-run"]].concat())
+            .contains("t/1: offsets 0 up to")
+    );
     flip(&three, 3, "groups/0/0000000000000001.segment", |_| Some(20));
     let said = three.text(&restore);
-    assert!(said.contains("--node-id 3") && said.contains("COPY OF BROKER 3 IS DAMAGED"), "{said}");
+    assert!(
+        said.contains("--node-id 3") && said.contains("COPY OF BROKER 3 IS DAMAGED"),
+        "{said}"
+    );
     assert!(three.text(&restore).contains("already exists"));
     for node in 1..=3 {
         std::fs::remove_dir_all(three.data_dir(node)).expect("removed");
-        std::fs::rename(folder.path().join(format!("node-{node}")), three.data_dir(node)).expect("moved");
+        std::fs::rename(
+            folder.path().join(format!("node-{node}")),
+            three.data_dir(node),
+        )
+        .expect("moved");
         three.start_one(node, &[]);
     }
     three.until_healthy();
@@ -233,11 +381,18 @@ fn broker_with_corrupt_votes_or_metadata_recovers_by_itself() {
         until_said(says, || three.log(node));
         three.until_healthy();
         // The response is sent once all brokers have applied the change.
-        assert_eq!(three.run(&["topic", "create", &format!("after-{node}")]).0, Some(0));
+        assert_eq!(
+            three.run(&["topic", "create", &format!("after-{node}")]).0,
+            Some(0)
+        );
     }
     three.kill(3);
     three.write("t", "2\n");
-    assert_eq!(three.run(&["topic", "delete", "after-1"]).0, Some(0), "both vote again");
+    assert_eq!(
+        three.run(&["topic", "delete", "after-1"]).0,
+        Some(0),
+        "both vote again"
+    );
     assert_eq!(three.numbers(), [1, 2]);
 }
 
@@ -245,7 +400,9 @@ fn broker_with_corrupt_votes_or_metadata_recovers_by_itself() {
 fn broker_without_its_votes_is_readmitted_while_another_is_down() {
     let mut three = ThreeBrokers::start(2);
     three.join(4, 1);
-    until_said(" now", || three.text(&["partition", "move", "t/1", "--replicas", "1,2,4"]));
+    until_said(" now", || {
+        three.text(&["partition", "move", "t/1", "--replicas", "1,2,4"])
+    });
     three.write("t", "1\n2\n");
     [4, 1].into_iter().for_each(|node| three.kill(node));
     std::fs::remove_dir_all(three.data_dir(1).join("shard-0")).expect("removed");
@@ -265,10 +422,16 @@ fn cluster_survives_lost_votes_of_different_shards_on_a_majority() {
     flip(&three, 1, "shard-0/state", |_| Some(20));
     let of_2 = |shard: u32| three.data_dir(2).join(format!("shard-{shard}/state"));
     std::fs::copy(of_2(0), of_2(1)).expect("copied");
-    [1, 2].into_iter().for_each(|node| three.start_one(node, &shards));
+    [1, 2]
+        .into_iter()
+        .for_each(|node| three.start_one(node, &shards));
     three.until_healthy();
     three.kill(3);
-    assert_eq!(three.run(&["topic", "create", "u", "--replication", "2"]).0, Some(0), "both vote again");
+    assert_eq!(
+        three.run(&["topic", "create", "u", "--replication", "2"]).0,
+        Some(0),
+        "both vote again"
+    );
     three.write("t", "5\n");
     assert_eq!(three.numbers(), [1, 2, 3, 4, 5]);
 }
@@ -283,9 +446,16 @@ fn partition_whose_replicas_all_lost_their_votes_is_recovered_without_loss() {
         std::fs::remove_dir_all(three.data_dir(node).join("shard-1")).expect("removed");
         three.start_one(node, &shards);
     }
-    (1..=3).for_each(|node| drop(until_said("replicas vote in leader elections again", || three.log(node))));
+    (1..=3).for_each(|node| {
+        drop(until_said(
+            "replicas vote in leader elections again",
+            || three.log(node),
+        ))
+    });
     three.until_named(&["t/0 has no leader"], &["t/0"]);
-    until_said("recovered: 1 of 1", || three.typing(&["partition", "recover", "t/0"], "accept data loss"));
+    until_said("recovered: 1 of 1", || {
+        three.typing(&["partition", "recover", "t/0"], "accept data loss")
+    });
     three.until_healthy();
     assert_eq!(three.numbers(), [1, 2]);
 }
@@ -294,7 +464,9 @@ fn partition_whose_replicas_all_lost_their_votes_is_recovered_without_loss() {
 fn voteless_replica_blocks_no_other_and_keeps_waiting_after_a_restart() {
     let mut three = ThreeBrokers::start(2);
     three.join(4, 1);
-    until_said(" now", || three.text(&["partition", "move", "t/1", "--replicas", "1,4"]));
+    until_said(" now", || {
+        three.text(&["partition", "move", "t/1", "--replicas", "1,4"])
+    });
     three.write("t", "1\n2\n");
     [4, 1].into_iter().for_each(|node| three.kill(node));
     flip(&three, 1, "shard-0/state", |_| Some(20));
@@ -307,7 +479,9 @@ fn voteless_replica_blocks_no_other_and_keeps_waiting_after_a_restart() {
         three.kill(1);
     }
     three.start_one(1, &[]);
-    until_said("records this replica's votes", || three.text(&["cluster", "health"]));
+    until_said("records this replica's votes", || {
+        three.text(&["cluster", "health"])
+    });
     three.join(4, 2);
     three.until_healthy();
     three.write("t", "3\n");
@@ -318,15 +492,20 @@ fn voteless_replica_blocks_no_other_and_keeps_waiting_after_a_restart() {
 fn voteless_replica_that_waits_for_a_lost_broker_can_be_recovered() {
     let mut three = ThreeBrokers::start(1);
     three.join(4, 1);
-    until_said(" now", || three.text(&["partition", "move", "t/0", "--replicas", "1,4"]));
+    until_said(" now", || {
+        three.text(&["partition", "move", "t/0", "--replicas", "1,4"])
+    });
     three.write("t", "1\n2\n");
     [4, 1].into_iter().for_each(|node| three.kill(node));
     flip(&three, 1, "shard-0/state", |_| Some(20));
     three.start_one(1, &[]);
-    until_said("the copy on broker 1 will be kept (offsets 0 up to 2", || {
-        three.text(&["partition", "recover", "t/0", "--dry-run"])
+    until_said(
+        "the copy on broker 1 will be kept (offsets 0 up to 2",
+        || three.text(&["partition", "recover", "t/0", "--dry-run"]),
+    );
+    until_said("recovered: 1 of 1", || {
+        three.typing(&["partition", "recover", "t/0"], "accept data loss")
     });
-    until_said("recovered: 1 of 1", || three.typing(&["partition", "recover", "t/0"], "accept data loss"));
     three.write("t", "3\n");
     assert_eq!(three.numbers(), [1, 2, 3]);
 }
@@ -358,27 +537,46 @@ fn replicas_corrupted_at_different_places_repair_each_other() {
 fn corrupt_voteless_log_is_not_offered_for_recovery() {
     let mut three = ThreeBrokers::start(1);
     three.join(4, 1);
-    until_said(" now", || three.text(&["partition", "move", "t/0", "--replicas", "1,4"]));
-    ["first\n", "second\n", "third\n"].into_iter().for_each(|line| three.write("t", line));
+    until_said(" now", || {
+        three.text(&["partition", "move", "t/0", "--replicas", "1,4"])
+    });
+    ["first\n", "second\n", "third\n"]
+        .into_iter()
+        .for_each(|line| three.write("t", line));
     [4, 1].into_iter().for_each(|node| three.kill(node));
     flip(&three, 1, "shard-0/state", |_| Some(20));
     let segment = "groups/1/0000000000000001.segment";
-    flip(&three, 1, segment, |bytes| bytes.windows(6).position(|it| it == b"second"));
+    flip(&three, 1, segment, |bytes| {
+        bytes.windows(6).position(|it| it == b"second")
+    });
     let dir = three.data_dir(1);
     let disk = RealDisk::new(&dir).expect("a disk");
-    let (read, floors) =
-        (|floor| WaitingLog::read(&disk, &dir, GroupId(1), floor), floors_of(&disk, &dir, 0));
+    let (read, floors) = (
+        |floor| WaitingLog::read(&disk, &dir, GroupId(1), floor),
+        floors_of(&disk, &dir, 0),
+    );
     assert!(read(Some(floors[&GroupId(1)])).is_none() && read(None).is_none());
     three.start_one(1, &[]);
-    until_said("OFFLINE COPY ON BROKER 1", || three.text(&["partition", "recover", "t/0", "--dry-run"]));
+    until_said("OFFLINE COPY ON BROKER 1", || {
+        three.text(&["partition", "recover", "t/0", "--dry-run"])
+    });
 }
 
 /// Kills one of the two replicas of w/0 that store records, leaving the other and a witness (a voter without records).
 /// Returns the killed node, the up-to-date node and the witness.
 fn leave_a_copy_behind(three: &mut ThreeBrokers) -> [usize; 3] {
-    three.run(&["topic", "create", "w", "--partitions", "1", "--replication", "2"]);
+    three.run(&[
+        "topic",
+        "create",
+        "w",
+        "--partitions",
+        "1",
+        "--replication",
+        "2",
+    ]);
     let placed = three.run(&["partition", "list", "--topic", "w"]).1;
-    let [first, second]: [usize; 2] = serde_json::from_value(placed[0]["replicas"].clone()).expect("two");
+    let [first, second]: [usize; 2] =
+        serde_json::from_value(placed[0]["replicas"].clone()).expect("two");
     let witness = 6 - first - second;
     three.write("w", "before the witness\n");
     let moved = three.text(&[
@@ -393,7 +591,9 @@ fn leave_a_copy_behind(three: &mut ThreeBrokers) -> [usize; 3] {
     assert!(moved.contains(" now"), "{moved}");
     three.kill(first);
     three.write("w", "with the witness\n");
-    until_said("one more failure loses data", || three.text(&["cluster", "health"]));
+    until_said("one more failure loses data", || {
+        three.text(&["cluster", "health"])
+    });
     [first, second, witness]
 }
 
@@ -414,24 +614,34 @@ fn disk_with_the_last_copy_beside_a_witness_cannot_be_replaced() {
 fn broker_with_stale_metadata_does_not_allow_replacing_a_needed_disk() {
     let mut three = ThreeBrokers::start(1);
     three.join(4, 1);
-    until_said("broker 4 is uncordoned", || three.text(&["cluster", "uncordon", "4"]));
+    until_said("broker 4 is uncordoned", || {
+        three.text(&["cluster", "uncordon", "4"])
+    });
     three.run(&["cluster", "cordon", "3"]);
     three.run(&["topic", "delete", "t"]);
-    until_said("deleted: true", || format!("deleted: {}", !three.data_dir(3).join("groups/1").exists()));
+    until_said("deleted: true", || {
+        format!("deleted: {}", !three.data_dir(3).join("groups/1").exists())
+    });
     // A graceful shutdown records the commit index.
     let mut third = three.brokers[2].take().expect("it runs");
     kill_process(Pid::from_child(&third), Signal::TERM).expect("it runs");
     third.wait().expect("ended");
-    until_said("Created topic w", || three.text(&["topic", "create", "w", "--replication", "3"]));
+    until_said("Created topic w", || {
+        three.text(&["topic", "create", "w", "--replication", "3"])
+    });
     three.write("w", "acknowledged\n");
     [1, 2, 4].into_iter().for_each(|node| three.kill(node));
     let logged = three.log(3).len();
     three.start_one(3, &[]);
-    until_said("clients may receive outdated topic metadata", || three.log(3).split_off(logged));
+    until_said("clients may receive outdated topic metadata", || {
+        three.log(3).split_off(logged)
+    });
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let client = Client::connect([three.addresses[2].clone()], ClientConfig::default());
     let admin = runtime.block_on(client).expect("it is up").admin();
-    let known = runtime.block_on(admin.overview(Vec::new())).expect("it is up");
+    let known = runtime
+        .block_on(admin.overview(Vec::new()))
+        .expect("it is up");
     assert!(known.topics.is_empty(), "{known:?}");
     let ask = || {
         let (admin, lost) = (admin.clone(), known.brokers[0].clone());
@@ -459,12 +669,18 @@ fn witness_votes_but_stores_no_records() {
     // One of the two remaining voters loses its votes.
     three.kill(second);
     flip(&three, second, "shard-0/state", |_| Some(20));
-    [first, second].into_iter().for_each(|node| three.start_one(node, &[]));
+    [first, second]
+        .into_iter()
+        .for_each(|node| three.start_one(node, &[]));
     three.until_healthy();
     let records_on = |node| {
-        let file =
-            three.data_dir(node).join(format!("groups/{}/0000000000000001.segment", placed[0]["group"]));
-        String::from_utf8_lossy(&std::fs::read(file).expect("readable")).matches("the witness").count()
+        let file = three.data_dir(node).join(format!(
+            "groups/{}/0000000000000001.segment",
+            placed[0]["group"]
+        ));
+        String::from_utf8_lossy(&std::fs::read(file).expect("readable"))
+            .matches("the witness")
+            .count()
     };
     assert_eq!([second, witness].map(records_on), [2, 0]);
     let dirs = [witness, second].map(|node| {
@@ -472,21 +688,36 @@ fn witness_votes_but_stores_no_records() {
         three.data_dir(node).display().to_string()
     });
     let compared = three.text(&["log", "diff", &dirs[0], &dirs[1]]);
-    assert!(compared.contains("identical") && !compared.contains("DIFFERENT"), "{compared}");
+    assert!(
+        compared.contains("identical") && !compared.contains("DIFFERENT"),
+        "{compared}"
+    );
 }
 
 #[test]
 fn only_copy_is_not_truncated_when_its_floor_and_votes_are_lost() {
     let mut three = ThreeBrokers::start(1);
-    three.run(&["topic", "create", "one", "--partitions", "1", "--replication", "1"]);
-    ["first\n", "second\n"].into_iter().for_each(|line| three.write("one", line));
+    three.run(&[
+        "topic",
+        "create",
+        "one",
+        "--partitions",
+        "1",
+        "--replication",
+        "1",
+    ]);
+    ["first\n", "second\n"]
+        .into_iter()
+        .for_each(|line| three.write("one", line));
     let placed = three.run(&["partition", "list", "--topic", "one"]).1;
     let [node]: [usize; 1] = serde_json::from_value(placed[0]["replicas"].clone()).expect("one");
     three.kill(node);
     flip(&three, node, "shard-0/state", |_| Some(20));
     std::fs::write(three.data_dir(node).join("shard-0/floors"), [0; 256]).expect("written");
     let segment = format!("groups/{}/0000000000000001.segment", placed[0]["group"]);
-    flip(&three, node, &segment, |bytes| bytes.windows(5).position(|it| it == b"first"));
+    flip(&three, node, &segment, |bytes| {
+        bytes.windows(5).position(|it| it == b"first")
+    });
     three.start_one(node, &[]);
     until_said("in data that was already fsynced", || three.log(node));
 }
@@ -495,18 +726,30 @@ fn only_copy_is_not_truncated_when_its_floor_and_votes_are_lost() {
 fn only_copy_keeps_the_state_files_floor_when_the_floors_file_is_lost() {
     for shards in [["--shards", "1"], ["--shards", "2"]] {
         let mut three = ThreeBrokers::start_all_with(2, &shards);
-        three.run(&["topic", "create", "one", "--partitions", "1", "--replication", "1"]);
+        three.run(&[
+            "topic",
+            "create",
+            "one",
+            "--partitions",
+            "1",
+            "--replication",
+            "1",
+        ]);
         three.write("one", "first\n");
         let placed = three.run(&["partition", "list", "--topic", "one"]).1;
-        let [node]: [usize; 1] = serde_json::from_value(placed[0]["replicas"].clone()).expect("one");
+        let [node]: [usize; 1] =
+            serde_json::from_value(placed[0]["replicas"].clone()).expect("one");
         // A restart moves the floors into the state file, and empties the journal.
         three.kill(node);
         three.start_one(node, &shards);
         three.until_healthy();
         three.kill(node);
         let shard = if shards[1] == "1" { 0 } else { 1 };
-        std::fs::remove_file(three.data_dir(node).join(format!("shard-{shard}/floors"))).expect("removed");
-        let segment = three.data_dir(node).join("groups/3/0000000000000001.segment");
+        std::fs::remove_file(three.data_dir(node).join(format!("shard-{shard}/floors")))
+            .expect("removed");
+        let segment = three
+            .data_dir(node)
+            .join("groups/3/0000000000000001.segment");
         let mut bytes = std::fs::read(&segment).expect("it is there");
         bytes[64..].fill(0);
         std::fs::write(&segment, bytes).expect("written");
@@ -518,15 +761,29 @@ fn only_copy_keeps_the_state_files_floor_when_the_floors_file_is_lost() {
 #[test]
 fn partition_that_lost_all_replicas_stays_leaderless_until_recovered() {
     let mut three = ThreeBrokers::start(1);
-    three.run(&["topic", "create", "single", "--partitions", "3", "--replication", "1"]);
+    three.run(&[
+        "topic",
+        "create",
+        "single",
+        "--partitions",
+        "3",
+        "--replication",
+        "1",
+    ]);
     three.until_healthy();
     for node in [2, 3] {
         three.kill(node);
         std::fs::remove_dir_all(three.data_dir(node)).expect("removed");
     }
-    until_said("Recovered the metadata", || three.typing(&["cluster", "recover"], "accept data loss"));
-    until_said("recovered: 1 of 3", || three.typing(&["partition", "recover", "--all"], "accept data loss"));
-    [2, 3].into_iter().for_each(|node| three.start_one(node, &[]));
+    until_said("Recovered the metadata", || {
+        three.typing(&["cluster", "recover"], "accept data loss")
+    });
+    until_said("recovered: 1 of 3", || {
+        three.typing(&["partition", "recover", "--all"], "accept data loss")
+    });
+    [2, 3]
+        .into_iter()
+        .for_each(|node| three.start_one(node, &[]));
     until_said("(2)", || {
         format!(
             "({})",
@@ -553,11 +810,20 @@ fn with_a_damaged_last_copy() -> ThreeBrokers {
     until_all_hold(&three, 2);
     let group = three.run(&["partition", "list", "--topic", "t"]).1[0]["group"].to_string();
     [2, 3].into_iter().for_each(|node| three.kill(node));
-    until_said("Recovered the metadata", || three.typing(&["cluster", "recover"], "accept data loss"));
+    until_said("Recovered the metadata", || {
+        three.typing(&["cluster", "recover"], "accept data loss")
+    });
     three.kill(1);
-    flip(&three, 1, &format!("groups/{group}/0000000000000001.segment"), |_| Some(20));
+    flip(
+        &three,
+        1,
+        &format!("groups/{group}/0000000000000001.segment"),
+        |_| Some(20),
+    );
     three.start_one(1, &[]);
-    until_said("took its replica of t/0 offline", || three.text(&["cluster", "health"]));
+    until_said("took its replica of t/0 offline", || {
+        three.text(&["cluster", "health"])
+    });
     for node in [2, 3] {
         std::fs::remove_dir_all(three.data_dir(node)).expect("removed");
         three.join(node, 1);
@@ -572,7 +838,10 @@ fn partition_with_a_corrupt_last_copy_is_recreated_only_with_empty() {
         three.typing(&["partition", "recover", "--all"], "accept data loss")
     });
     let said = until_said("recovered: 1 of 1", || {
-        three.typing(&["partition", "recover", "--all", "--empty"], "accept data loss")
+        three.typing(
+            &["partition", "recover", "--all", "--empty"],
+            "accept data loss",
+        )
     });
     assert!(
         said.contains("t/0: ALL its records will be lost") && said.contains("COPY ON BROKER 1"),
@@ -591,7 +860,8 @@ fn replace_warns_of_an_only_copy_even_if_other_replicas_are_awaited() {
         format!("voters: {}", nodes.matches(r#""voter":true"#).count())
     });
     three.kill(1);
-    until_said("ALL records of t/0 will be lost, because broker 1 had the only copy\n", || {
-        three.typing(&["cluster", "replace", "1", "--accept-loss"], "no")
-    });
+    until_said(
+        "ALL records of t/0 will be lost, because broker 1 had the only copy\n",
+        || three.typing(&["cluster", "replace", "1", "--accept-loss"], "no"),
+    );
 }

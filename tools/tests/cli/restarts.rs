@@ -22,7 +22,9 @@ fn without_founders() -> ThreeBrokers {
         cluster.run(&["cluster", "cordon", &node.to_string()]);
     }
     for node in 1..=3 {
-        until_said("Removed broker", || cluster.text(&["cluster", "remove", &node.to_string()]));
+        until_said("Removed broker", || {
+            cluster.text(&["cluster", "remove", &node.to_string()])
+        });
     }
     cluster
 }
@@ -50,7 +52,11 @@ fn joined_brokers_restart_at_new_addresses() {
     cluster.kill(6);
     [6, 4, 5].into_iter().for_each(|node| cluster.join(node, 6));
     until_said(&cluster.addresses[3], || {
-        cluster.text(&["cluster", "nodes"]).lines().filter(|line| line.contains(" up ")).collect()
+        cluster
+            .text(&["cluster", "nodes"])
+            .lines()
+            .filter(|line| line.contains(" up "))
+            .collect()
     });
     cluster.until_healthy();
     cluster.kill(6);
@@ -62,12 +68,19 @@ fn joined_brokers_restart_at_new_addresses() {
 fn founder_restarts_at_an_address_that_no_peer_has_configured() {
     let mut cluster = ThreeBrokers::start(1);
     cluster.write("t", "1\n");
-    let (before, now) = (cluster.addresses[2].clone(), free_addresses(1).expect("a free port").remove(0));
+    let (before, now) = (
+        cluster.addresses[2].clone(),
+        free_addresses(1).expect("a free port").remove(0),
+    );
     cluster.kill(3);
     cluster.addresses[2].clone_from(&now);
     cluster.start_one(3, &[]);
     until_said(&now, || {
-        cluster.text(&["cluster", "nodes"]).lines().filter(|line| line.contains(" up ")).collect()
+        cluster
+            .text(&["cluster", "nodes"])
+            .lines()
+            .filter(|line| line.contains(" up "))
+            .collect()
     });
     cluster.until_healthy();
 
@@ -95,10 +108,17 @@ fn recovery_survivor_rebuilds_its_metadata_from_a_log_that_starts_with_it_as_sol
     let mut cluster = ThreeBrokers::start(1);
     cluster.write("t", "1\n");
     [1, 2].into_iter().for_each(|node| cluster.kill(node));
-    until_said("Recovered the metadata", || cluster.typing(&["cluster", "recover"], "accept data loss"));
+    until_said("Recovered the metadata", || {
+        cluster.typing(&["cluster", "recover"], "accept data loss")
+    });
     cluster.run(&["topic", "delete", "t"]);
     for topic in ["a", "b", "c"] {
-        assert_eq!(cluster.run(&["topic", "create", topic, "--replication", "1"]).0, Some(0));
+        assert_eq!(
+            cluster
+                .run(&["topic", "create", topic, "--replication", "1"])
+                .0,
+            Some(0)
+        );
         assert_eq!(cluster.run(&["cluster", "snapshot"]).0, Some(0));
     }
     for node in [1, 2] {
@@ -108,7 +128,12 @@ fn recovery_survivor_rebuilds_its_metadata_from_a_log_that_starts_with_it_as_sol
     until_said("3 vote", || {
         format!(
             "{} vote",
-            cluster.run(&["cluster", "nodes"]).1.to_string().matches(r#""voter":true"#).count()
+            cluster
+                .run(&["cluster", "nodes"])
+                .1
+                .to_string()
+                .matches(r#""voter":true"#)
+                .count()
         )
     });
     cluster.until_healthy();
@@ -118,7 +143,14 @@ fn recovery_survivor_rebuilds_its_metadata_from_a_log_that_starts_with_it_as_sol
     until_said("replica repaired", || cluster.log(3));
     cluster.until_healthy();
     cluster.kill(1);
-    let create = ["topic", "create", "d", "--replication", "1", "--if-not-exists"];
+    let create = [
+        "topic",
+        "create",
+        "d",
+        "--replication",
+        "1",
+        "--if-not-exists",
+    ];
     until_said("Some(0)", || format!("{:?}", cluster.run(&create)));
 }
 
@@ -134,17 +166,27 @@ fn no_broker_is_safe_to_stop_while_another_has_lost_its_votes() {
     let admin = runtime.block_on(client).expect("it is up").admin();
     let until_it_is = |safe: bool| {
         until_said(&format!("safe: {safe}"), || {
-            let health = runtime.block_on(admin.node_health(NodeId(1))).ok().and_then(|status| status.health);
-            health
-                .map_or(String::new(), |told| format!("safe: {}, {told:?}", told.not_safe_to_stop.is_empty()))
+            let health = runtime
+                .block_on(admin.node_health(NodeId(1)))
+                .ok()
+                .and_then(|status| status.health);
+            health.map_or(String::new(), |told| {
+                format!("safe: {}, {told:?}", told.not_safe_to_stop.is_empty())
+            })
         })
     };
     until_it_is(false);
     cluster.start_one(3, &[]);
     until_it_is(true);
-    let replicas = runtime.block_on(admin.node_status(NodeId(3))).expect("it is up").replicas;
+    let replicas = runtime
+        .block_on(admin.node_status(NodeId(3)))
+        .expect("it is up")
+        .replicas;
     let voteless = ["opening", "voteless", "joining"];
-    let voteless: Vec<_> = replicas.iter().filter(|it| voteless.contains(&it.role.as_str())).collect();
+    let voteless: Vec<_> = replicas
+        .iter()
+        .filter(|it| voteless.contains(&it.role.as_str()))
+        .collect();
     assert!(voteless.is_empty(), "{voteless:?}");
 }
 
@@ -160,7 +202,11 @@ fn directory_in_place_of_a_segment_is_moved_aside() {
     cluster.start_one(3, &[]);
     cluster.until_healthy();
     assert_eq!(cluster.numbers(), [1, 2]);
-    assert!(groups.join("1.0000000000000001.segment.stray/inside").is_dir());
+    assert!(
+        groups
+            .join("1.0000000000000001.segment.stray/inside")
+            .is_dir()
+    );
 }
 
 #[test]
@@ -190,7 +236,9 @@ fn founder_that_lost_its_votes_finds_its_peers_through_join() {
         if cluster.brokers.len() == 3 {
             // The next broker to restart then has this one as its only remembered peer.
             cluster.join(4, 1);
-            until_said("broker 4 is uncordoned", || cluster.text(&["cluster", "uncordon", "4"]));
+            until_said("broker 4 is uncordoned", || {
+                cluster.text(&["cluster", "uncordon", "4"])
+            });
             cluster.until_healthy();
         }
     }
@@ -209,20 +257,39 @@ fn segment_of_another_group_is_moved_aside() {
     cluster.start_one(3, &[]);
     cluster.until_healthy();
     assert_eq!(cluster.numbers(), [1, 2]);
-    assert_eq!(std::fs::read(groups.join("1.0000000000000007.segment.stray")).ok(), Some(stray));
+    assert_eq!(
+        std::fs::read(groups.join("1.0000000000000007.segment.stray")).ok(),
+        Some(stray)
+    );
     cluster.kill(3);
-    assert_eq!(cluster.run(&["log", "verify", &cluster.data_dir(3).display().to_string()]).0, Some(0));
+    assert_eq!(
+        cluster
+            .run(&["log", "verify", &cluster.data_dir(3).display().to_string()])
+            .0,
+        Some(0)
+    );
 }
 
 #[test]
 fn only_copy_lost_with_the_votes_and_metadata_does_not_reuse_offsets() {
     let shards = ["--shards", "2"];
     let mut cluster = ThreeBrokers::start_all_with(2, &shards);
-    cluster.run(&["topic", "create", "one", "--partitions", "1", "--replication", "1"]);
+    cluster.run(&[
+        "topic",
+        "create",
+        "one",
+        "--partitions",
+        "1",
+        "--replication",
+        "1",
+    ]);
     cluster.write("one", "1\n2\n");
     let placed = cluster.run(&["partition", "list", "--topic", "one"]).1;
     let [node]: [usize; 1] = serde_json::from_value(placed[0]["replicas"].clone()).expect("one");
-    assert_eq!(placed[0]["group"], 3, "it is not on the shard of the metadata");
+    assert_eq!(
+        placed[0]["group"], 3,
+        "it is not on the shard of the metadata"
+    );
     cluster.kill(node);
     for part in ["shard-0", "shard-1", "groups/0", "groups/3"] {
         std::fs::remove_dir_all(cluster.data_dir(node).join(part)).expect("removed");
@@ -236,9 +303,15 @@ fn former_leader_without_a_majority_is_not_reported_as_leader() {
     for loses_votes in [false, true] {
         let mut cluster = ThreeBrokers::start(1);
         cluster.join(4, 1);
-        until_said("broker 4 is uncordoned", || cluster.text(&["cluster", "uncordon", "4"]));
-        until_said(" now", || cluster.text(&["partition", "move", "t/0", "--replicas", "3,4"]));
-        until_said("led by broker 3", || cluster.text(&["partition", "transfer", "t/0", "--to", "3"]));
+        until_said("broker 4 is uncordoned", || {
+            cluster.text(&["cluster", "uncordon", "4"])
+        });
+        until_said(" now", || {
+            cluster.text(&["partition", "move", "t/0", "--replicas", "3,4"])
+        });
+        until_said("led by broker 3", || {
+            cluster.text(&["partition", "transfer", "t/0", "--to", "3"])
+        });
         cluster.write("t", "1\n");
         [3, 4].into_iter().for_each(|node| cluster.kill(node));
         if loses_votes {
@@ -246,11 +319,17 @@ fn former_leader_without_a_majority_is_not_reported_as_leader() {
         }
         cluster.start_one(3, &[]);
         until_said(&cluster.addresses[2], || {
-            cluster.text(&["cluster", "nodes"]).lines().filter(|line| line.contains(" up ")).collect()
+            cluster
+                .text(&["cluster", "nodes"])
+                .lines()
+                .filter(|line| line.contains(" up "))
+                .collect()
         });
         // Query each broker separately, as a client would.
         for (address, node) in cluster.addresses.iter().zip(1..=3) {
-            until_said(&format!("({node}, None)"), || format!("{:?}", leader_reported_by(address)));
+            until_said(&format!("({node}, None)"), || {
+                format!("{:?}", leader_reported_by(address))
+            });
         }
         cluster.until_named(&["t/0 has no leader"], &["broker 4", "t/0"]);
     }
@@ -260,9 +339,18 @@ fn former_leader_without_a_majority_is_not_reported_as_leader() {
 fn leader_reported_by(address: &str) -> (u32, Option<u32>) {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(async {
-        let client = Client::connect([address], ClientConfig::default()).await.expect("it is up");
-        let told = client.admin().cluster(vec!["t".into()]).await.expect("it answers");
-        (told.answering_node, told.topics[0].partitions[0].leader_node)
+        let client = Client::connect([address], ClientConfig::default())
+            .await
+            .expect("it is up");
+        let told = client
+            .admin()
+            .cluster(vec!["t".into()])
+            .await
+            .expect("it answers");
+        (
+            told.answering_node,
+            told.topics[0].partitions[0].leader_node,
+        )
     })
 }
 
@@ -279,45 +367,77 @@ fn recovery_plan_counts_the_logs_of_a_shard_without_votes() {
     last.wait().expect("ended");
     std::fs::remove_file(cluster.data_dir(3).join("shard-1/state")).expect("removed");
     cluster.start_one(3, &shards);
-    until_said("t/0: the copy on broker 3 will be kept (offsets 0 up to", || {
-        cluster.text(&["cluster", "recover", "--dry-run"])
-    });
+    until_said(
+        "t/0: the copy on broker 3 will be kept (offsets 0 up to",
+        || cluster.text(&["cluster", "recover", "--dry-run"]),
+    );
 }
 
 #[test]
 fn original_replica_that_lost_its_log_does_not_lead_alone() {
     let mut cluster = ThreeBrokers::start(1);
-    cluster.run(&["topic", "create", "one", "--partitions", "1", "--replication", "1"]);
+    cluster.run(&[
+        "topic",
+        "create",
+        "one",
+        "--partitions",
+        "1",
+        "--replication",
+        "1",
+    ]);
     cluster.write("one", "1\n");
     let placed = cluster.run(&["partition", "list", "--topic", "one"]).1;
     let [founder]: [usize; 1] = serde_json::from_value(placed[0]["replicas"].clone()).expect("one");
-    assert_eq!(cluster.run(&["topic", "alter", "one", "--replication", "2"]).0, Some(0));
+    assert_eq!(
+        cluster
+            .run(&["topic", "alter", "one", "--replication", "2"])
+            .0,
+        Some(0)
+    );
     cluster.write("one", "2\n");
     cluster.kill(founder);
     std::fs::remove_file(cluster.data_dir(founder).join("shard-0/floors")).expect("removed");
     std::fs::remove_dir_all(cluster.data_dir(founder).join("groups/2")).expect("removed");
     cluster.start_one(founder, &[]);
-    until_said("replicas vote in leader elections again", || cluster.log(founder));
+    until_said("replicas vote in leader elections again", || {
+        cluster.log(founder)
+    });
     cluster.until_named(&["one/0 has no leader"], &["one/0"]);
     until_said("recovered: 1 of 1", || {
         cluster.typing(&["partition", "recover", "one/0"], "accept data loss")
     });
     cluster.until_healthy();
-    assert!(cluster.text(&["consume", "one", "--until-end"]).starts_with("1\n2\n"));
+    assert!(
+        cluster
+            .text(&["consume", "one", "--until-end"])
+            .starts_with("1\n2\n")
+    );
 }
 
 #[test]
 fn stale_copy_is_not_elected_by_a_replica_that_lost_its_log() {
     let mut cluster = ThreeBrokers::start(1);
     cluster.join(4, 1);
-    until_said(" now", || cluster.text(&["partition", "move", "t/0", "--replicas", "1,2", "--witness", "4"]));
+    until_said(" now", || {
+        cluster.text(&[
+            "partition",
+            "move",
+            "t/0",
+            "--replicas",
+            "1,2",
+            "--witness",
+            "4",
+        ])
+    });
     cluster.write("t", "1\n");
     cluster.kill(2);
     cluster.write("t", "2\n");
     cluster.kill(1);
     std::fs::remove_file(cluster.data_dir(1).join("shard-0/floors")).expect("removed");
     std::fs::remove_dir_all(cluster.data_dir(1).join("groups/1")).expect("removed");
-    [2, 1].into_iter().for_each(|node| cluster.start_one(node, &[]));
+    [2, 1]
+        .into_iter()
+        .for_each(|node| cluster.start_one(node, &[]));
     until_said("replicas vote in leader elections again", || cluster.log(1));
     let written = cluster.typing(&["--timeout", "3", "produce", "t"], "3");
     assert!(written.contains("no acknowledgement"), "{written}");
@@ -337,8 +457,19 @@ fn restored_shard_copy_without_its_state_file_is_not_readmitted() {
     std::fs::remove_file(shard.join("state")).expect("removed");
     cluster.start_one(3, &[]);
     until_said("shard-0/state", || cluster.log(3));
-    assert!(!cluster.log(3).contains("Rebuilding the file"), "{}", cluster.log(3));
-    assert!(!cluster.brokers[2].take().expect("started").wait().expect("ended").success());
+    assert!(
+        !cluster.log(3).contains("Rebuilding the file"),
+        "{}",
+        cluster.log(3)
+    );
+    assert!(
+        !cluster.brokers[2]
+            .take()
+            .expect("started")
+            .wait()
+            .expect("ended")
+            .success()
+    );
 }
 
 #[test]
@@ -346,11 +477,16 @@ fn files_deleted_under_a_running_broker_are_detected_and_rebuilt() {
     let mut three = ThreeBrokers::start(2);
     three.write("t", "1\n2\n3\n4\n");
     three.until_healthy();
-    let segment = |node, group| three.data_dir(node).join(format!("groups/{group}/0000000000000001.segment"));
+    let segment = |node, group| {
+        three
+            .data_dir(node)
+            .join(format!("groups/{group}/0000000000000001.segment"))
+    };
     let partitions = three.run(&["partition", "list", "--topic", "t"]).1;
     let [first, second] = [0, 1].map(|nth| partitions[nth]["group"].to_string());
     std::fs::remove_file(segment(2, &first)).expect("it is there");
-    std::fs::remove_dir_all(segment(3, &second).parent().expect("its folder")).expect("it is there");
+    std::fs::remove_dir_all(segment(3, &second).parent().expect("its folder"))
+        .expect("it is there");
     for node in [2, 3] {
         until_said("replica closed", || three.log(node));
     }
@@ -367,7 +503,15 @@ fn broker_with_an_emptied_directory_exits_with_advice() {
         drop(std::fs::remove_file(three.data_dir(3).join("identity")));
         three.log(3)
     });
-    assert_eq!(three.brokers[2].take().expect("started").wait().expect("ours").code(), Some(1));
+    assert_eq!(
+        three.brokers[2]
+            .take()
+            .expect("started")
+            .wait()
+            .expect("ours")
+            .code(),
+        Some(1)
+    );
 
     three.kill(2);
     for part in ["groups", "shard-0"] {

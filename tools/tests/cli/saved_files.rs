@@ -7,7 +7,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 const BOM: &str = "\u{feff}";
-const AVRO: &str = r#"{"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"}]}"#;
+const AVRO: &str =
+    r#"{"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"}]}"#;
 const PROTOBUF: &str = "syntax = \"proto3\";\nmessage Order {\n  int64 id = 1;\n}\n";
 
 struct Outcome {
@@ -28,7 +29,12 @@ impl Outcome {
     fn says(self, code: i32, expected: &[&str]) {
         assert_eq!(self.code, Some(code), "{}", self.stderr);
         for words in expected {
-            assert_eq!(self.stderr.matches(words).count(), 1, "`{words}` in: {}", self.stderr);
+            assert_eq!(
+                self.stderr.matches(words).count(),
+                1,
+                "`{words}` in: {}",
+                self.stderr
+            );
         }
     }
 }
@@ -41,15 +47,28 @@ fn save(directory: &Path, name: &str, bytes: impl AsRef<[u8]>) {
 /// Runs a command in the directory. The line may end in `< FILE`.
 fn run_in(directory: &Path, brokers: &str, line: &str) -> Outcome {
     let (line, stdin) = match line.split_once(" < ") {
-        Some((line, file)) => (line, std::fs::File::open(directory.join(file)).unwrap().into()),
+        Some((line, file)) => (
+            line,
+            std::fs::File::open(directory.join(file)).unwrap().into(),
+        ),
         None => (line, Stdio::null()),
     };
     let mut command = Command::new(env!("CARGO_BIN_EXE_raftline"));
-    command.args(line.split(' ')).current_dir(directory).env("XDG_CONFIG_HOME", directory).stdin(stdin);
-    let output =
-        command.envs((!brokers.is_empty()).then_some(("RAFTLINE_BROKERS", brokers))).output().unwrap();
+    command
+        .args(line.split(' '))
+        .current_dir(directory)
+        .env("XDG_CONFIG_HOME", directory)
+        .stdin(stdin);
+    let output = command
+        .envs((!brokers.is_empty()).then_some(("RAFTLINE_BROKERS", brokers)))
+        .output()
+        .unwrap();
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-    Outcome { code: output.status.code(), stdout: text(&output.stdout), stderr: text(&output.stderr) }
+    Outcome {
+        code: output.status.code(),
+        stdout: text(&output.stdout),
+        stderr: text(&output.stderr),
+    }
 }
 
 fn run(broker: &Broker, line: &str) -> Outcome {
@@ -63,22 +82,41 @@ fn run_on(broker: &Broker, line: &str, name: &str, bytes: impl AsRef<[u8]>) -> O
 }
 
 fn utf16(text: &str) -> Vec<u8> {
-    format!("{BOM}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
+    format!("{BOM}{text}")
+        .encode_utf16()
+        .flat_map(u16::to_le_bytes)
+        .collect()
 }
 
 #[test]
 fn lines_lose_their_byte_order_mark_and_other_surprises_are_reported() {
     let broker = Broker::start();
-    let produce =
-        |flags: &str, bytes: &[u8]| run_on(&broker, &format!("produce {flags} -p 0 -K :"), "in.txt", bytes);
-    let stored = |topic: &str| run(&broker, &format!("consume {topic} --until-end -f %k=%s(%S)")).ok();
+    let produce = |flags: &str, bytes: &[u8]| {
+        run_on(
+            &broker,
+            &format!("produce {flags} -p 0 -K :"),
+            "in.txt",
+            bytes,
+        )
+    };
+    let stored = |topic: &str| {
+        run(
+            &broker,
+            &format!("consume {topic} --until-end -f %k=%s(%S)"),
+        )
+        .ok()
+    };
 
     produce("bom", "\u{feff}ann:tea\nbob:\u{feff}\n".as_bytes()).ok();
     assert_eq!(stored("bom"), "ann=tea(3)bob=\u{feff}(3)");
 
     produce("crlf -Z", b"ann:tea\r\nbob:\r\n").says(0, &["line 1 of in.txt", r"-D '\r\n'"]);
     assert_eq!(stored("crlf"), "ann=tea\r(4)bob=(-1)");
-    produce(r"split -Z -D \r\n", "\u{feff}ann:tea\r\nbob:\r\n".as_bytes()).ok();
+    produce(
+        r"split -Z -D \r\n",
+        "\u{feff}ann:tea\r\nbob:\r\n".as_bytes(),
+    )
+    .ok();
     assert_eq!(stored("split"), "ann=tea(3)bob=(-1)");
     produce("blank", b"ann:tea\n\n\n").says(0, &["is blank", "line 2 of in.txt"]);
     produce("cr", b"ann:tea\rbob:milk\r").says(0, &[r"-D '\r'"]);
@@ -94,14 +132,26 @@ fn lines_lose_their_byte_order_mark_and_other_surprises_are_reported() {
 #[test]
 fn json_lines_are_read_as_other_tools_write_them() {
     let broker = Broker::start();
-    let produce =
-        |flags: &str, bytes: &[u8]| run_on(&broker, &format!("produce {flags} -p 0"), "in.jsonl", bytes);
+    let produce = |flags: &str, bytes: &[u8]| {
+        run_on(&broker, &format!("produce {flags} -p 0"), "in.jsonl", bytes)
+    };
 
     let line = r#"{"key": "k", "value": "v", "headers": [{"key": "a", "value": "b"}]}"#;
-    produce("t --json", format!("{BOM}{line}\r\n\r\n{BOM}{line}\r\n").as_bytes()).ok();
-    assert_eq!(run(&broker, "consume t --until-end -f %k:%s:%h;").ok(), "k:v:a=b;k:v:a=b;");
+    produce(
+        "t --json",
+        format!("{BOM}{line}\r\n\r\n{BOM}{line}\r\n").as_bytes(),
+    )
+    .ok();
+    assert_eq!(
+        run(&broker, "consume t --until-end -f %k:%s:%h;").ok(),
+        "k:v:a=b;k:v:a=b;"
+    );
 
-    produce("n --json", br#"{"value": 1, "partition": "0", "timestamp": 1798556394000.0}"#).ok();
+    produce(
+        "n --json",
+        br#"{"value": 1, "partition": "0", "timestamp": 1798556394000.0}"#,
+    )
+    .ok();
     let seconds = "{\"value\": \"x\", \"timestamp\": 1798556394}\n".repeat(2);
     produce("t --json", seconds.as_bytes()).says(0, &["line 1 of in.jsonl", "1970", "in seconds"]);
     produce("t --json", b"{\"value\": 1}\n{\"value\": \"K\xf6ln\"}\n")
@@ -109,29 +159,49 @@ fn json_lines_are_read_as_other_tools_write_them() {
     produce("t --json", b"[\n{\"value\": 1}\n]\n").says(1, &["one JSON object per line"]);
 
     run_on(&broker, "schema register o", "order.avsc", AVRO).ok();
-    assert!(produce("s --schema o", b"{\"id\": 1}\r\n{\"id\": 2}\r\n\r\n").ok().starts_with("2 records"));
+    assert!(
+        produce("s --schema o", b"{\"id\": 1}\r\n{\"id\": 2}\r\n\r\n")
+            .ok()
+            .starts_with("2 records")
+    );
 }
 
 #[test]
 fn offsets_are_imported_from_spreadsheets() {
     let broker = Broker::start();
     run(&broker, "produce off -p 0 --template x --count 5").ok();
-    let import =
-        |name: &str, bytes: &[u8]| run_on(&broker, "group import g --new --dry-run -o json", name, bytes);
+    let import = |name: &str, bytes: &[u8]| {
+        run_on(
+            &broker,
+            "group import g --new --dry-run -o json",
+            name,
+            bytes,
+        )
+    };
     let expected = import("plain.csv", b"off,0,4\noff,1,0\n").ok();
     assert!(expected.contains(r#""to_offset":4"#), "{expected}");
-    let json = r#"[{"topic":"off","partition":0,"offset":4},{"topic":"off","partition":1,"offset":0}]"#;
+    let json =
+        r#"[{"topic":"off","partition":0,"offset":4},{"topic":"off","partition":1,"offset":0}]"#;
     for (name, bytes) in [
-        ("bom.csv", format!("{BOM}off,0,4\r\noff,1,0\r\n").into_bytes()),
+        (
+            "bom.csv",
+            format!("{BOM}off,0,4\r\noff,1,0\r\n").into_bytes(),
+        ),
         ("bom.json", format!("{BOM}{json}").into_bytes()),
-        ("header.csv", "topic,partition,offset\noff,0,4\noff,1,0\n".into()),
+        (
+            "header.csv",
+            "topic,partition,offset\noff,0,4\noff,1,0\n".into(),
+        ),
         ("semicolons.csv", "off;0;4\noff;1;0\n".into()),
         ("unicode.txt", utf16("off\t0\t4\r\noff\t1\t0\r\n")),
     ] {
         assert_eq!(import(name, &bytes).ok(), expected, "{name}");
     }
-    import("comma.json", b"[\n  {\"topic\": \"off\", \"partition\": 0, \"offset\": 4},\n]\n")
-        .says(1, &["comma.json", "invalid JSON: trailing comma at line 2"]);
+    import(
+        "comma.json",
+        b"[\n  {\"topic\": \"off\", \"partition\": 0, \"offset\": 4},\n]\n",
+    )
+    .says(1, &["comma.json", "invalid JSON: trailing comma at line 2"]);
 }
 
 #[test]
@@ -140,16 +210,28 @@ fn schemas_are_read_whatever_their_encoding_and_errors_name_the_file() {
     for (name, bytes, text) in [
         ("bom.avsc", format!("{BOM}{AVRO}").into_bytes(), AVRO),
         ("utf16.avsc", utf16(AVRO), AVRO),
-        ("bom.proto", format!("{BOM}{PROTOBUF}").into_bytes(), PROTOBUF),
+        (
+            "bom.proto",
+            format!("{BOM}{PROTOBUF}").into_bytes(),
+            PROTOBUF,
+        ),
         ("ORDER.PROTO", PROTOBUF.into(), PROTOBUF),
     ] {
         run_on(&broker, &format!("schema register {name}"), name, bytes).ok();
         let compact = |text: &str| text.replace(char::is_whitespace, "");
-        assert_eq!(compact(&run(&broker, &format!("schema get {name}")).ok()), compact(text));
+        assert_eq!(
+            compact(&run(&broker, &format!("schema get {name}")).ok()),
+            compact(text)
+        );
     }
     for command in ["schema register s", "schema check bom.proto"] {
-        run_on(&broker, command, "broken.proto", PROTOBUF.replace("1;", "1"))
-            .says(1, &["broken.proto", "line 4", "column", "';'"]);
+        run_on(
+            &broker,
+            command,
+            "broken.proto",
+            PROTOBUF.replace("1;", "1"),
+        )
+        .says(1, &["broken.proto", "line 4", "column", "';'"]);
     }
     let register = |name: &str, bytes: &[u8]| run_on(&broker, "schema register s", name, bytes);
     register("order.json", AVRO.as_bytes()).says(
@@ -157,7 +239,8 @@ fn schemas_are_read_whatever_their_encoding_and_errors_name_the_file() {
         &["order.json: this looks like Avro, but the extension .json selects JSON Schema: add --type avro"],
     );
     register("order.txt", PROTOBUF.as_bytes()).says(1, &["add --type protobuf"]);
-    register("latin1.proto", b"\n// K\xf6ln\n").says(1, &["latin1.proto", "line 2", "save it as UTF-8"]);
+    register("latin1.proto", b"\n// K\xf6ln\n")
+        .says(1, &["latin1.proto", "line 2", "save it as UTF-8"]);
 }
 
 #[test]
@@ -174,28 +257,55 @@ fn passwords_come_from_files_and_a_wrong_one_is_not_a_health_problem() {
         ("di", "--new-password-file utf16.txt"),
     ];
     for (user, source) in users {
-        assert!(!run(&broker, &format!("user create {user} {source}")).ok().contains("password"));
+        assert!(
+            !run(&broker, &format!("user create {user} {source}"))
+                .ok()
+                .contains("password")
+        );
     }
 
     broker.kill();
     broker.address = free_addresses(1).unwrap().remove(0);
     let mut command = Command::new(env!("CARGO_BIN_EXE_raftline"));
-    command.args(["broker", "--dev", "--data-dir=data", "--kafka=127.0.0.1:0", "--http=127.0.0.1:0"]);
-    command.arg(format!("--grpc=sasl://{}", broker.address)).current_dir(broker.data());
-    let _secured = KillOnDrop(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+    command.args([
+        "broker",
+        "--dev",
+        "--data-dir=data",
+        "--kafka=127.0.0.1:0",
+        "--http=127.0.0.1:0",
+    ]);
+    command
+        .arg(format!("--grpc=sasl://{}", broker.address))
+        .current_dir(broker.data());
+    let _secured = KillOnDrop(
+        command
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap(),
+    );
 
     for (user, _) in users {
         run(
             &broker,
-            &format!("cluster health --wait --timeout 60 --username {user} --password-file plain.txt"),
+            &format!(
+                "cluster health --wait --timeout 60 --username {user} --password-file plain.txt"
+            ),
         )
         .ok();
     }
     run(&broker, "topic list --username ann --password-file bom.txt").ok();
-    run(&broker, "user create eve --username ann --password-file bom.txt").says(0, &["--new-password-file"]);
+    run(
+        &broker,
+        "user create eve --username ann --password-file bom.txt",
+    )
+    .says(0, &["--new-password-file"]);
     for flags in ["health", "health --broker 1", "health --watch"] {
-        run(&broker, &format!("cluster {flags} --username ann --password-file wrong.txt"))
-            .says(1, &["wrong user name or password"]);
+        run(
+            &broker,
+            &format!("cluster {flags} --username ann --password-file wrong.txt"),
+        )
+        .says(1, &["wrong user name or password"]);
     }
 }
 
@@ -214,10 +324,14 @@ fn a_contexts_file_may_hold_lists_and_booleans() {
     let text = "current = 'prod'\r\n[contexts.prod]\r\nbrokers = ['a:1', 'b:2']\r\ntls = true\r\n";
     for bytes in [format!("{BOM}{text}").into_bytes(), utf16(text)] {
         save(directory.path(), "raftline/contexts.toml", bytes);
-        assert_eq!(run_in(directory.path(), "", "context describe").ok(), "--brokers a:1,b:2\n--tls true\n");
+        assert_eq!(
+            run_in(directory.path(), "", "context describe").ok(),
+            "--brokers a:1,b:2\n--tls true\n"
+        );
     }
     save(directory.path(), "raftline/contexts.toml", b"\n# K\xf6ln\n");
-    run_in(directory.path(), "", "context list").says(1, &["contexts.toml", "line 2", "save it as UTF-8"]);
+    run_in(directory.path(), "", "context list")
+        .says(1, &["contexts.toml", "line 2", "save it as UTF-8"]);
 }
 
 #[test]

@@ -13,22 +13,49 @@ const WITHOUT_DEFAULT: &[u8] =
 fn subjects_are_registered_checked_and_deleted() {
     let broker = Broker::start();
     let registered = broker.json(&["schema", "register", "orders-value"], ORDER);
-    assert_eq!(registered, json!({ "subject": "orders-value", "version": 1, "id": 1 }));
+    assert_eq!(
+        registered,
+        json!({ "subject": "orders-value", "version": 1, "id": 1 })
+    );
     let text = broker.text(&["schema", "register", "orders-value"], WITH_NOTE);
-    assert_eq!(text, "The schema is registered as version 2 of orders-value, with schema id 2\n");
+    assert_eq!(
+        text,
+        "The schema is registered as version 2 of orders-value, with schema id 2\n"
+    );
     let said = broker.refused(&["schema", "check", "orders-value"], WITHOUT_DEFAULT);
-    assert!(said.contains("is not compatible with orders-value") && said.contains("/fields/1"), "{said}");
+    assert!(
+        said.contains("is not compatible with orders-value") && said.contains("/fields/1"),
+        "{said}"
+    );
     assert!(!said.contains("errorType"), "{said}");
     assert_eq!(
         broker.text(&["schema", "check", "orders-value"], ORDER),
         "the schema is compatible with orders-value\n"
     );
-    assert_eq!(broker.text(&["schema", "get", "--id", "1"], b"").trim_end().as_bytes(), ORDER);
-    assert_eq!(broker.text(&["schema", "get", "orders-value"], b"").trim_end().as_bytes(), WITH_NOTE);
+    assert_eq!(
+        broker
+            .text(&["schema", "get", "--id", "1"], b"")
+            .trim_end()
+            .as_bytes(),
+        ORDER
+    );
+    assert_eq!(
+        broker
+            .text(&["schema", "get", "orders-value"], b"")
+            .trim_end()
+            .as_bytes(),
+        WITH_NOTE
+    );
     let described = broker.text(&["schema", "describe", "orders-value"], b"");
-    assert!(described.contains("versions       1-2") && described.contains("BACKWARD"), "{described}");
+    assert!(
+        described.contains("versions       1-2") && described.contains("BACKWARD"),
+        "{described}"
+    );
 
-    assert_eq!(broker.text(&["schema", "config", "orders-value", "--set", "none"], b""), "NONE\n");
+    assert_eq!(
+        broker.text(&["schema", "config", "orders-value", "--set", "none"], b""),
+        "NONE\n"
+    );
     broker.ok(&["schema", "check", "orders-value"], WITHOUT_DEFAULT);
     let reset = broker.text(&["schema", "config", "orders-value", "--reset"], b"");
     assert_eq!(
@@ -38,8 +65,16 @@ fn subjects_are_registered_checked_and_deleted() {
     let wrong = broker.refused(&["schema", "config", "--set", "SOME"], b"");
     assert!(wrong.contains("FULL_TRANSITIVE"), "{wrong:?}");
     let read_only = broker.json(&["schema", "mode", "--set", "READONLY"], b"");
-    assert_eq!(read_only, json!({ "subject": "", "mode": "READONLY", "own": true }));
-    assert!(!broker.run(&["schema", "delete", "orders-value"], b"").status.success());
+    assert_eq!(
+        read_only,
+        json!({ "subject": "", "mode": "READONLY", "own": true })
+    );
+    assert!(
+        !broker
+            .run(&["schema", "delete", "orders-value"], b"")
+            .status
+            .success()
+    );
     broker.ok(&["schema", "mode", "--reset"], b"");
 
     assert_eq!(
@@ -52,7 +87,10 @@ fn subjects_are_registered_checked_and_deleted() {
     );
     broker.ok(&["schema", "delete", "orders-value"], b"");
     broker.ok(&["schema", "delete", "orders-value", "--permanent"], b"");
-    assert_eq!(broker.json(&["schema", "list", "--deleted"], b""), json!([]));
+    assert_eq!(
+        broker.json(&["schema", "list", "--deleted"], b""),
+        json!([])
+    );
     let gone = broker.refused(&["schema", "get", "orders-value"], b"");
     assert!(gone.contains("'orders-value' not found"), "{gone:?}");
 }
@@ -74,10 +112,19 @@ fn records_round_trip_through_their_schemas() {
     );
     broker.ok(&["schema", "register", "orders-value"], ORDER);
     let plain = broker.refused(&["produce", "orders"], b"{\"id\":1}\n");
-    assert!(plain.contains("confluent.value.schema.validation"), "{plain:?}");
-    broker.ok(&["produce", "orders", "--schema", "orders-value"], b"{\"id\":1}\n{\"id\":2}\n");
+    assert!(
+        plain.contains("confluent.value.schema.validation"),
+        "{plain:?}"
+    );
+    broker.ok(
+        &["produce", "orders", "--schema", "orders-value"],
+        b"{\"id\":1}\n{\"id\":2}\n",
+    );
     broker.ok(&["schema", "register", "orders-value"], WITH_NOTE);
-    broker.ok(&["produce", "orders", "--schema", "orders-value"], b"{\"id\":3,\"note\":\"hot\"}\n");
+    broker.ok(
+        &["produce", "orders", "--schema", "orders-value"],
+        b"{\"id\":3,\"note\":\"hot\"}\n",
+    );
     let said = broker.refused(
         &["produce", "orders", "--schema", "orders-value"],
         b"{\"id\":4}\n{\"id\":5,\"nota\":\"x\"}\n",
@@ -85,26 +132,58 @@ fn records_round_trip_through_their_schemas() {
     assert!(said.contains("line 2") && said.contains("`nota`"), "{said}");
 
     let read = broker.text(&["consume", "orders", "--schema", "--until-end"], b"");
-    assert_eq!(read, "{\"id\":1}\n{\"id\":2}\n{\"id\":3,\"note\":\"hot\"}\n{\"id\":4,\"note\":\"-\"}\n");
-    let grouped = broker.text(&["consume", "orders", "--schema", "--group", "g", "-n", "2"], b"");
+    assert_eq!(
+        read,
+        "{\"id\":1}\n{\"id\":2}\n{\"id\":3,\"note\":\"hot\"}\n{\"id\":4,\"note\":\"-\"}\n"
+    );
+    let grouped = broker.text(
+        &["consume", "orders", "--schema", "--group", "g", "-n", "2"],
+        b"",
+    );
     assert_eq!(grouped, "{\"id\":1}\n{\"id\":2}\n");
-    let document = broker.json(&["consume", "orders", "--schema", "--from", "2", "-n", "1"], b"");
+    let document = broker.json(
+        &["consume", "orders", "--schema", "--from", "2", "-n", "1"],
+        b"",
+    );
     assert_eq!(document["value"], json!({ "id": 3, "note": "hot" }));
 
     broker.ok(&["topic", "create", "bought", "--partitions", "1"], b"");
     let file = b"syntax = \"proto3\"; package shop; message Item { string name = 1; } message Bought { Item item = 1; }";
-    broker.ok(&["schema", "register", "bought-value", "--type", "protobuf"], file);
-    let which = ["produce", "bought", "--schema", "bought-value", "--schema-message", "shop.Bought"];
+    broker.ok(
+        &["schema", "register", "bought-value", "--type", "protobuf"],
+        file,
+    );
+    let which = [
+        "produce",
+        "bought",
+        "--schema",
+        "bought-value",
+        "--schema-message",
+        "shop.Bought",
+    ];
     broker.ok(&which, b"{\"item\":{\"name\":\"tea\"}}\n");
     let read = broker.text(&["consume", "bought", "--schema", "--until-end"], b"");
     assert_eq!(read, "{\"item\":{\"name\":\"tea\"}}\n");
     broker.ok(&["produce", "bought"], b"plain\n");
     let unread = broker.refused(&["consume", "bought", "--schema", "--until-end"], b"");
-    assert!(unread.contains("offset 1") && unread.contains("--skip-unreadable"), "{unread:?}");
+    assert!(
+        unread.contains("offset 1") && unread.contains("--skip-unreadable"),
+        "{unread:?}"
+    );
     broker.ok(&which, b"{\"item\":{\"name\":\"milk\"}}\n");
     let all = "{\"item\":{\"name\":\"tea\"}}\n{\"item\":{\"name\":\"milk\"}}\n";
     for more in [&[][..], &["--group", "readers"]] {
-        let read = [&["consume", "bought", "--schema", "--skip-unreadable", "--until-end"], more].concat();
+        let read = [
+            &[
+                "consume",
+                "bought",
+                "--schema",
+                "--skip-unreadable",
+                "--until-end",
+            ],
+            more,
+        ]
+        .concat();
         assert_eq!(broker.text(&read, b""), all);
     }
 }
@@ -115,10 +194,17 @@ fn floats_are_printed_even_if_a_later_record_is_undecodable() {
     broker.ok(&["topic", "create", "t", "--partitions", "1"], b"");
     broker.ok(&["schema", "register", "t-value"], b"\"float\"");
     let produce = ["produce", "t", "--schema", "t-value"];
-    assert!(broker.refused(&produce, b"1e300\n").contains("fits a float"));
+    assert!(
+        broker
+            .refused(&produce, b"1e300\n")
+            .contains("fits a float")
+    );
     let floats = "1.5\n\"-Infinity\"\n\"NaN\"\n";
     broker.ok(&produce, floats.as_bytes());
     broker.ok(&["produce", "t"], b"plain\n");
     let read = broker.run(&["consume", "t", "--schema", "--until-end"], b"");
-    assert_eq!((read.status.code(), &*String::from_utf8_lossy(&read.stdout)), (Some(1), floats));
+    assert_eq!(
+        (read.status.code(), &*String::from_utf8_lossy(&read.stdout)),
+        (Some(1), floats)
+    );
 }

@@ -2,7 +2,9 @@
 
 use crate::common::three::{ThreeBrokers, WAIT_MAX, until_said};
 use raftline_broker::free_addresses::free_addresses;
-use raftline_client::{Client, ClientConfig, Credentials, ProducerConfig, Record, Secret, TlsConfig};
+use raftline_client::{
+    Client, ClientConfig, Credentials, ProducerConfig, Record, Secret, TlsConfig,
+};
 use raftline_proto::access::ScramMechanism;
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{Read, Write};
@@ -25,14 +27,22 @@ struct SecuredCluster {
 impl SecuredCluster {
     fn start() -> Self {
         let three = ThreeBrokers::start(1);
-        let securing = Self { folder: three.data_dir(1).with_file_name("certs"), three };
-        assert!(securing.run("cert dev --out @ --cluster health --nodes 4").contains("wrote"));
+        let securing = Self {
+            folder: three.data_dir(1).with_file_name("certs"),
+            three,
+        };
+        assert!(
+            securing
+                .run("cert dev --out @ --cluster health --nodes 4")
+                .contains("wrote")
+        );
         securing
     }
 
     /// Runs a command with the password on its stdin, and returns all its output.
     fn run(&self, line: &str) -> String {
-        self.three.typing(&self.expand(line).split(' ').collect::<Vec<_>>(), PASSWORD)
+        self.three
+            .typing(&self.expand(line).split(' ').collect::<Vec<_>>(), PASSWORD)
     }
 
     fn expand(&self, line: &str) -> String {
@@ -40,7 +50,11 @@ impl SecuredCluster {
     }
 
     fn signal(&self, node: usize, signal: Signal) {
-        kill_process(Pid::from_child(self.three.brokers[node - 1].as_ref().unwrap()), signal).unwrap();
+        kill_process(
+            Pid::from_child(self.three.brokers[node - 1].as_ref().unwrap()),
+            signal,
+        )
+        .unwrap();
     }
 
     fn flags(&self, node: usize, scheme: &str, more: &str) -> String {
@@ -58,20 +72,26 @@ impl SecuredCluster {
             .replace("--tls-cert", "--peer-tls-cert")
             .replace("--tls-key", "--peer-tls-key")
             + &self.expand(" --tls-cert=@/node-1.pem --tls-key=@/node-1.key");
-        self.three.start_with(node, place, &flags.split(' ').collect::<Vec<_>>());
+        self.three
+            .start_with(node, place, &flags.split(' ').collect::<Vec<_>>());
     }
 
     /// Repeats a command as the super user, confirming any prompt, until its output contains `words`.
     fn until(&self, line: &str, words: &str) -> String {
         let line = self.expand(&format!("{line} {ADMIN}"));
-        until_said(words, || self.three.typing(&line.split(' ').collect::<Vec<_>>(), "accept data loss"))
+        until_said(words, || {
+            self.three
+                .typing(&line.split(' ').collect::<Vec<_>>(), "accept data loss")
+        })
     }
 
     fn until_audited(&self, action: &str, resource: &str) {
         until_said(&format!(r#""{action}" "{resource}" "done""#), || {
             let said = self.until("consume __audit --until-end", "action");
             let events = said.lines().flat_map(str::parse::<serde_json::Value>);
-            events.map(|it| format!("{} {} {}\n", it["action"], it["resource"], it["outcome"])).collect()
+            events
+                .map(|it| format!("{} {} {}\n", it["action"], it["resource"], it["outcome"]))
+                .collect()
         });
     }
 
@@ -80,10 +100,25 @@ impl SecuredCluster {
     fn roll(&mut self, load: &Load, (scheme, more): (&str, &str), asking: &str) {
         for node in 1..=3 {
             self.signal(node, Signal::TERM);
-            assert!(self.three.brokers[node - 1].take().unwrap().wait().unwrap().success());
+            assert!(
+                self.three.brokers[node - 1]
+                    .take()
+                    .unwrap()
+                    .wait()
+                    .unwrap()
+                    .success()
+            );
             load.wait_for_progress();
-            self.three.start_one(node, &self.flags(node, scheme, more).split(' ').collect::<Vec<_>>());
-            until_said(r#""healthy":true"#, || self.run(format!("cluster health -o json {asking}").trim()));
+            self.three.start_one(
+                node,
+                &self
+                    .flags(node, scheme, more)
+                    .split(' ')
+                    .collect::<Vec<_>>(),
+            );
+            until_said(r#""healthy":true"#, || {
+                self.run(format!("cluster health -o json {asking}").trim())
+            });
         }
     }
 
@@ -91,14 +126,24 @@ impl SecuredCluster {
     /// closes or `bytes_max` bytes have arrived.
     fn send_plaintext(&self, listener: &str, request: &[u8], bytes_max: u64) -> String {
         let address =
-            std::fs::read_to_string(self.three.data_dir(1).join(format!("{listener}.addr"))).unwrap();
-        let (mut stream, mut said) = (std::net::TcpStream::connect(address.trim()).unwrap(), Vec::new());
-        drop(stream.write_all(request).and_then(|()| stream.take(bytes_max).read_to_end(&mut said)));
+            std::fs::read_to_string(self.three.data_dir(1).join(format!("{listener}.addr")))
+                .unwrap();
+        let (mut stream, mut said) = (
+            std::net::TcpStream::connect(address.trim()).unwrap(),
+            Vec::new(),
+        );
+        drop(
+            stream
+                .write_all(request)
+                .and_then(|()| stream.take(bytes_max).read_to_end(&mut said)),
+        );
         String::from_utf8_lossy(&said).into_owned()
     }
 
     fn kafka_is_open(&self) -> bool {
-        !self.send_plaintext("kafka", b"\0\0\0\x0e\0\x03\0\x01\0\0\0\0\0\0\0\0\0\0", 4).is_empty()
+        !self
+            .send_plaintext("kafka", b"\0\0\0\x0e\0\x03\0\x01\0\0\0\0\0\0\0\0\0\0", 4)
+            .is_empty()
     }
 }
 
@@ -112,20 +157,35 @@ struct Load {
 
 impl Load {
     fn start(three: &ThreeBrokers, config: ClientConfig, mut next: u32) -> Self {
-        let (runtime, (progress, acknowledged), ends) =
-            (Runtime::new().unwrap(), watch::channel(next), Arc::new(AtomicBool::new(false)));
+        let (runtime, (progress, acknowledged), ends) = (
+            Runtime::new().unwrap(),
+            watch::channel(next),
+            Arc::new(AtomicBool::new(false)),
+        );
         let (addresses, is_over) = (three.addresses.clone(), Arc::clone(&ends));
         let task = runtime.spawn(async move {
-            let producer =
-                Client::connect(addresses, config).await.unwrap().producer(ProducerConfig::default());
+            let producer = Client::connect(addresses, config)
+                .await
+                .unwrap()
+                .producer(ProducerConfig::default());
             while !is_over.load(Ordering::Relaxed) {
-                producer.send(Record::to("t").value(next.to_string())).await.unwrap().await.unwrap();
+                producer
+                    .send(Record::to("t").value(next.to_string()))
+                    .await
+                    .unwrap()
+                    .await
+                    .unwrap();
                 next += 1;
                 progress.send_replace(next);
             }
             next
         });
-        Self { runtime, acknowledged, ends, task }
+        Self {
+            runtime,
+            acknowledged,
+            ends,
+            task,
+        }
     }
 
     fn wait_for_progress(&self) {
@@ -149,16 +209,26 @@ impl Load {
 fn security_is_enabled_under_load_without_leaking_secrets() {
     let mut cluster = SecuredCluster::start();
     let load = Load::start(&cluster.three, ClientConfig::default(), 0);
-    cluster.roll(&load, ("optional+sasl+tls", "--peer-tls=optional --acls=log"), "");
+    cluster.roll(
+        &load,
+        ("optional+sasl+tls", "--peer-tls=optional --acls=log"),
+        "",
+    );
     load.wait_for_progress();
     assert!(cluster.kafka_is_open());
-    until_said(r#""outcome":"would-be-denied","principal":"User:ANONYMOUS","resource":"topic:t""#, || {
-        cluster.run(&format!("consume __audit --until-end {ADMIN}"))
-    });
+    until_said(
+        r#""outcome":"would-be-denied","principal":"User:ANONYMOUS","resource":"topic:t""#,
+        || cluster.run(&format!("consume __audit --until-end {ADMIN}")),
+    );
 
-    assert_eq!(cluster.run(&format!("user create ann --password-stdin {ADMIN}")), "Created user ann\n");
+    assert_eq!(
+        cluster.run(&format!("user create ann --password-stdin {ADMIN}")),
+        "Created user ann\n"
+    );
     assert!(
-        cluster.run(&format!("acl create ann write topic:t {ADMIN}")).contains("ACLs are not enforced until")
+        cluster
+            .run(&format!("acl create ann write topic:t {ADMIN}"))
+            .contains("ACLs are not enforced until")
     );
     let tls = Some(TlsConfig::from_files(Some(&cluster.folder.join("ca.pem")), None).unwrap());
     let credentials = Some(Credentials::Scram {
@@ -166,31 +236,43 @@ fn security_is_enabled_under_load_without_leaking_secrets() {
         password: Secret::new(PASSWORD),
         mechanism: ScramMechanism::Sha512,
     });
-    let load =
-        Load::start(&cluster.three, ClientConfig::default().tls(tls).credentials(credentials), load.end());
+    let load = Load::start(
+        &cluster.three,
+        ClientConfig::default().tls(tls).credentials(credentials),
+        load.end(),
+    );
     cluster.roll(&load, ("sasl+tls", "--peer-tls=required --acls=log"), ADMIN);
     assert!(!cluster.kafka_is_open());
     cluster.roll(&load, ("sasl+tls", "--acls=enforce"), ADMIN);
     cluster.signal(1, Signal::HUP);
     until_said("certificates reloaded", || cluster.three.log(1));
     load.wait_for_progress();
-    let expected: String = (0..load.end()).map(|number| format!("{number}\n")).collect();
+    let expected: String = (0..load.end())
+        .map(|number| format!("{number}\n"))
+        .collect();
     assert!(
         cluster.run(&format!("consume t --until-end {ADMIN}")) == expected,
         "each record once, and in order"
     );
 
     cluster.three.kill(1);
-    let flags =
-        cluster.flags(1, "sasl+tls", "--acls=enforce --log-level=trace").replace("--http=", "--http=sasl://");
-    cluster.three.start_one(1, &flags.split(' ').collect::<Vec<_>>());
-    until_said(r#""healthy":true"#, || cluster.run(&format!("cluster health -o json {ADMIN}")));
+    let flags = cluster
+        .flags(1, "sasl+tls", "--acls=enforce --log-level=trace")
+        .replace("--http=", "--http=sasl://");
+    cluster
+        .three
+        .start_one(1, &flags.split(' ').collect::<Vec<_>>());
+    until_said(r#""healthy":true"#, || {
+        cluster.run(&format!("cluster health -o json {ADMIN}"))
+    });
     for (flags, said) in [
         ("context create c --ca-cert @/ca.pem", "Created context c"),
         ("topic list --context c", "needs a login"),
     ] {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_raftline"));
-        command.args(cluster.expand(flags).split(' ')).args(["--brokers", &cluster.three.addresses[0]]);
+        command
+            .args(cluster.expand(flags).split(' '))
+            .args(["--brokers", &cluster.three.addresses[0]]);
         let told = command
             .env("XDG_CONFIG_HOME", &cluster.folder)
             .env("RAFTLINE_TOKEN", "of-another-cluster")
@@ -210,14 +292,28 @@ fn security_is_enabled_under_load_without_leaking_secrets() {
     output += &cluster.run(&format!("broker --print-config {flags}"));
     output += &cluster.run(&format!("consume __audit --until-end {ADMIN}"));
     output.extend((1..=3).map(|node| cluster.three.log(node)));
-    for there in
-        ["raftline_logins_total", "command line", r#""action":"set-credential""#, "TRACE", "loopback only"]
-    {
+    for there in [
+        "raftline_logins_total",
+        "command line",
+        r#""action":"set-credential""#,
+        "TRACE",
+        "loopback only",
+    ] {
         assert!(output.contains(there), "{there}");
     }
     let key = std::fs::read_to_string(cluster.folder.join("node-1.key")).unwrap();
-    for secret in [PASSWORD, "planted-token", basic, "Ticket ", key.lines().nth(2).unwrap()] {
-        assert_eq!(output.lines().find(|line| line.contains(secret)), None, "{secret}");
+    for secret in [
+        PASSWORD,
+        "planted-token",
+        basic,
+        "Ticket ",
+        key.lines().nth(2).unwrap(),
+    ] {
+        assert_eq!(
+            output.lines().find(|line| line.contains(secret)),
+            None,
+            "{secret}"
+        );
     }
 }
 
@@ -225,8 +321,12 @@ fn security_is_enabled_under_load_without_leaking_secrets() {
 fn check_security_commands(cluster: &SecuredCluster) -> String {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, PASSWORD).unwrap();
-    let login =
-        |user| format!("--ca-cert @/ca.pem --username {user} --password-file {}", file.path().display());
+    let login = |user| {
+        format!(
+            "--ca-cert @/ca.pem --username {user} --password-file {}",
+            file.path().display()
+        )
+    };
     let (ann, bob) = (&*login("ann"), &*login("bob"));
     let steps = [
         (ADMIN, "cert dev --out @/other", "wrote"),
@@ -234,43 +334,115 @@ fn check_security_commands(cluster: &SecuredCluster) -> String {
         ("--ca-cert @/ca.pem", "topic list", "needs a login"),
         (bob, "cluster health", "error: "),
         (ann, "cluster health", "error: User:ann lacks"),
-        ("--ca-cert @/ca.pem --client-cert @/other/admin.pem", "cluster health", "error: "),
+        (
+            "--ca-cert @/ca.pem --client-cert @/other/admin.pem",
+            "cluster health",
+            "error: ",
+        ),
         (
             "--ca-cert @/ca.pem --client-cert @/other/admin.pem",
             "topic list",
             "requires a valid client certificate",
         ),
-        (ann, "consume t --until-end", "User:ann lacks the permission `read` on topic:t"),
-        (ann, "cluster status", "error: User:ann lacks the permission `describe` on cluster"),
+        (
+            ann,
+            "consume t --until-end",
+            "User:ann lacks the permission `read` on topic:t",
+        ),
+        (
+            ann,
+            "cluster status",
+            "error: User:ann lacks the permission `describe` on cluster",
+        ),
         (ADMIN, "cert dev --out @", "already exists"),
         (ADMIN, "user create bob", "password, shown only now"),
         (ADMIN, "user create bob", "exists"),
         (bob, "topic list", "wrong user name or password"),
-        (ADMIN, "user set-password bob --password-stdin --iterations 8192", "Set the password"),
+        (
+            ADMIN,
+            "user set-password bob --password-stdin --iterations 8192",
+            "Set the password",
+        ),
         (ADMIN, "user list", "bob SCRAM-SHA-512 8192"),
-        (ADMIN, "acl create bob read topic:t group:g --prefixed", "allow User:bob read group g prefixed *"),
+        (
+            ADMIN,
+            "acl create bob read topic:t group:g --prefixed",
+            "allow User:bob read group g prefixed *",
+        ),
         (bob, "produce t", "lacks the permission"),
         (bob, "topic list", "? ok"),
-        (bob, "topic delete-records t --before end --yes", "lacks the permission `delete` on topic:t"),
-        (bob, "cluster clients", "lacks the permission `alter` on cluster"),
-        (bob, "cluster log-level off", "lacks the permission `alter-configs` on cluster"),
+        (
+            bob,
+            "topic delete-records t --before end --yes",
+            "lacks the permission `delete` on topic:t",
+        ),
+        (
+            bob,
+            "cluster clients",
+            "lacks the permission `alter` on cluster",
+        ),
+        (
+            bob,
+            "cluster log-level off",
+            "lacks the permission `alter-configs` on cluster",
+        ),
         (ADMIN, "cluster clients", "grpc+tls"),
-        (ADMIN, "acl create * all topic:t --deny --host 10.0.0.0/8", "deny User:* all"),
+        (
+            ADMIN,
+            "acl create * all topic:t --deny --host 10.0.0.0/8",
+            "deny User:* all",
+        ),
         (ADMIN, "acl create bob read topic:t*", "--prefixed"),
         (
             ADMIN,
             "acl test bob describe topic:t",
             "allowed: by the ACL `allow User:bob read on topic:t (prefixed) from *`",
         ),
-        (ADMIN, "acl test bob read topic:t --host 10.1.1.1", "denied: by the ACL `deny User:* all"),
-        (ADMIN, "acl list --resource topic:tt", "HOST allow User:bob read topic t prefixed *"),
-        (ADMIN, "acl delete bob read topic:t", "does not exist, so nothing was deleted"),
-        (ADMIN, "acl delete bob read topic:t --prefixed", "allow User:bob"),
-        (ADMIN, "acl test bob read topic:t", "denied: no ACL allows it"),
-        (ADMIN, "quota create --user bob --default client-id consumer_byte_rate=1MiB", "1048576"),
-        (ADMIN, "quota create --ip ::1 request_percentage=5", "not for an ip"),
-        (ADMIN, "quota list", "user=bob,client-id=<default> consumer_byte_rate"),
-        (ADMIN, "quota delete --user bob --default client-id", "consumer_byte_rate"),
+        (
+            ADMIN,
+            "acl test bob read topic:t --host 10.1.1.1",
+            "denied: by the ACL `deny User:* all",
+        ),
+        (
+            ADMIN,
+            "acl list --resource topic:tt",
+            "HOST allow User:bob read topic t prefixed *",
+        ),
+        (
+            ADMIN,
+            "acl delete bob read topic:t",
+            "does not exist, so nothing was deleted",
+        ),
+        (
+            ADMIN,
+            "acl delete bob read topic:t --prefixed",
+            "allow User:bob",
+        ),
+        (
+            ADMIN,
+            "acl test bob read topic:t",
+            "denied: no ACL allows it",
+        ),
+        (
+            ADMIN,
+            "quota create --user bob --default client-id consumer_byte_rate=1MiB",
+            "1048576",
+        ),
+        (
+            ADMIN,
+            "quota create --ip ::1 request_percentage=5",
+            "not for an ip",
+        ),
+        (
+            ADMIN,
+            "quota list",
+            "user=bob,client-id=<default> consumer_byte_rate",
+        ),
+        (
+            ADMIN,
+            "quota delete --user bob --default client-id",
+            "consumer_byte_rate",
+        ),
         (ADMIN, "quota list -o json", "[]"),
         (ADMIN, "user delete bob", "Deleted user bob"),
         (ADMIN, "user describe bob", "user `bob` does not exist"),
@@ -278,7 +450,13 @@ fn check_security_commands(cluster: &SecuredCluster) -> String {
     ];
     let said = steps.map(|(who, line, expected)| {
         let said = cluster.run(&format!("{line} {who}"));
-        assert!(said.split_whitespace().collect::<Vec<_>>().join(" ").contains(expected), "{line}: {said}");
+        assert!(
+            said.split_whitespace()
+                .collect::<Vec<_>>()
+                .join(" ")
+                .contains(expected),
+            "{line}: {said}"
+        );
         said
     });
     said.concat()
@@ -288,13 +466,19 @@ fn check_security_commands(cluster: &SecuredCluster) -> String {
 fn permissions_survive_join_recovery_and_restore_which_are_audited() {
     let mut cluster = SecuredCluster::start();
     let mode = |cluster: &SecuredCluster| {
-        std::fs::metadata(cluster.three.data_dir(1)).unwrap().permissions().mode() & 0o777
+        std::fs::metadata(cluster.three.data_dir(1))
+            .unwrap()
+            .permissions()
+            .mode()
+            & 0o777
     };
     assert_eq!(mode(&cluster), 0o700);
     (1..=3).for_each(|node| cluster.three.kill(node));
     std::fs::set_permissions(cluster.three.data_dir(1), PermissionsExt::from_mode(0o755)).unwrap();
-    let founders: Vec<_> =
-        (1..).zip(&cluster.three.addresses).map(|(node, at)| format!("--peer={node}={at}")).collect();
+    let founders: Vec<_> = (1..)
+        .zip(&cluster.three.addresses)
+        .map(|(node, at)| format!("--peer={node}={at}"))
+        .collect();
     (1..=3).for_each(|node| cluster.start_enforcing(node, &founders));
     cluster.until("cluster health -o json", r#""healthy":true"#);
     assert_eq!(mode(&cluster), 0o750);
@@ -320,7 +504,13 @@ fn permissions_survive_join_recovery_and_restore_which_are_audited() {
         cluster.run(&format!("partition transfer t/0 --to {node} {ADMIN}"));
     }
     cluster.until_audited("transfer-leadership", "partition:t/0");
-    assert_eq!(cluster.until("consume __audit --until-end", "admit").matches("broker:3").count(), 0);
+    assert_eq!(
+        cluster
+            .until("consume __audit --until-end", "admit")
+            .matches("broker:3")
+            .count(),
+        0
+    );
 
     (2..=3).for_each(|node| cluster.three.kill(node));
     cluster.until("cluster recover --to 1", "Recovered the metadata");
@@ -333,7 +523,10 @@ fn permissions_survive_join_recovery_and_restore_which_are_audited() {
     let directory = cluster.three.data_dir(1);
     assert!(
         cluster
-            .run(&format!("cluster restore {} --to @/new", directory.display()))
+            .run(&format!(
+                "cluster restore {} --to @/new",
+                directory.display()
+            ))
             .contains("the old cluster's TLS")
     );
     std::fs::remove_dir_all(&directory).unwrap();
@@ -348,6 +541,18 @@ fn permissions_survive_join_recovery_and_restore_which_are_audited() {
 fn producer_throttled_beyond_its_timeout_does_not_fail() {
     let broker = crate::common::Broker::start();
     broker.ok(&["topic", "create", "t"], b"");
-    broker.ok(&["quota", "create", "--default", "user", "producer_byte_rate=1MiB"], b"");
-    broker.ok(&["produce", "t", "--timeout", "4"], format!("{:1023}\n", 0).repeat(6 << 10).as_bytes());
+    broker.ok(
+        &[
+            "quota",
+            "create",
+            "--default",
+            "user",
+            "producer_byte_rate=1MiB",
+        ],
+        b"",
+    );
+    broker.ok(
+        &["produce", "t", "--timeout", "4"],
+        format!("{:1023}\n", 0).repeat(6 << 10).as_bytes(),
+    );
 }

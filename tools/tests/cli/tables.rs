@@ -27,14 +27,24 @@ const LONG_TTL: Duration = Duration::from_secs(600);
 /// Fails the test if `future` does not complete in time.
 fn in_time<T>(future: impl Future<Output = T>) -> impl Future<Output = T> {
     let future = Box::pin(future);
-    async { tokio::time::timeout(WAIT_MAX, future).await.expect("done in time") }
+    async {
+        tokio::time::timeout(WAIT_MAX, future)
+            .await
+            .expect("done in time")
+    }
 }
 
 /// Starts a broker with the empty table `kv`.
 async fn start() -> (Broker, Client, Table) {
     let broker = Broker::start();
-    let client = Client::connect([&broker.address], ClientConfig::default()).await.unwrap();
-    client.admin().create_table(&NewTable::new("kv")).await.unwrap();
+    let client = Client::connect([&broker.address], ClientConfig::default())
+        .await
+        .unwrap();
+    client
+        .admin()
+        .create_table(&NewTable::new("kv"))
+        .await
+        .unwrap();
     let table = client.table("kv");
     (broker, client, table)
 }
@@ -57,6 +67,10 @@ async fn next_put(watch: &mut Watch) -> KeyValue {
 async fn examples_run() {
     let (_broker, client, _) = start().await;
     in_time(examples::fenced_lock::run(&client)).await.unwrap();
-    in_time(examples::leader_election::run(&client)).await.unwrap();
-    in_time(examples::service_registry::run(&client)).await.unwrap();
+    in_time(examples::leader_election::run(&client))
+        .await
+        .unwrap();
+    in_time(examples::service_registry::run(&client))
+        .await
+        .unwrap();
 }

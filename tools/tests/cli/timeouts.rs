@@ -17,7 +17,11 @@ const TIMEOUT: &str = "2";
 const BOUND: Duration = Duration::from_secs(10);
 
 /// Runs the commands in parallel, asserts that each fails in time with exit code `code`, and returns their output.
-fn fail_in_time<'a>(address: &str, commands: impl Iterator<Item = &'a &'a [&'a str]>, code: i32) -> String {
+fn fail_in_time<'a>(
+    address: &str,
+    commands: impl Iterator<Item = &'a &'a [&'a str]>,
+    code: i32,
+) -> String {
     fail_within(TIMEOUT, address, commands, code)
 }
 
@@ -46,9 +50,21 @@ fn fail_within<'a>(
     let children: Vec<_> = commands.map(spawn).collect();
     let mut all = String::new();
     for (args, child) in children {
-        let Output { status, stdout, stderr } = child.wait_with_output().expect("ended");
-        let text = format!("{}{}", String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
-        assert!(began.elapsed() < BOUND, "{args:?} took {:?}: {text}", began.elapsed());
+        let Output {
+            status,
+            stdout,
+            stderr,
+        } = child.wait_with_output().expect("ended");
+        let text = format!(
+            "{}{}",
+            String::from_utf8_lossy(&stdout),
+            String::from_utf8_lossy(&stderr)
+        );
+        assert!(
+            began.elapsed() < BOUND,
+            "{args:?} took {:?}: {text}",
+            began.elapsed()
+        );
         assert_eq!(status.code(), Some(code), "{args:?}: {text}");
         all.push_str(&text);
     }
@@ -70,9 +86,27 @@ const COMMANDS: &[&[&str]] = &[
     &["group", "list"],
     &["group", "describe", "g"],
     &["group", "reset", "g", "--topic", "t", "--to-latest"],
-    &["bench", "produce", "--topic", "t", "--duration", "1", "--warmup", "0"],
+    &[
+        "bench",
+        "produce",
+        "--topic",
+        "t",
+        "--duration",
+        "1",
+        "--warmup",
+        "0",
+    ],
     &["bench", "consume", "--topic", "t"],
-    &["bench", "e2e", "--topic", "t", "--duration", "1", "--warmup", "0"],
+    &[
+        "bench",
+        "e2e",
+        "--topic",
+        "t",
+        "--duration",
+        "1",
+        "--warmup",
+        "0",
+    ],
 ];
 
 #[test]
@@ -81,10 +115,17 @@ fn every_command_times_out_against_a_frozen_broker() {
     broker.ok(&["topic", "create", "t"], b"");
     broker.ok(&["produce", "t"], b"one\ntwo\n");
     broker.pause();
-    let others: [&[&str]; 3] = [&["topic", "list"], &["topic", "describe", "t"], &["cluster", "status"]];
+    let others: [&[&str]; 3] = [
+        &["topic", "list"],
+        &["topic", "describe", "t"],
+        &["cluster", "status"],
+    ];
     fail_in_time(&broker.address, COMMANDS.iter().chain(&others), 1);
     let text = fail_in_time(&broker.address, [HEALTH].iter(), 10);
-    assert!(!text.contains("`raftline cluster health`"), "it is that command: {text}");
+    assert!(
+        !text.contains("`raftline cluster health`"),
+        "it is that command: {text}"
+    );
 }
 
 #[test]
@@ -106,23 +147,44 @@ fn joining_a_group_that_cannot_write_times_out_with_the_cause() {
     broker.kill();
     broker.start_no_wait(&["--disk-reserve", "1024TiB"]);
     broker.unhealthy("it rejects produce requests");
-    let joins: [&[&str]; 2] = [&["consume", "t", "-g", "g"], &["consume", "t", "-g", "g", "--until-end"]];
+    let joins: [&[&str]; 2] = [
+        &["consume", "t", "-g", "g"],
+        &["consume", "t", "-g", "g", "--until-end"],
+    ];
     for join in joins {
         // With a slow disk, the coordinator takes up to 4 s to report that it cannot write.
         let text = fail_within("6", &broker.address, [join].iter(), 1);
-        assert!(text.contains("consumer could not join group") && text.contains("disks are full"), "{text}");
+        assert!(
+            text.contains("consumer could not join group") && text.contains("disks are full"),
+            "{text}"
+        );
     }
 }
 
 #[test]
 fn group_consumer_times_out_on_a_leaderless_partition() {
     let mut three = ThreeBrokers::start(3);
-    three.run(&["topic", "create", "u", "--partitions", "3", "--replication", "1"]);
+    three.run(&[
+        "topic",
+        "create",
+        "u",
+        "--partitions",
+        "3",
+        "--replication",
+        "1",
+    ]);
     // Commit all offsets first, so that the next member needs no offset lookup from the leaders.
-    assert_eq!(three.run(&["consume", "u", "-g", "g", "--until-end"]).0, Some(0));
+    assert_eq!(
+        three.run(&["consume", "u", "-g", "g", "--until-end"]).0,
+        Some(0)
+    );
     three.kill(3);
     three.until_named(&["broker 3 does not answer", "u/", "not in sync"], &[]);
-    let text = fail_in_time(&three.addresses[0], [&["consume", "u", "-g", "g"][..]].iter(), 1);
+    let text = fail_in_time(
+        &three.addresses[0],
+        [&["consume", "u", "-g", "g"][..]].iter(),
+        1,
+    );
     assert!(text.contains("could not read any record within"), "{text}");
 }
 
@@ -140,11 +202,17 @@ fn commands_time_out_after_a_topic_loses_its_majority() {
     };
     fail_in_time(&three.addresses[0], COMMANDS.iter().filter(decided), 1);
     let text = fail_in_time(&three.addresses[0], [HEALTH].iter(), 10);
-    assert!(text.contains("broker 2 does not answer") && text.contains("has no leader"), "{text}");
+    assert!(
+        text.contains("broker 2 does not answer") && text.contains("has no leader"),
+        "{text}"
+    );
     let (_, topics) = three.run(&["topic", "describe", "t"]);
     assert_eq!(topics["partitions"][0]["leader"], Value::Null, "{topics}");
     let listed = three.text(&["partition", "list"]);
-    assert!(listed.contains("no leader") && !listed.contains("under-replicated"), "{listed}");
+    assert!(
+        listed.contains("no leader") && !listed.contains("under-replicated"),
+        "{listed}"
+    );
 }
 
 #[test]

@@ -11,7 +11,11 @@ fn words(line: &str) -> Vec<&str> {
 
 fn topic_names(broker: &Broker) -> Vec<String> {
     let listed = broker.json(&["topic", "ls"], b"");
-    let names = listed.as_array().unwrap().iter().map(|topic| topic["topic"].as_str().unwrap().to_owned());
+    let names = listed
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|topic| topic["topic"].as_str().unwrap().to_owned());
     let mut names: Vec<_> = names.filter(|name| !name.starts_with("__")).collect();
     names.sort();
     names
@@ -27,28 +31,57 @@ fn assert_refused(broker: &Broker, line: &str, typed: &str, cause: &str) {
 fn several_topics_are_created_and_deleted_at_once() {
     let broker = Broker::start();
     let run = |line| broker.json(&words(line), b"");
-    assert_eq!(run("topic create a -p 1"), json!({ "topic": "a", "partitions": 1, "created": true }));
+    assert_eq!(
+        run("topic create a -p 1"),
+        json!({ "topic": "a", "partitions": 1, "created": true })
+    );
     assert_eq!(
         run("topic create b t-{1..3} -p 1")[3],
         json!({ "topic": "t-3", "partitions": 1, "created": true })
     );
-    assert_refused(&broker, "topic create new segment.ms=1", "", "nothing was changed");
+    assert_refused(
+        &broker,
+        "topic create new segment.ms=1",
+        "",
+        "nothing was changed",
+    );
 
     let partly = broker.run(&words("topic create a xt-1 -p 1 -o json"), b"");
     let outcomes: Value = serde_json::from_slice(&partly.stdout).unwrap();
     assert_eq!(
-        (partly.status.code(), &outcomes[0]["created"], &outcomes[1]["created"]),
+        (
+            partly.status.code(),
+            &outcomes[0]["created"],
+            &outcomes[1]["created"]
+        ),
         (Some(1), &json!(false), &json!(true))
     );
 
     assert_refused(&broker, "topic delete -r t-.*", "y\n", "--yes");
     assert_refused(&broker, "topic delete t-*", "", "--regex");
-    assert_refused(&broker, "topic delete -r t-* --yes", "", "no topic name fully matches");
-    assert_eq!(broker.text(&words("topic delete -r t-.* --dry-run"), b"").lines().count(), 3);
-    assert_eq!(topic_names(&broker), ["a", "b", "t-1", "t-2", "t-3", "xt-1"]);
+    assert_refused(
+        &broker,
+        "topic delete -r t-* --yes",
+        "",
+        "no topic name fully matches",
+    );
+    assert_eq!(
+        broker
+            .text(&words("topic delete -r t-.* --dry-run"), b"")
+            .lines()
+            .count(),
+        3
+    );
+    assert_eq!(
+        topic_names(&broker),
+        ["a", "b", "t-1", "t-2", "t-3", "xt-1"]
+    );
     run("topic delete -r t-.* --yes");
     assert_eq!(topic_names(&broker), ["a", "b", "xt-1"]);
-    assert_eq!(run("topic delete a"), json!({ "topic": "a", "deleted": true }));
+    assert_eq!(
+        run("topic delete a"),
+        json!({ "topic": "a", "deleted": true })
+    );
     assert_eq!(
         run("topic delete a b --if-exists"),
         json!([{ "topic": "a", "deleted": false }, { "topic": "b", "deleted": true }])
@@ -69,28 +102,63 @@ fn records_are_deleted_by_offset_time_and_file() {
             .concat()
     };
     let delete = |flags: &str, typed: &str| {
-        broker.json(&words(&format!("topic delete-records {flags}")), typed.as_bytes())
+        broker.json(
+            &words(&format!("topic delete-records {flags}")),
+            typed.as_bytes(),
+        )
     };
 
     assert_eq!(delete("t --before end --dry-run", "")["records"], 6);
     assert_refused(&broker, "topic delete-records t --before end", "", "--yes");
-    assert_refused(&broker, "topic delete-records t --before 2 -y", "", "t/1 ends at offset 1");
-    assert_refused(&broker, "topic delete-records t -p 0,2 --before 1 -y", "", "no partition 2");
+    assert_refused(
+        &broker,
+        "topic delete-records t --before 2 -y",
+        "",
+        "t/1 ends at offset 1",
+    );
+    assert_refused(
+        &broker,
+        "topic delete-records t -p 0,2 --before 1 -y",
+        "",
+        "no partition 2",
+    );
     assert_eq!(left(), "abcdez");
 
     let expected = json!([{ "topic": "t", "partition": 0, "previous_start_offset": 0, "start_offset": 1, "records": 1 }]);
     assert_eq!(delete("t -p 0 --before 1 -y", "")["partitions"], expected);
     assert_eq!(delete("t --before -1h -y", "")["records"], 2);
     assert_eq!(left(), "dez");
-    assert_eq!(delete("t --before 0", "")["records"], 0, "there is nothing to confirm");
+    assert_eq!(
+        delete("t --before 0", "")["records"],
+        0,
+        "there is nothing to confirm"
+    );
 
-    let entry = |partition, offset| json!({ "topic": "t", "partition": partition, "offset": offset });
-    let file =
-        |entries: [Value; 2]| format!("\u{feff}{}\r\n", json!({ "partitions": entries, "version": 1 }));
+    let entry =
+        |partition, offset| json!({ "topic": "t", "partition": partition, "offset": offset });
+    let file = |entries: [Value; 2]| {
+        format!(
+            "\u{feff}{}\r\n",
+            json!({ "partitions": entries, "version": 1 })
+        )
+    };
     let from_stdin = "topic delete-records --offset-json-file - -y";
-    assert_refused(&broker, from_stdin, &file([entry(0, 4), entry(0, 5)]), "twice");
-    assert_refused(&broker, from_stdin, &file([entry(0, 4), entry(1, -2)]), "-1 for the end");
-    delete("--offset-json-file - -y", &file([entry(0, 4), entry(1, -1)]));
+    assert_refused(
+        &broker,
+        from_stdin,
+        &file([entry(0, 4), entry(0, 5)]),
+        "twice",
+    );
+    assert_refused(
+        &broker,
+        from_stdin,
+        &file([entry(0, 4), entry(1, -2)]),
+        "-1 for the end",
+    );
+    delete(
+        "--offset-json-file - -y",
+        &file([entry(0, 4), entry(1, -1)]),
+    );
     assert_eq!(left(), "e");
     assert_eq!(broker.json(&words("topic list"), b"")[0]["records"], 1);
 
@@ -109,9 +177,15 @@ fn topic_list_counts_one_replica_of_each_partition() {
     three.write("t", &format!("{}\n", "x".repeat(1000)).repeat(100));
     let (_, listed) = three.run(&["topic", "list"]);
     assert_eq!(listed[0]["records"], 100);
-    assert!((100_000..150_000).contains(&listed[0]["size_bytes"].as_u64().unwrap()), "{listed}");
+    assert!(
+        (100_000..150_000).contains(&listed[0]["size_bytes"].as_u64().unwrap()),
+        "{listed}"
+    );
     let text = three.text(&["topic", "list"]);
-    assert!(text.contains("RECORDS") && text.contains(" 100 ") && text.contains("KiB"), "{text}");
+    assert!(
+        text.contains("RECORDS") && text.contains(" 100 ") && text.contains("KiB"),
+        "{text}"
+    );
 }
 
 #[test]
@@ -119,9 +193,18 @@ fn configs_take_units_and_describe_shows_the_changed_ones() {
     let broker = Broker::start();
     let configs = |topic| broker.json(&["topic", "configs", topic], b"");
     let value = |topic, name| {
-        configs(topic).as_array().unwrap().iter().find(|it| it["name"] == name).unwrap()["value"].clone()
+        configs(topic)
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|it| it["name"] == name)
+            .unwrap()["value"]
+            .clone()
     };
-    broker.ok(&words("topic create t -c retention.ms=14d -c retention.bytes=1GB --timeout 1m"), b"");
+    broker.ok(
+        &words("topic create t -c retention.ms=14d -c retention.bytes=1GB --timeout 1m"),
+        b"",
+    );
     broker.ok(&words("topic alter t -c segment.bytes=64MiB"), b"");
     broker.ok(&words("table create kv -c segment.ms=1h30m"), b"");
     assert_eq!(
@@ -133,38 +216,77 @@ fn configs_take_units_and_describe_shows_the_changed_ones() {
         ],
         ["1209600000", "1000000000", "67108864", "5400000"]
     );
-    assert_refused(&broker, "topic alter t -c retention.ms=1GB", "", "such as 500ms");
+    assert_refused(
+        &broker,
+        "topic alter t -c retention.ms=1GB",
+        "",
+        "such as 500ms",
+    );
     assert_refused(&broker, "topic alter t -c retention.bytes=1G", "", "1GiB");
     broker.ok(&words("produce t --linger-ms 0.005s -H wait.ms=7d"), b"x");
-    assert_eq!(broker.text(&words("consume t -n 1 -f %h"), b""), "wait.ms=7d", "a header is not a config");
+    assert_eq!(
+        broker.text(&words("consume t -n 1 -f %h"), b""),
+        "wait.ms=7d",
+        "a header is not a config"
+    );
 
     let changed = broker.text(&words("topic describe t"), b"");
-    assert!(changed.contains("1209600000 (14d)") && !changed.contains("cleanup.policy"), "{changed}");
-    assert!(broker.text(&words("topic describe t --all"), b"").contains("cleanup.policy"));
-    assert_eq!(broker.json(&words("topic describe t"), b"")["configs"], configs("t"));
+    assert!(
+        changed.contains("1209600000 (14d)") && !changed.contains("cleanup.policy"),
+        "{changed}"
+    );
+    assert!(
+        broker
+            .text(&words("topic describe t --all"), b"")
+            .contains("cleanup.policy")
+    );
+    assert_eq!(
+        broker.json(&words("topic describe t"), b"")["configs"],
+        configs("t")
+    );
 }
 
 #[test]
 fn broker_options_take_units() {
     let check = |flags: &str| {
         let line = format!("broker --dev --check {flags}");
-        Command::new(env!("CARGO_BIN_EXE_raftline")).args(words(&line)).output().unwrap().status.success()
+        Command::new(env!("CARGO_BIN_EXE_raftline"))
+            .args(words(&line))
+            .output()
+            .unwrap()
+            .status
+            .success()
     };
-    assert!(check("--default-retention-ms 7d --default-retention-bytes 1GB --drain-timeout-ms 10m"));
+    assert!(check(
+        "--default-retention-ms 7d --default-retention-bytes 1GB --drain-timeout-ms 10m"
+    ));
     assert!(!check("--drain-timeout-ms 11m"), "the limit is 10 minutes");
 }
 
 #[test]
 fn short_broker_flag_works_and_kafkas_flag_gets_a_hint() {
     let broker = Broker::start();
-    let run = |line: &str| Command::new(env!("CARGO_BIN_EXE_raftline")).args(words(line)).output().unwrap();
-    assert_eq!(run(&format!("topic ls -b {} -o json", broker.address)).stdout, b"[]\n");
-    for line in
-        ["--bootstrap-server # topic list", "topic list --bootstrap-server=#", "produce t --broker-list #"]
-    {
+    let run = |line: &str| {
+        Command::new(env!("CARGO_BIN_EXE_raftline"))
+            .args(words(line))
+            .output()
+            .unwrap()
+    };
+    assert_eq!(
+        run(&format!("topic ls -b {} -o json", broker.address)).stdout,
+        b"[]\n"
+    );
+    for line in [
+        "--bootstrap-server # topic list",
+        "topic list --bootstrap-server=#",
+        "produce t --broker-list #",
+    ] {
         let output = run(&line.replace('#', &broker.kafka()));
         let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.code() == Some(2) && said.contains("--brokers HOST:PORT, or -b"), "{said}");
+        assert!(
+            output.status.code() == Some(2) && said.contains("--brokers HOST:PORT, or -b"),
+            "{said}"
+        );
     }
 }
 
@@ -186,20 +308,37 @@ fn produce_reads_the_json_of_kcat() {
     let printed = broker.text(&words("consume t --until-end -o json"), b"");
     let records: Vec<Value> = printed.lines().map(|line| line.parse().unwrap()).collect();
     assert!(
-        records.iter().all(|it| it["partition"] == 1 && it["timestamp"] == 1_795_324_400_500_i64),
+        records
+            .iter()
+            .all(|it| it["partition"] == 1 && it["timestamp"] == 1_795_324_400_500_i64),
         "{printed}"
     );
     assert_eq!(
         records[0]["headers"],
         json!([{ "name": "via", "value": "web" }, { "name": "via", "value": null }])
     );
-    assert_eq!([&records[0]["key"], &records[0]["value"]], ["k", r#"{"a":1}"#]);
+    assert_eq!(
+        [&records[0]["key"], &records[0]["value"]],
+        ["k", r#"{"a":1}"#]
+    );
     assert_eq!(records[1].get("value"), Some(&Value::Null));
-    assert_eq!([&records[2]["value_base64"], &records[2]["headers"][0]["value_base64"]], ["/wAK", "/g=="]);
+    assert_eq!(
+        [
+            &records[2]["value_base64"],
+            &records[2]["headers"][0]["value_base64"]
+        ],
+        ["/wAK", "/g=="]
+    );
 
     for (input, cause) in [
-        (line(br#""key":"k","payload":null,"payload_error":"no schema""#), "payload_error"),
-        (line(br#""payload":"a","value":"b""#), "both payload and value"),
+        (
+            line(br#""key":"k","payload":null,"payload_error":"no schema""#),
+            "payload_error",
+        ),
+        (
+            line(br#""payload":"a","value":"b""#),
+            "both payload and value",
+        ),
         (line(br#""headers":["via"],"payload":"a""#), "no value"),
         (line(b"\"key\":\"\xff\""), "UTF-8"),
         (b"{\"payload\":\"K\xf6ln\"}".to_vec(), "UTF-8"),

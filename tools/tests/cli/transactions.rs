@@ -11,8 +11,8 @@ mod protocol;
 use crate::common::Broker;
 use crate::common::three::WAIT_MAX;
 use raftline_client::{
-    Client, ClientConfig, ConsumerConfig, Isolation, NewTopic, Offset, PartitionIndex, Record, StartAt,
-    Transaction, TransactionConfig, TransactionalProducer,
+    Client, ClientConfig, ConsumerConfig, Isolation, NewTopic, Offset, PartitionIndex, Record,
+    StartAt, Transaction, TransactionConfig, TransactionalProducer,
 };
 use std::time::Duration;
 
@@ -20,15 +20,23 @@ use std::time::Duration;
 const POLL: Duration = Duration::from_millis(50);
 
 async fn in_time<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(2 * WAIT_MAX, Box::pin(future)).await.expect("the test ends in time")
+    tokio::time::timeout(2 * WAIT_MAX, Box::pin(future))
+        .await
+        .expect("the test ends in time")
 }
 
 /// Starts a broker with the topics `t` and `out`.
 async fn start(partitions: u32) -> (Broker, Client) {
     let broker = Broker::start();
-    let client = Client::connect([&broker.address], ClientConfig::default()).await.unwrap();
+    let client = Client::connect([&broker.address], ClientConfig::default())
+        .await
+        .unwrap();
     for topic in ["t", "out"] {
-        client.admin().create_topic(&NewTopic::new(topic).partitions(partitions)).await.unwrap();
+        client
+            .admin()
+            .create_topic(&NewTopic::new(topic).partitions(partitions))
+            .await
+            .unwrap();
     }
     (broker, client)
 }
@@ -36,18 +44,28 @@ async fn start(partitions: u32) -> (Broker, Client) {
 /// Returns a producer whose transactions do not time out during a test.
 async fn producer(client: &Client, id: &str) -> TransactionalProducer {
     client
-        .transactional_producer(id, TransactionConfig::default().timeout(Duration::from_secs(900)))
+        .transactional_producer(
+            id,
+            TransactionConfig::default().timeout(Duration::from_secs(900)),
+        )
         .await
         .unwrap()
 }
 
 fn record(partition: u32, value: &str) -> Record {
-    Record::to("t").partition(PartitionIndex(partition)).value(value.to_owned())
+    Record::to("t")
+        .partition(PartitionIndex(partition))
+        .value(value.to_owned())
 }
 
 /// Writes a record to `t`, and waits for its acknowledgement.
 async fn write(transaction: &Transaction<'_>, partition: u32, value: &str) {
-    transaction.send(record(partition, value)).await.unwrap().await.unwrap();
+    transaction
+        .send(record(partition, value))
+        .await
+        .unwrap()
+        .await
+        .unwrap();
 }
 
 async fn end(client: &Client, (topic, partition): (&str, u32), isolation: Isolation) -> Offset {
@@ -60,10 +78,16 @@ async fn end(client: &Client, (topic, partition): (&str, u32), isolation: Isolat
 }
 
 /// Returns the values that a consumer can read now.
-async fn read(client: &Client, (topic, partition): (&str, u32), isolation: Isolation) -> Vec<String> {
+async fn read(
+    client: &Client,
+    (topic, partition): (&str, u32),
+    isolation: Isolation,
+) -> Vec<String> {
     let end = end(client, (topic, partition), isolation).await;
-    let (mut consumer, mut values) =
-        (client.consumer(ConsumerConfig::default().isolation(isolation)), Vec::new());
+    let (mut consumer, mut values) = (
+        client.consumer(ConsumerConfig::default().isolation(isolation)),
+        Vec::new(),
+    );
     consumer.assign(topic, PartitionIndex(partition), StartAt::Start);
     while consumer.position(topic, PartitionIndex(partition)) < Some(end) {
         if let Ok(record) = tokio::time::timeout(POLL, consumer.next()).await {

@@ -3,7 +3,9 @@
 
 use super::Topic;
 use super::librdkafka::{ASK, admin};
-use super::wire::{put_string, read_frame, record_counts, take, take_count, take_string, write_frame};
+use super::wire::{
+    put_string, read_frame, record_counts, take, take_count, take_string, write_frame,
+};
 use anyhow::{Context as _, ensure};
 use bytes::{Buf as _, BufMut as _};
 use std::net::TcpStream;
@@ -13,16 +15,36 @@ pub(super) fn records_a_batch(topic: &Topic) -> anyhow::Result<f64> {
     let admin = admin(topic)?;
     let metadata = admin.inner().fetch_metadata(Some(&topic.name), ASK)?;
     let mut counts = Vec::new();
-    for partition in metadata.topics().iter().flat_map(|topic| topic.partitions()).take(PARTITIONS_READ) {
-        let leader = metadata.brokers().iter().find(|broker| broker.id() == partition.leader());
-        let leader = leader.with_context(|| format!("partition {} has no leader", partition.id()))?;
-        let (_, end) = admin.inner().fetch_watermarks(&topic.name, partition.id(), ASK)?;
+    for partition in metadata
+        .topics()
+        .iter()
+        .flat_map(|topic| topic.partitions())
+        .take(PARTITIONS_READ)
+    {
+        let leader = metadata
+            .brokers()
+            .iter()
+            .find(|broker| broker.id() == partition.leader());
+        let leader =
+            leader.with_context(|| format!("partition {} has no leader", partition.id()))?;
+        let (_, end) = admin
+            .inner()
+            .fetch_watermarks(&topic.name, partition.id(), ASK)?;
         let mut stream = TcpStream::connect(format!("{}:{}", leader.host(), leader.port()))?;
         stream.set_read_timeout(Some(ASK))?;
-        write_frame(&mut stream, &fetch_request(&topic.name, partition.id(), end / 2)?)?;
-        counts.extend(record_counts(batches_of(read_frame(&mut stream, &mut Vec::new())?)?));
+        write_frame(
+            &mut stream,
+            &fetch_request(&topic.name, partition.id(), end / 2)?,
+        )?;
+        counts.extend(record_counts(batches_of(read_frame(
+            &mut stream,
+            &mut Vec::new(),
+        )?)?));
     }
-    ensure!(!counts.is_empty(), "what was acknowledged cannot be read back");
+    ensure!(
+        !counts.is_empty(),
+        "what was acknowledged cannot be read back"
+    );
     Ok(f64::from(counts.iter().sum::<u32>()) / counts.len() as f64)
 }
 

@@ -28,8 +28,13 @@ pub fn version() -> String {
 /// Returns librdkafka's producer settings for the workload `load`. All other settings keep their defaults.
 pub fn producer_config(ports: [u16; BROKERS], load: Load) -> ClientConfig {
     let mut config = config(ports);
-    config.set("acks", "all").set("enable.idempotence", "false").set("linger.ms", load.linger_ms.to_string());
-    config.set("max.in.flight", IN_FLIGHT.to_string()).set("batch.size", BATCH_BYTES.to_string());
+    config
+        .set("acks", "all")
+        .set("enable.idempotence", "false")
+        .set("linger.ms", load.linger_ms.to_string());
+    config
+        .set("max.in.flight", IN_FLIGHT.to_string())
+        .set("batch.size", BATCH_BYTES.to_string());
     // The load's window already bounds the queue.
     config.set("queue.buffering.max.messages", "0");
     config
@@ -43,17 +48,29 @@ pub(super) fn settings(load: Load) -> String {
 }
 
 /// Creates a producer with its own polling thread, which passes delivery reports to `tally`.
-pub fn producer(config: &ClientConfig, topic: &str, tally: &Arc<Tally>) -> anyhow::Result<Box<dyn Producer>> {
-    let producer: Arc<BaseProducer<_>> = Arc::new(config.create_with_context(Reports(tally.clone()))?);
+pub fn producer(
+    config: &ClientConfig,
+    topic: &str,
+    tally: &Arc<Tally>,
+) -> anyhow::Result<Box<dyn Producer>> {
+    let producer: Arc<BaseProducer<_>> =
+        Arc::new(config.create_with_context(Reports(tally.clone()))?);
     let is_closed = Arc::new(AtomicBool::new(false));
     let shared = (producer.clone(), is_closed.clone());
-    let poller = thread::Builder::new().name("reports".into()).spawn(move || {
-        let (producer, is_closed) = shared;
-        while !is_closed.load(Ordering::Relaxed) {
-            producer.poll(POLL);
-        }
-    })?;
-    Ok(Box::new(KafkaProducer { producer, topic: topic.into(), is_closed, poller: Some(poller) }))
+    let poller = thread::Builder::new()
+        .name("reports".into())
+        .spawn(move || {
+            let (producer, is_closed) = shared;
+            while !is_closed.load(Ordering::Relaxed) {
+                producer.poll(POLL);
+            }
+        })?;
+    Ok(Box::new(KafkaProducer {
+        producer,
+        topic: topic.into(),
+        is_closed,
+        poller: Some(poller),
+    }))
 }
 
 struct KafkaProducer {
@@ -66,7 +83,9 @@ struct KafkaProducer {
 impl Producer for KafkaProducer {
     fn send(&mut self, partition: u32, value: Bytes, due: Due) -> anyhow::Result<()> {
         let record = BaseRecord::<(), [u8], usize>::with_opaque_to(&self.topic, due.0);
-        let record = record.partition(partition.cast_signed()).payload(&value[..]);
+        let record = record
+            .partition(partition.cast_signed())
+            .payload(&value[..]);
         Ok(self.producer.send(record).map_err(|(error, _)| error)?)
     }
 }
@@ -86,17 +105,26 @@ impl ProducerContext for Reports {
     type DeliveryOpaque = usize;
 
     fn delivery(&self, result: &DeliveryResult<'_>, due: usize) {
-        self.0.settle(Due(due), result.as_ref().map_err(|(error, _)| error));
+        self.0
+            .settle(Due(due), result.as_ref().map_err(|(error, _)| error));
     }
 }
 
 /// Returns a function that reads the topic's first `records` records on each call.
-pub fn reader(topic: &Topic, records: u32) -> anyhow::Result<Box<dyn FnMut() -> anyhow::Result<()>>> {
+pub fn reader(
+    topic: &Topic,
+    records: u32,
+) -> anyhow::Result<Box<dyn FnMut() -> anyhow::Result<()>>> {
     let mut config = config(topic.cluster.ports);
     // The consumer joins no group, but librdkafka requires a group id to assign partitions.
-    config.set("group.id", "compare").set("enable.auto.commit", "false").set("check.crcs", "true");
+    config
+        .set("group.id", "compare")
+        .set("enable.auto.commit", "false")
+        .set("check.crcs", "true");
     // With the defaults, a full queue or the end of a partition delays the next fetch by half a second or more.
-    config.set("fetch.queue.backoff.ms", "5").set("fetch.wait.max.ms", "50");
+    config
+        .set("fetch.queue.backoff.ms", "5")
+        .set("fetch.wait.max.ms", "50");
     let consumer: BaseConsumer = config.create()?;
     let mut beginning = TopicPartitionList::new();
     for partition in 0..topic.partitions {
@@ -125,26 +153,45 @@ pub(super) fn create(topic: &Topic) -> anyhow::Result<()> {
     if topic.system == System::KafkaFlush {
         new = new.set("flush.messages", "1");
     }
-    for result in topic.runtime.block_on(admin.create_topics([&new], &patient()))? {
+    for result in topic
+        .runtime
+        .block_on(admin.create_topics([&new], &patient()))?
+    {
         result.map_err(|(name, code)| anyhow!("topic {name} cannot be made: {code}"))?;
     }
-    clock::wait_for("every partition has a leader and all its replicas in sync", || {
-        let metadata = admin.inner().fetch_metadata(Some(&topic.name), ASK)?;
-        let partitions = metadata.topics().iter().flat_map(|topic| topic.partitions());
-        let ready = partitions.filter(|one| one.leader() >= 0 && one.isr().len() == BROKERS).count();
-        ensure!(ready == topic.partitions as usize, "{ready} of {} have", topic.partitions);
-        Ok(())
-    })
+    clock::wait_for(
+        "every partition has a leader and all its replicas in sync",
+        || {
+            let metadata = admin.inner().fetch_metadata(Some(&topic.name), ASK)?;
+            let partitions = metadata
+                .topics()
+                .iter()
+                .flat_map(|topic| topic.partitions());
+            let ready = partitions
+                .filter(|one| one.leader() >= 0 && one.isr().len() == BROKERS)
+                .count();
+            ensure!(
+                ready == topic.partitions as usize,
+                "{ready} of {} have",
+                topic.partitions
+            );
+            Ok(())
+        },
+    )
 }
 
 pub(super) fn delete(topic: &Topic) -> anyhow::Result<()> {
-    for result in topic.runtime.block_on(admin(topic)?.delete_topics(&[&topic.name], &patient()))? {
+    for result in topic
+        .runtime
+        .block_on(admin(topic)?.delete_topics(&[&topic.name], &patient()))?
+    {
         result.map_err(|(name, code)| anyhow!("topic {name} cannot be deleted: {code}"))?;
     }
     if topic.cluster.kind == ClusterKind::Raftline {
         return clock::wait_for("Raftline has freed the topic's files", || {
             let mut allowed = LEFT_BYTES_MAX;
-            let mut groups = (1..=BROKERS).map(|node| topic.cluster.folder.join(format!("{node}/groups")));
+            let mut groups =
+                (1..=BROKERS).map(|node| topic.cluster.folder.join(format!("{node}/groups")));
             groups.try_for_each(|folder| count_against(&mut allowed, &folder))
         });
     }
@@ -154,7 +201,10 @@ pub(super) fn delete(topic: &Topic) -> anyhow::Result<()> {
         for node in 1..=BROKERS {
             for entry in fs::read_dir(topic.cluster.folder.join(node.to_string()))? {
                 let name = entry?.file_name();
-                ensure!(!name.to_string_lossy().starts_with(&prefix), "{name:?} is still there");
+                ensure!(
+                    !name.to_string_lossy().starts_with(&prefix),
+                    "{name:?} is still there"
+                );
             }
         }
         Ok(())
@@ -164,9 +214,14 @@ pub(super) fn delete(topic: &Topic) -> anyhow::Result<()> {
 /// Subtracts the disk usage of the partition logs and not yet freed deleted files under `folder` from `allowed`. Fails
 /// if the usage exceeds `allowed`.
 fn count_against(allowed: &mut u64, folder: &Path) -> anyhow::Result<()> {
-    for entry in fs::read_dir(folder)?.flatten().filter(|entry| entry.file_name() != COORDINATOR) {
+    for entry in fs::read_dir(folder)?
+        .flatten()
+        .filter(|entry| entry.file_name() != COORDINATOR)
+    {
         let facts = entry.metadata()?;
-        *allowed = allowed.checked_sub(facts.blocks() * 512).context("much is left")?;
+        *allowed = allowed
+            .checked_sub(facts.blocks() * 512)
+            .context("much is left")?;
         if facts.is_dir() {
             count_against(allowed, &entry.path())?;
         }
@@ -176,16 +231,22 @@ fn count_against(allowed: &mut u64, folder: &Path) -> anyhow::Result<()> {
 
 pub(super) fn admin(topic: &Topic) -> anyhow::Result<AdminClient<DefaultClientContext>> {
     let mut config = config(topic.cluster.ports);
-    Ok(config.set("socket.timeout.ms", PATIENCE.as_millis().to_string()).create()?)
+    Ok(config
+        .set("socket.timeout.ms", PATIENCE.as_millis().to_string())
+        .create()?)
 }
 
 fn patient() -> AdminOptions {
-    AdminOptions::new().request_timeout(Some(PATIENCE)).operation_timeout(Some(PATIENCE))
+    AdminOptions::new()
+        .request_timeout(Some(PATIENCE))
+        .operation_timeout(Some(PATIENCE))
 }
 
 fn config(ports: [u16; BROKERS]) -> ClientConfig {
     let mut config = ClientConfig::new();
-    config.set("bootstrap.servers", ports.map(address).join(",")).set("socket.nagle.disable", "true");
+    config
+        .set("bootstrap.servers", ports.map(address).join(","))
+        .set("socket.nagle.disable", "true");
     config
 }
 

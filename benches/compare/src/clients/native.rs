@@ -7,13 +7,20 @@ use crate::load::{Due, Producer, Tally};
 use anyhow::Context as _;
 use bytes::Bytes;
 use raftline_client::PartitionIndex;
-use raftline_client::{Client, ClientConfig, ConsumerConfig, ProducerConfig, Record, StartAt, Ticket};
+use raftline_client::{
+    Client, ClientConfig, ConsumerConfig, ProducerConfig, Record, StartAt, Ticket,
+};
 use std::sync::Arc;
 use tokio::runtime::Handle;
 
 pub(super) fn settings() -> String {
-    let ProducerConfig { linger, batch_bytes, in_flight_batches, in_flight_bytes, .. } =
-        ProducerConfig::default();
+    let ProducerConfig {
+        linger,
+        batch_bytes,
+        in_flight_batches,
+        in_flight_bytes,
+        ..
+    } = ProducerConfig::default();
     let linger = linger.as_millis();
     format!(
         "raftline-client: linger {linger} ms, batch ≤ {batch_bytes} B, {in_flight_batches} batches in flight a \
@@ -41,14 +48,19 @@ struct NativeProducer {
 
 impl Producer for NativeProducer {
     fn send(&mut self, partition: u32, value: Bytes, due: Due) -> anyhow::Result<()> {
-        let record = Record::to(self.topic.clone()).partition(PartitionIndex(partition)).value(value);
+        let record = Record::to(self.topic.clone())
+            .partition(PartitionIndex(partition))
+            .value(value);
         let ticket = self.runtime.block_on(self.producer.send(record))?;
         self.awaiters.push(partition, due, ticket)
     }
 }
 
 /// Returns a function that reads the topic's first `records` records on each call.
-pub fn reader(topic: &Topic, records: u32) -> anyhow::Result<Box<dyn FnMut() -> anyhow::Result<()>>> {
+pub fn reader(
+    topic: &Topic,
+    records: u32,
+) -> anyhow::Result<Box<dyn FnMut() -> anyhow::Result<()>>> {
     let (client, runtime) = (connect(topic)?, topic.runtime.handle().clone());
     let (name, partitions) = (topic.name.clone(), topic.partitions);
     Ok(Box::new(move || {
@@ -63,11 +75,18 @@ pub fn reader(topic: &Topic, records: u32) -> anyhow::Result<Box<dyn FnMut() -> 
             }
             Ok(())
         };
-        runtime.block_on(tokio::time::timeout(PATIENCE, read)).context("the records did not all come")?
+        runtime
+            .block_on(tokio::time::timeout(PATIENCE, read))
+            .context("the records did not all come")?
     }))
 }
 
 fn connect(topic: &Topic) -> anyhow::Result<Client> {
-    let ports = topic.cluster.native_ports.context("only Raftline has the native API")?;
-    Ok(topic.runtime.block_on(Client::connect(ports.map(address), ClientConfig::default()))?)
+    let ports = topic
+        .cluster
+        .native_ports
+        .context("only Raftline has the native API")?;
+    Ok(topic
+        .runtime
+        .block_on(Client::connect(ports.map(address), ClientConfig::default()))?)
 }

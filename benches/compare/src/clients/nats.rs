@@ -18,10 +18,21 @@ pub(super) fn create(topic: &Topic) -> anyhow::Result<()> {
     let context = connect(topic, 0, Duration::from_secs(2))?;
     for partition in 0..topic.partitions {
         let name = topic.part_name(partition);
-        let config = Config { name, num_replicas: BROKERS, storage: StorageType::File, ..Config::default() };
+        let config = Config {
+            name,
+            num_replicas: BROKERS,
+            storage: StorageType::File,
+            ..Config::default()
+        };
         clock::wait_for("the stream has a leader and all its replicas", || {
-            let stream = topic.runtime.block_on(context.create_stream(config.clone()))?;
-            let cluster = stream.cached_info().cluster.as_ref().filter(|cluster| cluster.leader.is_some());
+            let stream = topic
+                .runtime
+                .block_on(context.create_stream(config.clone()))?;
+            let cluster = stream
+                .cached_info()
+                .cluster
+                .as_ref()
+                .filter(|cluster| cluster.leader.is_some());
             let followers = cluster.map_or(0, |cluster| cluster.replicas.len());
             ensure!(followers + 1 == BROKERS, "it has {followers} followers");
             Ok(())
@@ -33,23 +44,37 @@ pub(super) fn create(topic: &Topic) -> anyhow::Result<()> {
 pub(super) fn delete(topic: &Topic) -> anyhow::Result<()> {
     let context = connect(topic, 0, PATIENCE)?;
     for partition in 0..topic.partitions {
-        topic.runtime.block_on(context.delete_stream(topic.part_name(partition)))?;
+        topic
+            .runtime
+            .block_on(context.delete_stream(topic.part_name(partition)))?;
     }
     Ok(())
 }
 
 pub(super) fn producer(topic: &Topic, tally: &Arc<Tally>) -> anyhow::Result<Box<dyn Producer>> {
-    let contexts =
-        (0..BROKERS).map(|nth| connect(topic, nth, PATIENCE)).collect::<anyhow::Result<Vec<_>>>()?;
+    let contexts = (0..BROKERS)
+        .map(|nth| connect(topic, nth, PATIENCE))
+        .collect::<anyhow::Result<Vec<_>>>()?;
     let route = |partition| {
-        let stream = topic.runtime.block_on(contexts[0].get_stream(topic.part_name(partition)))?;
-        let leader = stream.cached_info().cluster.as_ref().and_then(|cluster| cluster.leader.clone());
+        let stream = topic
+            .runtime
+            .block_on(contexts[0].get_stream(topic.part_name(partition)))?;
+        let leader = stream
+            .cached_info()
+            .cluster
+            .as_ref()
+            .and_then(|cluster| cluster.leader.clone());
         let nth = (1..=BROKERS).position(|node| leader == Some(format!("node{node}")));
         // A stream without configured subjects uses its name as the subject.
-        Ok((contexts[nth.context("a stream has no leader")?].clone(), topic.part_name(partition).into()))
+        Ok((
+            contexts[nth.context("a stream has no leader")?].clone(),
+            topic.part_name(partition).into(),
+        ))
     };
     Ok(Box::new(NatsProducer {
-        routes: (0..topic.partitions).map(route).collect::<anyhow::Result<_>>()?,
+        routes: (0..topic.partitions)
+            .map(route)
+            .collect::<anyhow::Result<_>>()?,
         awaiters: Awaiters::new(topic, tally),
         runtime: topic.runtime.handle().clone(),
     }))
@@ -66,7 +91,9 @@ struct NatsProducer {
 impl Producer for NatsProducer {
     fn send(&mut self, partition: u32, value: Bytes, due: Due) -> anyhow::Result<()> {
         let (context, subject) = &self.routes[partition as usize];
-        let answer = self.runtime.block_on(context.publish(subject.clone(), value))?;
+        let answer = self
+            .runtime
+            .block_on(context.publish(subject.clone(), value))?;
         self.awaiters.push(partition, due, answer)
     }
 }

@@ -6,7 +6,8 @@ use crate::clusters::BROKERS;
 use crate::load::{Due, Producer, Tally};
 use amqprs::callbacks::ChannelCallback;
 use amqprs::channel::{
-    BasicPublishArguments, Channel, ConfirmSelectArguments, QueueDeclareArguments, QueueDeleteArguments,
+    BasicPublishArguments, Channel, ConfirmSelectArguments, QueueDeclareArguments,
+    QueueDeleteArguments,
 };
 use amqprs::connection::{Connection, OpenConnectionArguments};
 use amqprs::error::Error;
@@ -20,7 +21,10 @@ use tokio::runtime::Handle;
 
 pub(super) fn create(topic: &Topic) -> anyhow::Result<()> {
     let mut arguments = FieldTable::new();
-    for (name, value) in [("x-queue-type", "quorum"), ("x-queue-leader-locator", "client-local")] {
+    for (name, value) in [
+        ("x-queue-type", "quorum"),
+        ("x-queue-leader-locator", "client-local"),
+    ] {
         arguments.insert(name.try_into()?, value.into());
     }
     topic.runtime.block_on(async {
@@ -28,8 +32,11 @@ pub(super) fn create(topic: &Topic) -> anyhow::Result<()> {
             let connection = connect(topic, nth).await?;
             let channel = connection.open_channel(None).await?;
             for partition in (0..topic.partitions).skip(nth).step_by(BROKERS) {
-                let mut queue = QueueDeclareArguments::durable_client_named(&topic.part_name(partition));
-                channel.queue_declare(queue.arguments(arguments.clone()).finish()).await?;
+                let mut queue =
+                    QueueDeclareArguments::durable_client_named(&topic.part_name(partition));
+                channel
+                    .queue_declare(queue.arguments(arguments.clone()).finish())
+                    .await?;
             }
             channel.close().await?;
             connection.close().await?;
@@ -42,7 +49,10 @@ pub(super) fn create(topic: &Topic) -> anyhow::Result<()> {
             let folder = format!("{node}/data/node{node}@localhost/quorum/node{node}@localhost");
             let entries = std::fs::read_dir(topic.cluster.folder.join(folder))?.flatten();
             let queues = entries.filter(|entry| entry.path().is_dir()).count();
-            ensure!(queues >= topic.partitions as usize, "node {node} has {queues}");
+            ensure!(
+                queues >= topic.partitions as usize,
+                "node {node} has {queues}"
+            );
         }
         Ok(())
     })
@@ -53,7 +63,9 @@ pub(super) fn delete(topic: &Topic) -> anyhow::Result<()> {
         let connection = connect(topic, 0).await?;
         let channel = connection.open_channel(None).await?;
         for partition in 0..topic.partitions {
-            channel.queue_delete(QueueDeleteArguments::new(&topic.part_name(partition))).await?;
+            channel
+                .queue_delete(QueueDeleteArguments::new(&topic.part_name(partition)))
+                .await?;
         }
         channel.close().await?;
         Ok(connection.close().await?)
@@ -70,21 +82,38 @@ pub(super) fn producer(topic: &Topic, tally: &Arc<Tally>) -> anyhow::Result<Box<
         // Publish to the node that declared the queue, which is its leader.
         for (partition, connection) in (0..topic.partitions).zip(connections.iter().cycle()) {
             let channel = connection.open_channel(None).await?;
-            let confirms = Confirms { tally: tally.clone(), awaited: Arc::default() };
+            let confirms = Confirms {
+                tally: tally.clone(),
+                awaited: Arc::default(),
+            };
             channel.register_callback(confirms.clone()).await?;
-            channel.confirm_select(ConfirmSelectArguments::default()).await?;
+            channel
+                .confirm_select(ConfirmSelectArguments::default())
+                .await?;
             // Without `mandatory`, a message that reaches no queue would be confirmed like any other.
-            let route = BasicPublishArguments::new("", &topic.part_name(partition)).mandatory(true).finish();
-            queues.push(Queue { channel, route, confirms, sent: 0 });
+            let route = BasicPublishArguments::new("", &topic.part_name(partition))
+                .mandatory(true)
+                .finish();
+            queues.push(Queue {
+                channel,
+                route,
+                confirms,
+                sent: 0,
+            });
         }
         let runtime = topic.runtime.handle().clone();
-        Ok(Box::new(AmqpProducer { connections, queues, runtime }) as Box<dyn Producer>)
+        Ok(Box::new(AmqpProducer {
+            connections,
+            queues,
+            runtime,
+        }) as Box<dyn Producer>)
     })
 }
 
 async fn connect(topic: &Topic<'_>, nth: usize) -> anyhow::Result<Connection> {
     // A new node's default user, which may connect only from the loopback address.
-    let arguments = OpenConnectionArguments::new("127.0.0.1", topic.cluster.ports[nth], "guest", "guest");
+    let arguments =
+        OpenConnectionArguments::new("127.0.0.1", topic.cluster.ports[nth], "guest", "guest");
     Ok(Connection::open(&arguments).await?)
 }
 
@@ -146,7 +175,11 @@ impl Confirms {
 #[async_trait::async_trait]
 impl ChannelCallback for Confirms {
     async fn publish_ack(&mut self, _: &Channel, ack: Ack) {
-        self.settle(if ack.mutiple() { 0 } else { ack.delivery_tag() }, ack.delivery_tag(), Ok(()));
+        self.settle(
+            if ack.mutiple() { 0 } else { ack.delivery_tag() },
+            ack.delivery_tag(),
+            Ok(()),
+        );
     }
 
     async fn publish_nack(&mut self, _: &Channel, _: Nack) {
@@ -158,7 +191,11 @@ impl ChannelCallback for Confirms {
     }
 
     async fn close(&mut self, _: &Channel, close: CloseChannel) -> Result<(), Error> {
-        self.settle(0, u64::MAX, Err(&format!("RabbitMQ closed the channel: {close}")));
+        self.settle(
+            0,
+            u64::MAX,
+            Err(&format!("RabbitMQ closed the channel: {close}")),
+        );
         Ok(())
     }
 

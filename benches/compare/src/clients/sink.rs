@@ -1,6 +1,8 @@
 //! Three fake brokers that acknowledge immediately and store nothing, to measure librdkafka's own maximum throughput.
 
-use super::wire::{put_string, read_frame, record_counts, take, take_count, take_string, write_frame};
+use super::wire::{
+    put_string, read_frame, record_counts, take, take_count, take_string, write_frame,
+};
 use crate::clusters::BROKERS;
 use crate::processes::free_ports;
 use anyhow::bail;
@@ -27,15 +29,31 @@ impl Sink {
     pub const TOPIC: &str = "sink";
 
     pub fn start(partitions: u32) -> anyhow::Result<Self> {
-        let (ports, batches, records, is_closed) = (free_ports()?, 0.into(), 0.into(), false.into());
-        let sink = Self(Arc::new(Shared { ports, partitions, batches, records, is_closed }));
+        let (ports, batches, records, is_closed) =
+            (free_ports()?, 0.into(), 0.into(), false.into());
+        let sink = Self(Arc::new(Shared {
+            ports,
+            partitions,
+            batches,
+            records,
+            is_closed,
+        }));
         for port in ports {
-            let (listener, shared) = (TcpListener::bind((Ipv4Addr::LOCALHOST, port))?, sink.0.clone());
+            let (listener, shared) = (
+                TcpListener::bind((Ipv4Addr::LOCALHOST, port))?,
+                sink.0.clone(),
+            );
             thread::Builder::new().name("sink".into()).spawn(move || {
-                for stream in listener.incoming().flatten().take_while(|_| !shared.is_closed.load(Relaxed)) {
+                for stream in listener
+                    .incoming()
+                    .flatten()
+                    .take_while(|_| !shared.is_closed.load(Relaxed))
+                {
                     let shared = shared.clone();
                     // An error closes the connection, which fails the client's records.
-                    let _ = thread::Builder::new().name("sink".into()).spawn(move || shared.serve(&stream));
+                    let _ = thread::Builder::new()
+                        .name("sink".into())
+                        .spawn(move || shared.serve(&stream));
                 }
             })?;
         }
@@ -126,7 +144,9 @@ impl Shared {
             let leader = partition % brokers;
             answer.put_i16(0); // no error
             // The leader is the only replica, and is in sync.
-            [partition, leader, 1, leader, 1, leader].into_iter().for_each(|field| answer.put_u32(field));
+            [partition, leader, 1, leader, 1, leader]
+                .into_iter()
+                .for_each(|field| answer.put_u32(field));
         }
         Ok(())
     }
@@ -135,11 +155,17 @@ impl Shared {
 /// Encodes an ApiVersions response in version 0. A client that asked in a later version gets an error, and retries with
 /// version 0.
 fn api_versions(asked_in: i16, answer: &mut Vec<u8>) {
-    answer.put_i16(if asked_in == 0 { 0 } else { UNSUPPORTED_VERSION });
+    answer.put_i16(if asked_in == 0 {
+        0
+    } else {
+        UNSUPPORTED_VERSION
+    });
     answer.put_i32(4);
     // Fetch is never used, but librdkafka sends format 2 batches only to a broker that offers Fetch 4.
     for (key, version) in [(PRODUCE, 3), (FETCH, 4), (METADATA, 1), (API_VERSIONS, 0)] {
-        [key, version, version].into_iter().for_each(|field| answer.put_i16(field));
+        [key, version, version]
+            .into_iter()
+            .for_each(|field| answer.put_i16(field));
     }
 }
 

@@ -6,11 +6,17 @@ use bytes::{Buf as _, BufMut as _};
 use std::io::{Read, Write};
 
 /// Reads one frame into the start of `buffer`. The buffer never shrinks, so each byte is zeroed only once.
-pub(super) fn read_frame<'a>(stream: &mut impl Read, buffer: &'a mut Vec<u8>) -> anyhow::Result<&'a [u8]> {
+pub(super) fn read_frame<'a>(
+    stream: &mut impl Read,
+    buffer: &'a mut Vec<u8>,
+) -> anyhow::Result<&'a [u8]> {
     let mut size = [0; 4];
     stream.read_exact(&mut size)?;
     let size = u32::from_be_bytes(size) as usize;
-    ensure!(size <= FRAME_BYTES_MAX, "a frame of {size} bytes is announced");
+    ensure!(
+        size <= FRAME_BYTES_MAX,
+        "a frame of {size} bytes is announced"
+    );
     buffer.resize(size.max(buffer.len()), 0);
     stream.read_exact(&mut buffer[..size])?;
     Ok(&buffer[..size])
@@ -27,7 +33,8 @@ pub(super) fn put_string(body: &mut Vec<u8>, string: &[u8]) -> anyhow::Result<()
 }
 
 pub(super) fn take<'a>(rest: &mut &'a [u8], bytes: usize) -> anyhow::Result<&'a [u8]> {
-    rest.split_off(..bytes).context("a frame of Kafka's protocol ends too early")
+    rest.split_off(..bytes)
+        .context("a frame of Kafka's protocol ends too early")
 }
 
 /// Reads a nullable string from the front of `rest`, and treats null as empty.
@@ -45,7 +52,11 @@ pub(super) fn take_count(rest: &mut &[u8]) -> anyhow::Result<usize> {
 pub(super) fn record_counts(mut batches: &[u8]) -> impl Iterator<Item = u32> {
     std::iter::from_fn(move || {
         let bytes = 12 + batches.get(8..)?.try_get_u32().ok()? as usize;
-        batches.split_off(..bytes)?.get(RECORD_COUNT_POSITION..)?.try_get_u32().ok()
+        batches
+            .split_off(..bytes)?
+            .get(RECORD_COUNT_POSITION..)?
+            .try_get_u32()
+            .ok()
     })
 }
 

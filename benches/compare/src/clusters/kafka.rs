@@ -8,21 +8,34 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-pub(super) fn start(options: &Options, folders: &Folders, folder: PathBuf) -> anyhow::Result<Cluster> {
-    let installed = folders.home.join(format!("systems/kafka-{}", options.kafka_version));
+pub(super) fn start(
+    options: &Options,
+    folders: &Folders,
+    folder: PathBuf,
+) -> anyhow::Result<Cluster> {
+    let installed = folders
+        .home
+        .join(format!("systems/kafka-{}", options.kafka_version));
     install(&[&"kafka", &options.kafka_version, &installed])?;
     let class_path = fs::read_to_string(installed.join("class-path"))?;
     let java = || {
         let mut command = Process::command("java");
-        command.env("CLASSPATH", class_path.trim()).arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
+        command
+            .env("CLASSPATH", class_path.trim())
+            .arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
         command
     };
     let (ports, controller_ports) = (free_ports::<BROKERS>()?, free_ports::<BROKERS>()?);
-    let voters: Vec<String> =
-        (1..).zip(controller_ports).map(|(node, port)| format!("{node}@{}", address(port))).collect();
+    let voters: Vec<String> = (1..)
+        .zip(controller_ports)
+        .map(|(node, port)| format!("{node}@{}", address(port)))
+        .collect();
     let config = |node: usize| folder.join(format!("{node}.properties"));
     for node in 1..=BROKERS {
-        let (clients, controller) = (address(ports[node - 1]), address(controller_ports[node - 1]));
+        let (clients, controller) = (
+            address(ports[node - 1]),
+            address(controller_ports[node - 1]),
+        );
         let own = [
             format!("node.id={node}"),
             format!("log.dirs={}", folder.join(node.to_string()).display()),
@@ -31,18 +44,42 @@ pub(super) fn start(options: &Options, folders: &Folders, folder: PathBuf) -> an
             format!("controller.quorum.voters={}", voters.join(",")),
         ];
         fs::write(config(node), format!("{}\n{SETTINGS}", own.join("\n")))?;
-        let format = ["-XX:TieredStopAtLevel=1", "kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c"];
+        let format = [
+            "-XX:TieredStopAtLevel=1",
+            "kafka.tools.StorageTool",
+            "format",
+            "-t",
+            CLUSTER_ID,
+            "-c",
+        ];
         output_of(java().args(format).arg(config(node)))?;
     }
     let mut processes = Vec::new();
     for node in 1..=BROKERS {
         let mut command = java();
-        command.args(JVM_FLAGS.split(' ')).arg("kafka.Kafka").arg(config(node));
-        processes.push(Process::start(&mut command, folders.log(ClusterKind::Kafka, node))?);
+        command
+            .args(JVM_FLAGS.split(' '))
+            .arg("kafka.Kafka")
+            .arg(config(node));
+        processes.push(Process::start(
+            &mut command,
+            folders.log(ClusterKind::Kafka, node),
+        )?);
     }
     let jvm = output_of(Command::new("java").arg("--version"))?;
-    let version = format!("Kafka {} on {}", options.kafka_version, jvm.lines().next().unwrap_or_default());
-    Ok(Cluster { kind: ClusterKind::Kafka, version, ports, native_ports: None, folder, processes })
+    let version = format!(
+        "Kafka {} on {}",
+        options.kafka_version,
+        jvm.lines().next().unwrap_or_default()
+    );
+    Ok(Cluster {
+        kind: ClusterKind::Kafka,
+        version,
+        ports,
+        native_ports: None,
+        folder,
+        processes,
+    })
 }
 
 /// Kafka's broker settings. None affects the produce or fetch path. They have three purposes:

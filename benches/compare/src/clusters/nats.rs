@@ -14,7 +14,9 @@ pub(super) fn start(
     folders: &Folders,
     folder: PathBuf,
 ) -> anyhow::Result<Cluster> {
-    let installed = folders.home.join(format!("systems/nats-v{}", options.nats_version));
+    let installed = folders
+        .home
+        .join(format!("systems/nats-v{}", options.nats_version));
     install(&[&"nats", &options.nats_version, &installed])?;
     let binary = installed.join("nats-server");
     let version = output_of(Command::new(&binary).arg("--version"))?;
@@ -33,8 +35,17 @@ pub(super) fn start(
         }
         let file = folder.join(format!("{node}.conf"));
         std::fs::write(&file, serde_json::to_string_pretty(&config)?)?;
-        processes
-            .push(Process::start(Process::command(&binary).arg("-c").arg(file), folders.log(kind, node))?);
+        processes.push(Process::start(
+            Process::command(&binary).arg("-c").arg(file),
+            folders.log(kind, node),
+        )?);
     }
-    Ok(Cluster { kind, version, ports, native_ports: None, folder, processes })
+    Ok(Cluster {
+        kind,
+        version,
+        ports,
+        native_ports: None,
+        folder,
+        processes,
+    })
 }

@@ -10,28 +10,44 @@ use std::process::Command;
 
 pub(super) fn start(folders: &Folders, folder: PathBuf) -> anyhow::Result<Cluster> {
     install(&[&"rabbitmq"])?;
-    let version =
-        output_of(Command::new("dpkg-query").args(["-Wf", "RabbitMQ ${Version}", "rabbitmq-server"]))?;
-    let (ports, peer_ports, [mapper_port]) =
-        (free_ports::<BROKERS>()?, free_ports::<BROKERS>()?, free_ports()?);
-    let mapper_environment =
-        [("ERL_EPMD_PORT", mapper_port.to_string()), ("ERL_EPMD_ADDRESS", "127.0.0.1".into())];
+    let version = output_of(Command::new("dpkg-query").args([
+        "-Wf",
+        "RabbitMQ ${Version}",
+        "rabbitmq-server",
+    ]))?;
+    let (ports, peer_ports, [mapper_port]) = (
+        free_ports::<BROKERS>()?,
+        free_ports::<BROKERS>()?,
+        free_ports()?,
+    );
+    let mapper_environment = [
+        ("ERL_EPMD_PORT", mapper_port.to_string()),
+        ("ERL_EPMD_ADDRESS", "127.0.0.1".into()),
+    ];
     let mapper_log = folders.logs.join("rabbitmq-epmd.log");
-    let mapper = Process::start(Process::command("epmd").envs(mapper_environment.clone()), mapper_log)?;
+    let mapper = Process::start(
+        Process::command("epmd").envs(mapper_environment.clone()),
+        mapper_log,
+    )?;
     mapper.wait_until_listening(mapper_port)?;
     let mut processes = Vec::new();
     for node in 1..=BROKERS {
         let own = folder.join(node.to_string());
         fs::create_dir(&own)?;
-        let mut config =
-            format!("listeners.tcp.1 = {}\nlog.console.level = warning\n", address(ports[node - 1]));
+        let mut config = format!(
+            "listeners.tcp.1 = {}\nlog.console.level = warning\n",
+            address(ports[node - 1])
+        );
         if node > 1 {
             config += "cluster_formation.peer_discovery_backend = classic_config\n";
             config += "cluster_formation.classic_config.nodes.1 = node1@localhost\n";
         }
         fs::write(own.join("rabbitmq.conf"), config)?;
         let mut command = Process::command("/usr/lib/rabbitmq/bin/rabbitmq-server");
-        command.current_dir(&own).envs(mapper_environment.clone()).envs(ENVIRONMENT);
+        command
+            .current_dir(&own)
+            .envs(mapper_environment.clone())
+            .envs(ENVIRONMENT);
         command.envs(PATHS.map(|(name, file)| (name, own.join(file))));
         // The first node writes its Erlang cookie to `HOME`, where the others read it.
         command.env("HOME", &folder);
@@ -43,14 +59,24 @@ pub(super) fn start(folders: &Folders, folder: PathBuf) -> anyhow::Result<Cluste
         processes.push(process);
     }
     processes.push(mapper);
-    Ok(Cluster { kind: ClusterKind::Rabbitmq, version, ports, native_ports: None, folder, processes })
+    Ok(Cluster {
+        kind: ClusterKind::Rabbitmq,
+        version,
+        ports,
+        native_ports: None,
+        folder,
+        processes,
+    })
 }
 
 const ENVIRONMENT: [(&str, &str); 3] = [
     // Makes the start script `exec` the node, so that the child process's CPU time is the node's.
     ("RUNNING_UNDER_SYSTEMD", "true"),
     ("RABBITMQ_LOGS", "-"),
-    ("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", "-start_epmd false -kernel inet_dist_use_interface {127,0,0,1}"),
+    (
+        "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS",
+        "-start_epmd false -kernel inet_dist_use_interface {127,0,0,1}",
+    ),
 ];
 
 /// The environment variables for RabbitMQ paths that would default to `/etc` or `/var`, each with its replacement

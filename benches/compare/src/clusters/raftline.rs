@@ -8,32 +8,68 @@ use anyhow::{Context as _, ensure};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-pub(super) fn start(options: &Options, folders: &Folders, folder: PathBuf) -> anyhow::Result<Cluster> {
-    let given = options.raftline.clone().map_or_else(|| build(folders), Ok)?;
+pub(super) fn start(
+    options: &Options,
+    folders: &Folders,
+    folder: PathBuf,
+) -> anyhow::Result<Cluster> {
+    let given = options
+        .raftline
+        .clone()
+        .map_or_else(|| build(folders), Ok)?;
     // Run a copy, so that a concurrent build cannot replace the binary.
     let binary = folder.join("raftline");
     std::fs::copy(&given, &binary).with_context(|| format!("cannot read {}", given.display()))?;
     let version = output_of(Command::new(&binary).arg("--version"))?;
     let (ports, native_ports) = (free_ports::<BROKERS>()?, free_ports::<BROKERS>()?);
-    let peers: Vec<String> =
-        (1..).zip(native_ports).map(|(node, port)| format!("--peer={node}={}", address(port))).collect();
+    let peers: Vec<String> = (1..)
+        .zip(native_ports)
+        .map(|(node, port)| format!("--peer={node}={}", address(port)))
+        .collect();
     let mut processes = Vec::new();
     for node in 1..=BROKERS {
         let mut command = Process::command(&binary);
-        command.args(["broker", "--cluster=compare", &format!("--node-id={node}")]).args(&peers);
+        command
+            .args(["broker", "--cluster=compare", &format!("--node-id={node}")])
+            .args(&peers);
         command.arg("--data-dir").arg(folder.join(node.to_string()));
-        command.args(["--grpc", &address(native_ports[node - 1]), "--kafka", &address(ports[node - 1])]);
-        processes.push(Process::start(&mut command, folders.log(ClusterKind::Raftline, node))?);
+        command.args([
+            "--grpc",
+            &address(native_ports[node - 1]),
+            "--kafka",
+            &address(ports[node - 1]),
+        ]);
+        processes.push(Process::start(
+            &mut command,
+            folders.log(ClusterKind::Raftline, node),
+        )?);
     }
     let native_ports = Some(native_ports);
-    Ok(Cluster { kind: ClusterKind::Raftline, version, ports, native_ports, folder, processes })
+    Ok(Cluster {
+        kind: ClusterKind::Raftline,
+        version,
+        ports,
+        native_ports,
+        folder,
+        processes,
+    })
 }
 
 fn build(folders: &Folders) -> anyhow::Result<PathBuf> {
-    let target = folders.home.parent().context("the kit does not lie in a target directory")?;
+    let target = folders
+        .home
+        .parent()
+        .context("the kit does not lie in a target directory")?;
     let mut cargo = Command::new("cargo");
-    cargo.args(["build", "--release", "--bin", "raftline", "--target-dir"]).arg(target);
-    let status = cargo.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")).status();
-    ensure!(status.context("cannot run cargo")?.success(), "it cannot be built; RAFTLINE can name a binary");
+    cargo
+        .args(["build", "--release", "--bin", "raftline", "--target-dir"])
+        .arg(target);
+    let status = cargo
+        .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."))
+        .status();
+    ensure!(
+        status.context("cannot run cargo")?.success(),
+        "it cannot be built; RAFTLINE can name a binary"
+    );
     Ok(target.join("release/raftline"))
 }

@@ -32,46 +32,73 @@ pub(super) fn of_comparison(comparison: &Comparison) -> Option<Chart> {
             .map(move |row| Curve::new(row.system.label(), row.system as usize, points(row)))
     };
     match comparison.case {
-        Case::Flat { .. } | Case::Consume { .. } => {
-            Chart::new("Records a second, the turns one after the other", Axis::Seconds, curves(rates))
-        }
-        Case::Paced { .. } | Case::Keyed { .. } | Case::Single | Case::Half { .. } => {
-            Chart::new("Latency in milliseconds, by percentile", Axis::Nines, curves(latencies))
-        }
+        Case::Flat { .. } | Case::Consume { .. } => Chart::new(
+            "Records a second, the turns one after the other",
+            Axis::Seconds,
+            curves(rates),
+        ),
+        Case::Paced { .. } | Case::Keyed { .. } | Case::Single | Case::Half { .. } => Chart::new(
+            "Latency in milliseconds, by percentile",
+            Axis::Nines,
+            curves(latencies),
+        ),
     }
 }
 
 pub(super) fn of_warm_ups(warm_ups: &[WarmUp]) -> Vec<Chart> {
     let chart = |title, of: fn(&Round) -> f64| {
         let curve = |warm_up: &WarmUp| {
-            let points = warm_up.rounds.iter().map(|round| (round.seconds, of(round))).collect();
+            let points = warm_up
+                .rounds
+                .iter()
+                .map(|round| (round.seconds, of(round)))
+                .collect();
             Curve::new(warm_up.cluster.name(), warm_up.cluster as usize, points)
         };
         Chart::new(title, Axis::Seconds, warm_ups.iter().map(curve))
     };
-    let paced = chart("Records a broker CPU-second, paced", |round| round.paced_efficiency);
-    let flat = chart("Records a broker CPU-second, flat out", |round| round.flat_efficiency);
+    let paced = chart("Records a broker CPU-second, paced", |round| {
+        round.paced_efficiency
+    });
+    let flat = chart("Records a broker CPU-second, flat out", |round| {
+        round.flat_efficiency
+    });
     paced.into_iter().chain(flat).collect()
 }
 
 fn rates(row: &Row) -> Vec<(f64, f64)> {
     let (mut points, mut start) = (Vec::new(), 0.0);
     for turn in &row.turns {
-        points.extend(turn.rates.iter().map(|(second, rate)| (start + second, *rate)));
+        points.extend(
+            turn.rates
+                .iter()
+                .map(|(second, rate)| (start + second, *rate)),
+        );
         start += turn.seconds;
     }
     points
 }
 
 fn latencies(row: &Row) -> Vec<(f64, f64)> {
-    let point =
-        |(place, nines)| Some((nines, row.median(|turn| turn.latency.as_ref()?.curve.get(place).copied())?));
-    Latency::curve_nines().enumerate().filter_map(point).collect()
+    let point = |(place, nines)| {
+        Some((
+            nines,
+            row.median(|turn| turn.latency.as_ref()?.curve.get(place).copied())?,
+        ))
+    };
+    Latency::curve_nines()
+        .enumerate()
+        .filter_map(point)
+        .collect()
 }
 
 impl Curve {
     fn new(label: &'static str, colour: usize, points: Vec<(f64, f64)>) -> Self {
-        Self { label, colour: COLOURS[colour % COLOURS.len()], points }
+        Self {
+            label,
+            colour: COLOURS[colour % COLOURS.len()],
+            points,
+        }
     }
 }
 
@@ -79,19 +106,30 @@ impl Chart {
     /// Creates a chart, or returns `None` if no curve has a point.
     fn new(title: &'static str, axis: Axis, curves: impl Iterator<Item = Curve>) -> Option<Self> {
         let curves: Vec<Curve> = curves.filter(|curve| !curve.points.is_empty()).collect();
-        (!curves.is_empty()).then_some(Self { title, axis, curves })
+        (!curves.is_empty()).then_some(Self {
+            title,
+            axis,
+            curves,
+        })
     }
 
     pub fn svg(&self) -> anyhow::Result<String> {
         let points = || self.curves.iter().flat_map(|curve| &curve.points);
         let (_, right) = range(points().map(|(x, _)| *x)).unwrap_or((0.0, 1.0));
-        let (least, greatest) = range(points().map(|(_, y)| *y).filter(|y| *y > 0.0)).unwrap_or((1.0, 1.0));
-        let (bottom, top) = (10_f64.powf(least.log10().floor()), 10_f64.powf(greatest.log10().floor() + 1.0));
+        let (least, greatest) =
+            range(points().map(|(_, y)| *y).filter(|y| *y > 0.0)).unwrap_or((1.0, 1.0));
+        let (bottom, top) = (
+            10_f64.powf(least.log10().floor()),
+            10_f64.powf(greatest.log10().floor() + 1.0),
+        );
         let mut svg = String::new();
         {
             let area = SVGBackend::with_string(&mut svg, (760, 320)).into_drawing_area();
             let mut builder = ChartBuilder::on(&area);
-            builder.margin(20).x_label_area_size(25).y_label_area_size(60);
+            builder
+                .margin(20)
+                .x_label_area_size(25)
+                .y_label_area_size(60);
             let mut chart = builder.build_cartesian_2d(0.0..right, (bottom..top).log_scale())?;
             let x_label = |x: &f64| match self.axis {
                 Axis::Seconds => format!("{x} s"),
@@ -99,8 +137,12 @@ impl Chart {
             };
             let y_label = |y: &f64| ((y * 1e4).round() / 1e4).to_string();
             let mut mesh = chart.configure_mesh();
-            mesh.x_labels(5).max_light_lines(0).label_style(("sans-serif", 15));
-            mesh.x_label_formatter(&x_label).y_label_formatter(&y_label).draw()?;
+            mesh.x_labels(5)
+                .max_light_lines(0)
+                .label_style(("sans-serif", 15));
+            mesh.x_label_formatter(&x_label)
+                .y_label_formatter(&y_label)
+                .draw()?;
             for curve in &self.curves {
                 // A logarithmic axis has no zero, so draw a second without records at the bottom.
                 let points = curve.points.iter().map(|&(x, y)| (x, y.max(bottom)));

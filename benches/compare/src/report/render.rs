@@ -18,20 +18,32 @@ pub(super) fn markdown(blocks: &[Block]) -> String {
 }
 
 fn markdown_table(rows: &[Vec<String>]) -> String {
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).fold(3, usize::max);
+    let width = |column: usize| {
+        rows.iter()
+            .map(|row| row[column].chars().count())
+            .fold(3, usize::max)
+    };
     let widths: Vec<usize> = (0..rows[0].len()).map(width).collect();
     let rule: Vec<String> = widths.iter().map(|width| "-".repeat(*width)).collect();
     let line = |row: &Vec<String>| {
-        let cells: Vec<String> =
-            row.iter().zip(&widths).map(|(cell, &width)| format!("{cell:width$}")).collect();
+        let cells: Vec<String> = row
+            .iter()
+            .zip(&widths)
+            .map(|(cell, &width)| format!("{cell:width$}"))
+            .collect();
         format!("| {} |\n", cells.join(" | "))
     };
-    [&rows[0], &rule].into_iter().chain(&rows[1..]).map(line).collect()
+    [&rows[0], &rule]
+        .into_iter()
+        .chain(&rows[1..])
+        .map(line)
+        .collect()
 }
 
 pub(super) fn html(blocks: &[Block]) -> anyhow::Result<String> {
-    let mut page =
-        format!("<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n<title>{TITLE}</title>\n");
+    let mut page = format!(
+        "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n<title>{TITLE}</title>\n"
+    );
     page += &format!("<style>{STYLE}</style>\n<h1>{TITLE}</h1>\n");
     for block in blocks {
         page += &match block {
@@ -49,18 +61,27 @@ fn html_table(rows: &[Vec<String>]) -> String {
     for (place, row) in rows.iter().enumerate() {
         let tag = if place == 0 { "th" } else { "td" };
         table += "<tr>";
-        table.extend(row.iter().map(|cell| format!("<{tag}>{}</{tag}>", escaped(cell))));
+        table.extend(
+            row.iter()
+                .map(|cell| format!("<{tag}>{}</{tag}>", escaped(cell))),
+        );
         table += "</tr>\n";
     }
     table + "</table>\n"
 }
 
 fn figure(chart: &Chart) -> anyhow::Result<String> {
-    let mut figure = format!("<figure><figcaption>{}</figcaption>\n{}<div>", chart.title, chart.svg()?);
+    let mut figure = format!(
+        "<figure><figcaption>{}</figcaption>\n{}<div>",
+        chart.title,
+        chart.svg()?
+    );
     for curve in &chart.curves {
         let RGBColor(red, green, blue) = curve.colour;
-        figure +=
-            &format!("<span><b style=\"color:rgb({red},{green},{blue})\">━</b> {}</span> ", curve.label);
+        figure += &format!(
+            "<span><b style=\"color:rgb({red},{green},{blue})\">━</b> {}</span> ",
+            curve.label
+        );
     }
     Ok(figure + "</div></figure>\n")
 }

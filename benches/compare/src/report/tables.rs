@@ -22,17 +22,34 @@ pub(super) fn bars(bars: &[Bar]) -> Block {
             Verdict::Stated => "stated",
             Verdict::NotMeasured => "not measured",
         };
-        let caveat = if bar.is_warm || bar.value.is_none() { "" } else { " (not warm)" };
-        vec![bar.measure.clone(), cell(bar.value), span(bar.range), bound, format!("{verdict}{caveat}")]
+        let caveat = if bar.is_warm || bar.value.is_none() {
+            ""
+        } else {
+            " (not warm)"
+        };
+        vec![
+            bar.measure.clone(),
+            cell(bar.value),
+            span(bar.range),
+            bound,
+            format!("{verdict}{caveat}"),
+        ]
     };
-    table(&["measure", "ratio", "of single turns", "bar", "verdict"], bars.iter().map(line))
+    table(
+        &["measure", "ratio", "of single turns", "bar", "verdict"],
+        bars.iter().map(line),
+    )
 }
 
 /// Builds the tables for one workload: each system's figures and settings, then its ratios to Raftline and to the
 /// machine's raw performance.
 pub(super) fn comparison(comparison: &Comparison, results: &Results) -> Vec<Block> {
     let mut blocks = Vec::new();
-    if let Work::Produce(Load { pace: Pace::Rate(rate), .. }) = comparison.work {
+    if let Work::Produce(Load {
+        pace: Pace::Rate(rate),
+        ..
+    }) = comparison.work
+    {
         blocks.push(Block::Text(format!("{rate} records/s are offered.")));
         for row in &comparison.rows {
             let unsent: u64 = row.turns.iter().map(|turn| turn.unsent).sum();
@@ -45,13 +62,21 @@ pub(super) fn comparison(comparison: &Comparison, results: &Results) -> Vec<Bloc
         }
     }
     let mut figures = figures(comparison.case);
-    figures.push(("acknowledged means".into(), Box::new(|row| row.acknowledgement.into())));
+    figures.push((
+        "acknowledged means".into(),
+        Box::new(|row| row.acknowledgement.into()),
+    ));
     figures.push(("client".into(), Box::new(|row| row.client.clone())));
     for columns in [figures, ratios(comparison.case, results)] {
-        let head: Vec<&str> =
-            ["system"].into_iter().chain(columns.iter().map(|(name, _)| name.as_str())).collect();
+        let head: Vec<&str> = ["system"]
+            .into_iter()
+            .chain(columns.iter().map(|(name, _)| name.as_str()))
+            .collect();
         let line = |row: &Row| {
-            [row.system.label().into()].into_iter().chain(columns.iter().map(|(_, of)| of(row))).collect()
+            [row.system.label().into()]
+                .into_iter()
+                .chain(columns.iter().map(|(_, of)| of(row)))
+                .collect()
         };
         blocks.push(table(&head, comparison.rows.iter().map(line)));
     }
@@ -69,8 +94,16 @@ fn column<'a>(name: &str, of: impl Fn(&Turn) -> Option<f64> + 'a) -> Column<'a> 
 
 fn figures<'a>(case: Case) -> Vec<Column<'a>> {
     let own: &[Figure] = match case {
-        Case::Consume { .. } => &[("MB/s", |turn| Some(turn.megabytes_per_second())), READ_EFFICIENCY],
-        Case::Flat { .. } => &[EFFICIENCY, ("a broker CPU-s", Turn::records_per_broker_second), P50, P99],
+        Case::Consume { .. } => &[
+            ("MB/s", |turn| Some(turn.megabytes_per_second())),
+            READ_EFFICIENCY,
+        ],
+        Case::Flat { .. } => &[
+            EFFICIENCY,
+            ("a broker CPU-s", Turn::records_per_broker_second),
+            P50,
+            P99,
+        ],
         Case::Paced { .. } | Case::Keyed { .. } | Case::Single | Case::Half { .. } => &[
             P50,
             P99,
@@ -87,31 +120,44 @@ fn figures<'a>(case: Case) -> Vec<Column<'a>> {
         ("rest", |turn| Some(turn.cores.rest)),
         ("stolen", |turn| Some(turn.cores.stolen)),
     ];
-    [&[RATE], own, &common].concat().into_iter().map(|(name, of)| column(name, of)).collect()
+    [&[RATE], own, &common]
+        .concat()
+        .into_iter()
+        .map(|(name, of)| column(name, of))
+        .collect()
 }
 
 fn ratios<'a>(case: Case, results: &'a Results) -> Vec<Column<'a>> {
     let (compared, few): (&[Figure], _) = match case {
         Case::Consume { .. } => (&[READ_EFFICIENCY], None),
-        Case::Flat { partitions } => {
-            (&[RATE, EFFICIENCY], (partitions != PARTITIONS).then_some((FLAT, RATE)))
-        }
-        Case::Paced { partitions } => {
-            (&[P50, P99, BROKER_CORES], (partitions != PARTITIONS).then_some((PACED, P50)))
-        }
-        Case::Keyed { partitions } => {
-            (&[P50, P99, BROKER_CORES], (partitions != PARTITIONS).then_some((KEYED, P50)))
-        }
+        Case::Flat { partitions } => (
+            &[RATE, EFFICIENCY],
+            (partitions != PARTITIONS).then_some((FLAT, RATE)),
+        ),
+        Case::Paced { partitions } => (
+            &[P50, P99, BROKER_CORES],
+            (partitions != PARTITIONS).then_some((PACED, P50)),
+        ),
+        Case::Keyed { partitions } => (
+            &[P50, P99, BROKER_CORES],
+            (partitions != PARTITIONS).then_some((KEYED, P50)),
+        ),
         Case::Single | Case::Half { .. } => (&[P50, P99, BROKER_CORES], None),
     };
     let mut columns: Vec<Column> = Vec::new();
     for &(name, of) in compared {
         let ours = move |row: &Row| ratio(results.row(case, row.system.counterpart()?)?, row, of);
-        columns.push((format!("{name}: Raftline ÷ this"), Box::new(move |row| cell(ours(row)))));
+        columns.push((
+            format!("{name}: Raftline ÷ this"),
+            Box::new(move |row| cell(ours(row))),
+        ));
     }
     if let Some((few, (name, of))) = few {
         let own = move |row: &Row| ratio(row, results.row(few, row.system)?, of);
-        columns.push((format!("{name} ÷ that over {PARTITIONS}"), Box::new(move |row| cell(own(row)))));
+        columns.push((
+            format!("{name} ÷ that over {PARTITIONS}"),
+            Box::new(move |row| cell(own(row))),
+        ));
     }
     columns.extend(shares(case, results));
     columns
@@ -122,29 +168,44 @@ fn shares(case: Case, results: &Results) -> Vec<Column<'_>> {
         column(name, move |turn| quotient(of(turn)?, results.limit(limit)?))
     };
     // The client-only measurement has no brokers, and so stores no replicas.
-    let stored =
-        |turn: &Turn| (turn.cores.brokers > 0.0).then(|| BROKERS as f64 * turn.megabytes_per_second());
+    let stored = |turn: &Turn| {
+        (turn.cores.brokers > 0.0).then(|| BROKERS as f64 * turn.megabytes_per_second())
+    };
     match case {
         Case::Paced { .. } | Case::Half { .. } => vec![
             share("p50 in syncs", Turn::p50, |limits| limits.sync_ms_p50),
             share("p99 in syncs", Turn::p99, |limits| limits.sync_ms_p50),
         ],
-        Case::Keyed { .. } => vec![share("p50 ÷ floor", Turn::p50, |limits| limits.floor.busy_ms)],
+        Case::Keyed { .. } => vec![share("p50 ÷ floor", Turn::p50, |limits| {
+            limits.floor.busy_ms
+        })],
         Case::Single => vec![
-            share("p50 ÷ floor", Turn::p50, |limits| limits.floor.one_record_ms),
-            share("records/s ÷ syncs/s", RATE.1, |limits| limits.syncs_per_second),
+            share("p50 ÷ floor", Turn::p50, |limits| {
+                limits.floor.one_record_ms
+            }),
+            share("records/s ÷ syncs/s", RATE.1, |limits| {
+                limits.syncs_per_second
+            }),
         ],
         Case::Flat { .. } => vec![
-            share("a broker CPU-s ÷ floor", Turn::records_per_broker_second, |limits| {
-                limits.floor.records_per_cpu_second
+            share(
+                "a broker CPU-s ÷ floor",
+                Turn::records_per_broker_second,
+                |limits| limits.floor.records_per_cpu_second,
+            ),
+            share("3 copies ÷ disk", stored, |limits| {
+                limits.disk_mb_per_second
             }),
-            share("3 copies ÷ disk", stored, |limits| limits.disk_mb_per_second),
-            share("÷ loopback", stored, |limits| limits.loopback_mb_per_second),
+            share("÷ loopback", stored, |limits| {
+                limits.loopback_mb_per_second
+            }),
             share("÷ memcpy", stored, |limits| limits.memcpy_mb_per_second),
             share("÷ CRC-32C", stored, |limits| limits.crc32c_mb_per_second),
         ],
         Case::Consume { .. } => vec![
-            share("÷ sendfile of 64 KiB", READ_EFFICIENCY.1, |limits| limits.sendfile_mb_per_cpu_second),
+            share("÷ sendfile of 64 KiB", READ_EFFICIENCY.1, |limits| {
+                limits.sendfile_mb_per_cpu_second
+            }),
             share("÷ sendfile of 1 MiB", READ_EFFICIENCY.1, |limits| {
                 limits.sendfile_large_mb_per_cpu_second
             }),
@@ -161,33 +222,65 @@ fn shares(case: Case, results: &Results) -> Vec<Column<'_>> {
 /// ratios. The performance targets are computed in the same way.
 fn ratio(dividend: &Row, divisor: &Row, of: fn(&Turn) -> Option<f64>) -> Option<f64> {
     median(
-        dividend.turns.iter().zip(&divisor.turns).filter_map(|(one, other)| quotient(of(one)?, of(other)?)),
+        dividend
+            .turns
+            .iter()
+            .zip(&divisor.turns)
+            .filter_map(|(one, other)| quotient(of(one)?, of(other)?)),
     )
 }
 
 pub(super) fn limits(results: &Results) -> Block {
     let line = |name: &str, of: fn(&Limits) -> f64| {
-        vec![name.into(), cell(results.limit(of)), span(range(results.limits.iter().map(of)))]
+        vec![
+            name.into(),
+            cell(results.limit(of)),
+            span(range(results.limits.iter().map(of))),
+        ]
     };
     let lines = [
         line(
             "floor (three replicas that only checksum, write and fsync): one record at a time, p50 ms",
             |limits| limits.floor.one_record_ms,
         ),
-        line("floor: CPU µs for such a record", |limits| limits.floor.one_record_cpu_us),
-        line("floor: 15,000 records/s, p50 ms", |limits| limits.floor.busy_ms),
-        line("floor: flat out, records a CPU-second", |limits| limits.floor.records_per_cpu_second),
-        line("write and sync of 4 KiB, p50 ms", |limits| limits.sync_ms_p50),
+        line("floor: CPU µs for such a record", |limits| {
+            limits.floor.one_record_cpu_us
+        }),
+        line("floor: 15,000 records/s, p50 ms", |limits| {
+            limits.floor.busy_ms
+        }),
+        line("floor: flat out, records a CPU-second", |limits| {
+            limits.floor.records_per_cpu_second
+        }),
+        line("write and sync of 4 KiB, p50 ms", |limits| {
+            limits.sync_ms_p50
+        }),
         line("such syncs a second", |limits| limits.syncs_per_second),
-        line("write and sync of 8 MiB, MB/s", |limits| limits.disk_mb_per_second),
-        line("loopback round trip, p50 ms", |limits| limits.round_trip_ms_p50),
+        line("write and sync of 8 MiB, MB/s", |limits| {
+            limits.disk_mb_per_second
+        }),
+        line("loopback round trip, p50 ms", |limits| {
+            limits.round_trip_ms_p50
+        }),
         line("loopback, MB/s", |limits| limits.loopback_mb_per_second),
-        line("sendfile of 64 KiB, MB a CPU-second of the sender", |limits| limits.sendfile_mb_per_cpu_second),
-        line("sendfile of 1 MiB, the same", |limits| limits.sendfile_large_mb_per_cpu_second),
-        line("memcpy from memory, MB/s", |limits| limits.memcpy_mb_per_second),
-        line("CRC-32C in cache, MB/s", |limits| limits.crc32c_mb_per_second),
+        line(
+            "sendfile of 64 KiB, MB a CPU-second of the sender",
+            |limits| limits.sendfile_mb_per_cpu_second,
+        ),
+        line("sendfile of 1 MiB, the same", |limits| {
+            limits.sendfile_large_mb_per_cpu_second
+        }),
+        line("memcpy from memory, MB/s", |limits| {
+            limits.memcpy_mb_per_second
+        }),
+        line("CRC-32C in cache, MB/s", |limits| {
+            limits.crc32c_mb_per_second
+        }),
     ];
-    table(&["limit", "median", "measured before each case"], lines.into_iter())
+    table(
+        &["limit", "median", "measured before each case"],
+        lines.into_iter(),
+    )
 }
 
 pub(super) fn warm_ups(results: &Results) -> Block {
@@ -213,13 +306,25 @@ pub(super) fn warm_ups(results: &Results) -> Block {
             state.into(),
         ]
     };
-    let head =
-        ["cluster", "seconds", "rounds", "records a broker CPU-s, paced", "flat out", "JIT %", "state"];
+    let head = [
+        "cluster",
+        "seconds",
+        "rounds",
+        "records a broker CPU-s, paced",
+        "flat out",
+        "JIT %",
+        "state",
+    ];
     table(&head, results.warm_ups.iter().map(line))
 }
 
 fn table(head: &[&str], lines: impl Iterator<Item = Vec<String>>) -> Block {
-    Block::Table([head.iter().map(|&name| name.into()).collect()].into_iter().chain(lines).collect())
+    Block::Table(
+        [head.iter().map(|&name| name.into()).collect()]
+            .into_iter()
+            .chain(lines)
+            .collect(),
+    )
 }
 
 fn cell(value: Option<f64>) -> String {
@@ -228,7 +333,9 @@ fn cell(value: Option<f64>) -> String {
 
 fn span(range: Option<(f64, f64)>) -> String {
     let range = range.filter(|(least, greatest)| least < greatest);
-    range.map_or(NOTHING.into(), |(least, greatest)| format!("{} to {}", number(least), number(greatest)))
+    range.map_or(NOTHING.into(), |(least, greatest)| {
+        format!("{} to {}", number(least), number(greatest))
+    })
 }
 
 const NOTHING: &str = "–";

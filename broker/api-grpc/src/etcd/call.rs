@@ -46,7 +46,10 @@ pub(super) struct TableCall {
 /// Sends an operation to a call's table, and unwraps the response of the same type.
 macro_rules! ask {
     ($call:expr, $kind:ident($request:expr)) => {
-        match $call.ask(raftline_tables::tables::Operation::$kind($request)).await {
+        match $call
+            .ask(raftline_tables::tables::Operation::$kind($request))
+            .await
+        {
             Ok(raftline_tables::tables::Outcome::$kind(mut response)) => {
                 response.header = $call.header(response.header.map_or(0, |header| header.revision));
                 Ok(response)
@@ -80,15 +83,31 @@ impl TableCall {
         authorize(broker, &context, &name, needs)?;
         let found = match broker.tables.find(&name) {
             Err(OpenError::Topic(_)) if is_of_etcd => {
-                let created =
-                    Box::pin(broker.tables.create_if_missing(&name, TableKind::Etcd, context.deadline)).await;
+                let created = Box::pin(broker.tables.create_if_missing(
+                    &name,
+                    TableKind::Etcd,
+                    context.deadline,
+                ))
+                .await;
                 created.and_then(|()| broker.tables.find(&name))
             }
             found => found,
         };
         let group = found.map_err(|error| errors::of_opening(&name, TableKind::Etcd, error))?;
-        let requires_leader = headers.get("hasleader").is_some_and(|value| value == "true");
-        Ok((Self { broker: Arc::clone(broker), context, group, name, needs, requires_leader }, message))
+        let requires_leader = headers
+            .get("hasleader")
+            .is_some_and(|value| value == "true");
+        Ok((
+            Self {
+                broker: Arc::clone(broker),
+                context,
+                group,
+                name,
+                needs,
+                requires_leader,
+            },
+            message,
+        ))
     }
 
     /// Checks the permissions again, because they can change while a stream is open.
@@ -101,19 +120,33 @@ impl TableCall {
         let (admission, context) = (&self.broker.admission, &self.context);
         let has_quotas = self.broker.view.has_quotas();
         if has_quotas && raftline_tables::tables::is_write(&operation) {
-            admission.throttle(admission.charge(context, QuotaKind::Produce, operation.encoded_len())).await;
+            admission
+                .throttle(admission.charge(context, QuotaKind::Produce, operation.encoded_len()))
+                .await;
         }
         // A poll waits on behalf of a stream, so the deadline of the call does not shorten it.
-        let deadline = context.deadline.filter(|_| !matches!(operation, Operation::Poll(_)));
-        let outcome = self.broker.tables.ask(self.group, operation, deadline).await?;
+        let deadline = context
+            .deadline
+            .filter(|_| !matches!(operation, Operation::Poll(_)));
+        let outcome = self
+            .broker
+            .tables
+            .ask(self.group, operation, deadline)
+            .await?;
         if has_quotas {
-            admission.throttle(admission.charge(context, QuotaKind::Fetch, outcome.encoded_len())).await;
+            admission
+                .throttle(admission.charge(context, QuotaKind::Fetch, outcome.encoded_len()))
+                .await;
         }
         Ok(outcome)
     }
 
     pub async fn usage(&self, linearizable: bool) -> Result<Usage, Status> {
-        match self.ask(Operation::Usage(UsageRequest { linearizable })).await.map_err(errors::of_table)? {
+        match self
+            .ask(Operation::Usage(UsageRequest { linearizable }))
+            .await
+            .map_err(errors::of_table)?
+        {
             Outcome::Usage(usage) => Ok(usage),
             _ => Err(errors::unexpected()),
         }
@@ -135,22 +168,47 @@ impl TableCall {
     }
 
     /// Waits a while for a change of a key range at or after the revision `from`.
-    pub async fn next_change(&self, key: &[u8], range_end: &[u8], from: i64) -> Result<WatchEvents, Status> {
+    pub async fn next_change(
+        &self,
+        key: &[u8],
+        range_end: &[u8],
+        from: i64,
+    ) -> Result<WatchEvents, Status> {
         let (key, range_end) = (key.to_vec().into(), range_end.to_vec().into());
-        self.poll(WatchPoll { key, range_end, from, wait_ms: WATCH_POLL_WAIT_MS, ..WatchPoll::default() })
-            .await
+        self.poll(WatchPoll {
+            key,
+            range_end,
+            from,
+            wait_ms: WATCH_POLL_WAIT_MS,
+            ..WatchPoll::default()
+        })
+        .await
     }
 
     pub fn header(&self, revision: i64) -> Option<ResponseHeader> {
-        let raft_term = self.broker.view.leader(self.group).map_or(0, |known| known.term.0);
-        Some(ResponseHeader { revision, raft_term, ..broker_header(&self.broker) })
+        let raft_term = self
+            .broker
+            .view
+            .leader(self.group)
+            .map_or(0, |known| known.term.0);
+        Some(ResponseHeader {
+            revision,
+            raft_term,
+            ..broker_header(&self.broker)
+        })
     }
 
     /// Runs the work of a stream or of a long wait. Fails as soon as the broker stops, the login expires, the table is
     /// deleted, or a client that requires a leader has been without one.
-    pub async fn while_usable<T>(&self, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    pub async fn while_usable<T>(
+        &self,
+        work: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
         let now = self.broker.clock.monotonic();
-        let login_left = self.context.expires.map_or(Duration::MAX, |end| end.since(now));
+        let login_left = self
+            .context
+            .expires
+            .map_or(Duration::MAX, |end| end.since(now));
         tokio::select! {
             done = work => done,
             () = self.broker.stop.cancelled() => Err(errors::stopping()),
@@ -163,9 +221,16 @@ impl TableCall {
 
     async fn table_lost(&self) -> Status {
         let (mut changes, mut give_up_at) = (self.broker.view.changes(), None);
-        while self.broker.tables.find(&self.name).is_ok_and(|group| group == self.group) {
-            let lacks_leader = self.requires_leader && self.broker.tables.leader(self.group).is_none();
-            give_up_at = lacks_leader.then(|| give_up_at.unwrap_or_else(|| Instant::now() + LEADERLESS_WAIT));
+        while self
+            .broker
+            .tables
+            .find(&self.name)
+            .is_ok_and(|group| group == self.group)
+        {
+            let lacks_leader =
+                self.requires_leader && self.broker.tables.leader(self.group).is_none();
+            give_up_at = lacks_leader
+                .then(|| give_up_at.unwrap_or_else(|| Instant::now() + LEADERLESS_WAIT));
             let changed = match give_up_at {
                 Some(at) => timeout_at(at, changes.changed()).await,
                 None => Ok(changes.changed().await),
@@ -174,7 +239,11 @@ impl TableCall {
                 return errors::of_table(TableError::Unavailable);
             }
         }
-        errors::of_opening(&self.name, TableKind::Etcd, OpenError::Topic(TopicError::Unknown))
+        errors::of_opening(
+            &self.name,
+            TableKind::Etcd,
+            OpenError::Topic(TopicError::Unknown),
+        )
     }
 
     fn translated(&self, refusal: Status) -> Status {
@@ -186,25 +255,51 @@ impl TableCall {
 pub(super) fn broker_header(broker: &Broker) -> ResponseHeader {
     let cluster = broker.identity.cluster_id().map_or(0, |id| id.0);
     let cluster_id = u64::try_from(cluster >> 64).unwrap_or_default();
-    ResponseHeader { cluster_id, member_id: broker.identity.node().0.into(), revision: 0, raft_term: 0 }
+    ResponseHeader {
+        cluster_id,
+        member_id: broker.identity.node().0.into(),
+        revision: 0,
+        raft_term: 0,
+    }
 }
 
 /// Returns the messages of a streaming request.
 pub(super) fn messages<M: Message + Default, T>(
     request: &Request<T>,
 ) -> Result<impl Stream<Item = Result<M, Status>> + use<M, T>, Status> {
-    Ok(try_unfold(ReaderExtension::take(request)?, |mut reader| async {
-        let message = reader.decode_next::<M>().await.map_err(errors::of_receiving)?;
-        Ok(message.map(|(message, _memory)| (message, reader)))
-    }))
+    Ok(try_unfold(
+        ReaderExtension::take(request)?,
+        |mut reader| async {
+            let message = reader
+                .decode_next::<M>()
+                .await
+                .map_err(errors::of_receiving)?;
+            Ok(message.map(|(message, _memory)| (message, reader)))
+        },
+    ))
 }
 
-fn authorize(broker: &Broker, context: &RequestContext, name: &str, needs: Needs) -> Result<(), Status> {
-    let require =
-        |operation: &access::Operation| broker.admission.require(context, *operation, Resource::topic(name));
-    needs.iter().try_for_each(require).map_err(|denial| for_listener(context, denial_status(denial)))
+fn authorize(
+    broker: &Broker,
+    context: &RequestContext,
+    name: &str,
+    needs: Needs,
+) -> Result<(), Status> {
+    let require = |operation: &access::Operation| {
+        broker
+            .admission
+            .require(context, *operation, Resource::topic(name))
+    };
+    needs
+        .iter()
+        .try_for_each(require)
+        .map_err(|denial| for_listener(context, denial_status(denial)))
 }
 
 fn for_listener(context: &RequestContext, refusal: Status) -> Status {
-    if &*context.listener == ETCD { errors::of_admission(&refusal, true) } else { refusal }
+    if &*context.listener == ETCD {
+        errors::of_admission(&refusal, true)
+    } else {
+        refusal
+    }
 }

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use raftline_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use raftline_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use raftline_proto::etcdserverpb::{
-    Compare, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader,
-    TxnRequest, TxnResponse, request_op, response_op,
+    Compare, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, RequestOp,
+    ResponseHeader, TxnRequest, TxnResponse, request_op, response_op,
 };
 use raftline_proto::mvccpb::KeyValue;
 use raftline_proto::v3electionpb::election_server::Election;
@@ -29,15 +29,32 @@ use tonic::{Code, Request, Response, Status};
 #[tonic::async_trait]
 impl Lock for EtcdService {
     async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
-        let (call, LockRequest { name, lease }) = TableCall::open(&self.0, request, READ_WRITE).await?;
-        let (header, place) = call.while_usable(Box::pin(acquire(&call, name, lease, Bytes::new()))).await?;
-        Ok(Response::new(LockResponse { header, key: place.key }))
+        let (call, LockRequest { name, lease }) =
+            TableCall::open(&self.0, request, READ_WRITE).await?;
+        let (header, place) = call
+            .while_usable(Box::pin(acquire(&call, name, lease, Bytes::new())))
+            .await?;
+        Ok(Response::new(LockResponse {
+            header,
+            key: place.key,
+        }))
     }
 
-    async fn unlock(&self, request: Request<UnlockRequest>) -> Result<Response<UnlockResponse>, Status> {
+    async fn unlock(
+        &self,
+        request: Request<UnlockRequest>,
+    ) -> Result<Response<UnlockResponse>, Status> {
         let (call, UnlockRequest { key }) = TableCall::open(&self.0, request, WRITE).await?;
-        let deleted = ask!(call, DeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() }))?;
-        Ok(Response::new(UnlockResponse { header: deleted.header }))
+        let deleted = ask!(
+            call,
+            DeleteRange(DeleteRangeRequest {
+                key,
+                ..DeleteRangeRequest::default()
+            })
+        )?;
+        Ok(Response::new(UnlockResponse {
+            header: deleted.header,
+        }))
     }
 }
 
@@ -51,23 +68,34 @@ impl Election for EtcdService {
     ) -> Result<Response<CampaignResponse>, Status> {
         let (call, CampaignRequest { name, lease, value }) =
             TableCall::open(&self.0, request, READ_WRITE).await?;
-        let (header, place) = call.while_usable(Box::pin(acquire(&call, name, lease, value))).await?;
-        Ok(Response::new(CampaignResponse { header, leader: Some(place) }))
+        let (header, place) = call
+            .while_usable(Box::pin(acquire(&call, name, lease, value)))
+            .await?;
+        Ok(Response::new(CampaignResponse {
+            header,
+            leader: Some(place),
+        }))
     }
 
     async fn proclaim(
         &self,
         request: Request<ProclaimRequest>,
     ) -> Result<Response<ProclaimResponse>, Status> {
-        let (call, ProclaimRequest { leader, value }) = TableCall::open(&self.0, request, READ_WRITE).await?;
+        let (call, ProclaimRequest { leader, value }) =
+            TableCall::open(&self.0, request, READ_WRITE).await?;
         let place = leader.ok_or_else(no_leader_key)?;
         match ask!(call, Txn(if_in_place(&place, put(&place, value))))? {
-            done if done.succeeded => Ok(Response::new(ProclaimResponse { header: done.header })),
+            done if done.succeeded => Ok(Response::new(ProclaimResponse {
+                header: done.header,
+            })),
             _ => Err(Status::unknown("election: not leader")),
         }
     }
 
-    async fn leader(&self, request: Request<LeaderRequest>) -> Result<Response<LeaderResponse>, Status> {
+    async fn leader(
+        &self,
+        request: Request<LeaderRequest>,
+    ) -> Result<Response<LeaderResponse>, Status> {
         let (call, LeaderRequest { name }) = TableCall::open(&self.0, request, READ).await?;
         let leader = first_in_queue(&call, &name, 0).await?;
         leader
@@ -82,13 +110,21 @@ impl Election for EtcdService {
         request: Request<LeaderRequest>,
     ) -> Result<Response<Self::ObserveStream>, Status> {
         let (call, LeaderRequest { name }) = TableCall::open(&self.0, request, READ).await?;
-        Ok(Responses::stream(call, |call, responses| observe(call, name, responses)))
+        Ok(Responses::stream(call, |call, responses| {
+            observe(call, name, responses)
+        }))
     }
 
-    async fn resign(&self, request: Request<ResignRequest>) -> Result<Response<ResignResponse>, Status> {
-        let (call, ResignRequest { leader }) = TableCall::open(&self.0, request, READ_WRITE).await?;
+    async fn resign(
+        &self,
+        request: Request<ResignRequest>,
+    ) -> Result<Response<ResignResponse>, Status> {
+        let (call, ResignRequest { leader }) =
+            TableCall::open(&self.0, request, READ_WRITE).await?;
         let done = ask!(call, Txn(leave(&leader.ok_or_else(no_leader_key)?)))?;
-        Ok(Response::new(ResignResponse { header: done.header }))
+        Ok(Response::new(ResignResponse {
+            header: done.header,
+        }))
     }
 }
 
@@ -100,20 +136,48 @@ async fn acquire(
     value: Bytes,
 ) -> Result<(Option<ResponseHeader>, LeaderKey), Status> {
     let lease = match lease {
-        0 => leases::grant(call, LeaseGrantRequest { ttl: IMPLIED_LEASE_TTL, id: 0 }).await?.id,
+        0 => {
+            leases::grant(
+                call,
+                LeaseGrantRequest {
+                    ttl: IMPLIED_LEASE_TTL,
+                    id: 0,
+                },
+            )
+            .await?
+            .id
+        }
         lease => lease,
     };
     let key = [&name, format!("/{lease:x}").as_bytes()].concat().into();
-    let mut place = LeaderKey { name, key, rev: 0, lease };
-    let own = operation(RangeRequest { key: place.key.clone(), ..RangeRequest::default() });
+    let mut place = LeaderKey {
+        name,
+        key,
+        rev: 0,
+        lease,
+    };
+    let own = operation(RangeRequest {
+        key: place.key.clone(),
+        ..RangeRequest::default()
+    });
     // A contender that is already in the queue keeps its place, because a put keeps the creation revision.
-    let joined =
-        ask!(call, Txn(TxnRequest { success: vec![put(&place, value), own], ..TxnRequest::default() }))?;
+    let joined = ask!(
+        call,
+        Txn(TxnRequest {
+            success: vec![put(&place, value), own],
+            ..TxnRequest::default()
+        })
+    )?;
     place.rev = found(&joined, 1).map_or(0, |own| own.create_revision);
-    let mut waiter = Waiter { call, place: Some(place.clone()) };
+    let mut waiter = Waiter {
+        call,
+        place: Some(place.clone()),
+    };
     loop {
-        let earlier =
-            RangeRequest { max_create_revision: place.rev - 1, ..queue(&place.name, SortOrder::Descend) };
+        let earlier = RangeRequest {
+            max_create_revision: place.rev - 1,
+            ..queue(&place.name, SortOrder::Descend)
+        };
         let looked = ask!(call, Txn(if_in_place(&place, operation(earlier))))?;
         if !looked.succeeded {
             return Err(Status::unknown("mutex: session is expired"));
@@ -141,7 +205,9 @@ impl Drop for Waiter<'_> {
         if let Some(place) = self.place.take() {
             let (tables, group) = (Arc::clone(&self.call.broker.tables), self.call.group);
             // If this fails, the key remains until its lease ends.
-            tokio::spawn(async move { tables.ask(group, Operation::Txn(leave(&place)), None).await });
+            tokio::spawn(
+                async move { tables.ask(group, Operation::Txn(leave(&place)), None).await },
+            );
         }
     }
 }
@@ -161,13 +227,18 @@ async fn observe(
             }
             leader => leader?,
         };
-        let read_at =
-            if revision == 0 { leader.header.map_or(0, |header| header.revision) } else { revision };
+        let read_at = if revision == 0 {
+            leader.header.map_or(0, |header| header.revision)
+        } else {
+            revision
+        };
         if leader.kv.is_some() && leader.kv != reported {
             reported.clone_from(&leader.kv);
             responses.send(leader).await?;
         }
-        let changes = call.next_change(&range.key, &range.range_end, read_at + 1).await?;
+        let changes = call
+            .next_change(&range.key, &range.range_end, read_at + 1)
+            .await?;
         let first = changes.events.first().and_then(|event| event.kv.as_ref());
         revision = first.map_or(changes.through.max(read_at), |kv| kv.mod_revision);
         if changes.compact_revision != 0 {
@@ -176,9 +247,22 @@ async fn observe(
     }
 }
 
-async fn first_in_queue(call: &TableCall, name: &[u8], revision: i64) -> Result<LeaderResponse, Status> {
-    let found = ask!(call, Range(RangeRequest { revision, ..queue(name, SortOrder::Ascend) }))?;
-    Ok(LeaderResponse { header: found.header, kv: found.kvs.into_iter().next() })
+async fn first_in_queue(
+    call: &TableCall,
+    name: &[u8],
+    revision: i64,
+) -> Result<LeaderResponse, Status> {
+    let found = ask!(
+        call,
+        Range(RangeRequest {
+            revision,
+            ..queue(name, SortOrder::Ascend)
+        })
+    )?;
+    Ok(LeaderResponse {
+        header: found.header,
+        kv: found.kvs.into_iter().next(),
+    })
 }
 
 /// Returns the request for the oldest or the newest key in a queue.
@@ -200,24 +284,49 @@ fn if_in_place(place: &LeaderKey, then: RequestOp) -> TxnRequest {
         key: place.key.clone(),
         target: CompareTarget::Create.into(),
         // A missing key has the creation revision 0, and must not pass.
-        target_union: Some(TargetUnion::CreateRevision(if place.rev == 0 { -1 } else { place.rev })),
+        target_union: Some(TargetUnion::CreateRevision(if place.rev == 0 {
+            -1
+        } else {
+            place.rev
+        })),
         ..Compare::default()
     };
-    TxnRequest { compare: vec![compare], success: vec![then], failure: Vec::new() }
+    TxnRequest {
+        compare: vec![compare],
+        success: vec![then],
+        failure: Vec::new(),
+    }
 }
 
 fn leave(place: &LeaderKey) -> TxnRequest {
-    let delete = DeleteRangeRequest { key: place.key.clone(), ..DeleteRangeRequest::default() };
-    if_in_place(place, RequestOp { request: Some(request_op::Request::RequestDeleteRange(delete)) })
+    let delete = DeleteRangeRequest {
+        key: place.key.clone(),
+        ..DeleteRangeRequest::default()
+    };
+    if_in_place(
+        place,
+        RequestOp {
+            request: Some(request_op::Request::RequestDeleteRange(delete)),
+        },
+    )
 }
 
 fn put(place: &LeaderKey, value: Bytes) -> RequestOp {
-    let put = PutRequest { key: place.key.clone(), value, lease: place.lease, ..PutRequest::default() };
-    RequestOp { request: Some(request_op::Request::RequestPut(put)) }
+    let put = PutRequest {
+        key: place.key.clone(),
+        value,
+        lease: place.lease,
+        ..PutRequest::default()
+    };
+    RequestOp {
+        request: Some(request_op::Request::RequestPut(put)),
+    }
 }
 
 const fn operation(range: RangeRequest) -> RequestOp {
-    RequestOp { request: Some(request_op::Request::RequestRange(range)) }
+    RequestOp {
+        request: Some(request_op::Request::RequestRange(range)),
+    }
 }
 
 /// Returns the first key that the transaction's operation number `at` has read.

@@ -18,7 +18,10 @@ const TOO_LARGE: &str = "etcdserver: request is too large";
 /// Builds a status with one of etcd's texts.
 pub(super) fn status(code: Code, text: &str, explanation: &str) -> Status {
     let mut status = Status::new(code, text);
-    status.metadata_mut().insert_bin(ERROR_DETAIL_HEADER, MetadataValue::from_bytes(explanation.as_bytes()));
+    status.metadata_mut().insert_bin(
+        ERROR_DETAIL_HEADER,
+        MetadataValue::from_bytes(explanation.as_bytes()),
+    );
     status
 }
 
@@ -38,7 +41,9 @@ pub(super) fn of_table(error: TableError) -> Status {
             "the request had no effect, because the table has no working leader. If retries fail \
              too, run `raftline cluster health`",
         ),
-        TableError::EmptyKey => invalid("etcdserver: key is not provided", "a key must not be empty"),
+        TableError::EmptyKey => {
+            invalid("etcdserver: key is not provided", "a key must not be empty")
+        }
         TableError::KeyNotFound => invalid(
             "etcdserver: key not found",
             "the key does not exist, so the put cannot keep its old value or lease",
@@ -83,9 +88,10 @@ pub(super) fn of_table(error: TableError) -> Status {
             "the write would exceed the table's quota. Delete keys, or raise the topic config \
              raftline.table.quota.bytes",
         ),
-        TableError::DiskFull => {
-            exhausted(NO_SPACE, "the disk of the table's leader is full. Free some disk space")
-        }
+        TableError::DiskFull => exhausted(
+            NO_SPACE,
+            "the disk of the table's leader is full. Free some disk space",
+        ),
         TableError::MemoryFull => exhausted(
             NO_SPACE,
             "the broker that leads the table has used up its memory for tables. Delete keys, or raise \
@@ -126,7 +132,11 @@ pub(super) fn of_table(error: TableError) -> Status {
 
 pub(crate) fn of_opening(name: &str, kind: TableKind, error: OpenError) -> Status {
     let shown = DisplayName(name);
-    let (needed, flag) = if kind.is_redis() { ("a Redis", " --redis") } else { ("an etcd", "") };
+    let (needed, flag) = if kind.is_redis() {
+        ("a Redis", " --redis")
+    } else {
+        ("an etcd", "")
+    };
     match error {
         OpenError::NotATable => status(
             Code::FailedPrecondition,
@@ -139,11 +149,16 @@ pub(crate) fn of_opening(name: &str, kind: TableKind, error: OpenError) -> Statu
         OpenError::Topic(TopicError::Unknown) => status(
             Code::NotFound,
             "etcdserver: table not found",
-            &format!("there is no table `{shown}`: create it with `raftline table create {shown}{flag}`"),
+            &format!(
+                "there is no table `{shown}`: create it with `raftline table create {shown}{flag}`"
+            ),
         ),
         // Only an operator can fix these, and etcd has no text for them.
         OpenError::Topic(TopicError::Refused(refused))
-            if !matches!(refused.reason, Reason::NotLeader | Reason::Busy | Reason::OutcomeUnknown) =>
+            if !matches!(
+                refused.reason,
+                Reason::NotLeader | Reason::Busy | Reason::OutcomeUnknown
+            ) =>
         {
             let cause = match refused.reason {
                 Reason::InvalidReplication => {
@@ -152,7 +167,9 @@ pub(crate) fn of_opening(name: &str, kind: TableKind, error: OpenError) -> Statu
                 }
                 _ => &refused.text,
             };
-            let text = format!("the table `{shown}`, which stores the etcd keys, cannot be created: {cause}");
+            let text = format!(
+                "the table `{shown}`, which stores the etcd keys, cannot be created: {cause}"
+            );
             status(Code::FailedPrecondition, &text, &text)
         }
         OpenError::Topic(why) => status(Code::Unavailable, NO_LEADER, &no_topic(name, why).message),
@@ -162,7 +179,9 @@ pub(crate) fn of_opening(name: &str, kind: TableKind, error: OpenError) -> Statu
 /// Translates a failed login or a denial for etcd's clients, which log in again after some of these errors.
 pub(crate) fn of_admission(refusal: &Status, has_token: bool) -> Status {
     let (code, text) = match refusal.code() {
-        Code::Unauthenticated if has_token => (Code::Unauthenticated, "etcdserver: invalid auth token"),
+        Code::Unauthenticated if has_token => {
+            (Code::Unauthenticated, "etcdserver: invalid auth token")
+        }
         Code::Unauthenticated => (Code::InvalidArgument, "etcdserver: user name is empty"),
         Code::PermissionDenied => (Code::PermissionDenied, "etcdserver: permission denied"),
         code => (code, refusal.message()),
@@ -174,15 +193,21 @@ pub(crate) fn of_admission(refusal: &Status, has_token: bool) -> Status {
 pub(crate) fn of_receiving(refusal: Status) -> Status {
     match refusal.code() {
         Code::OutOfRange => status(Code::InvalidArgument, TOO_LARGE, refusal.message()),
-        Code::ResourceExhausted => {
-            status(Code::ResourceExhausted, "etcdserver: too many requests", refusal.message())
-        }
+        Code::ResourceExhausted => status(
+            Code::ResourceExhausted,
+            "etcdserver: too many requests",
+            refusal.message(),
+        ),
         _ => refusal,
     }
 }
 
 pub(super) fn stopping() -> Status {
-    status(Code::Unavailable, "etcdserver: server stopped", "the broker is stopping")
+    status(
+        Code::Unavailable,
+        "etcdserver: server stopped",
+        "the broker is stopping",
+    )
 }
 
 /// Returns the error for an answer of the wrong type, which only a bug can cause.

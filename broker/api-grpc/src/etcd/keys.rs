@@ -4,21 +4,28 @@ use super::EtcdService;
 use super::call::{READ, READ_WRITE, TableCall, WRITE, ask};
 use raftline_proto::etcdserverpb::kv_server::Kv;
 use raftline_proto::etcdserverpb::{
-    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
-    RangeRequest, RangeResponse, TxnRequest, TxnResponse,
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
+    PutResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
 use raftline_tables::tables::{is_read_only, reads_keys};
 use tonic::{Request, Response, Status};
 
 #[tonic::async_trait]
 impl Kv for EtcdService {
-    async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
+    async fn range(
+        &self,
+        request: Request<RangeRequest>,
+    ) -> Result<Response<RangeResponse>, Status> {
         let (call, range) = TableCall::open(&self.0, request, READ).await?;
         ask!(call, Range(range)).map(Response::new)
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
-        let needs = if request.get_ref().prev_kv { READ_WRITE } else { WRITE };
+        let needs = if request.get_ref().prev_kv {
+            READ_WRITE
+        } else {
+            WRITE
+        };
         let (call, put) = TableCall::open(&self.0, request, needs).await?;
         ask!(call, Put(put)).map(Response::new)
     }
@@ -27,7 +34,11 @@ impl Kv for EtcdService {
         &self,
         request: Request<DeleteRangeRequest>,
     ) -> Result<Response<DeleteRangeResponse>, Status> {
-        let needs = if request.get_ref().prev_kv { READ_WRITE } else { WRITE };
+        let needs = if request.get_ref().prev_kv {
+            READ_WRITE
+        } else {
+            WRITE
+        };
         let (call, delete) = TableCall::open(&self.0, request, needs).await?;
         ask!(call, DeleteRange(delete)).map(Response::new)
     }

@@ -8,9 +8,9 @@ use crate::limits::RENEWALS_IN_FLIGHT_MAX;
 use futures_util::TryStreamExt;
 use raftline_proto::etcdserverpb::lease_server::Lease;
 use raftline_proto::etcdserverpb::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
-    LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseTimeToLiveRequest,
-    LeaseTimeToLiveResponse,
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
+    LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse,
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 use std::sync::Arc;
 use tonic::{Request, Response, Status, Streaming};
@@ -20,7 +20,11 @@ pub(super) async fn grant(
     call: &TableCall,
     request: LeaseGrantRequest,
 ) -> Result<LeaseGrantResponse, Status> {
-    let id = if request.id == 0 { rand::random_range(1..=i64::MAX) } else { request.id };
+    let id = if request.id == 0 {
+        rand::random_range(1..=i64::MAX)
+    } else {
+        request.id
+    };
     ask!(call, Grant(LeaseGrantRequest { id, ..request }))
 }
 

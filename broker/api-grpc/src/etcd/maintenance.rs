@@ -34,23 +34,36 @@ impl Cluster for EtcdService {
     ) -> Result<Response<MemberListResponse>, Status> {
         let (call, _) = TableCall::open(&self.0, request, DESCRIBE).await?;
         let image = self.0.view.image();
-        let urls =
-            self.0.inspection.inquire_all::<Option<String>>(image.brokers.keys().copied(), &Inquiry::EtcdUrl);
+        let urls = self
+            .0
+            .inspection
+            .inquire_all::<Option<String>>(image.brokers.keys().copied(), &Inquiry::EtcdUrl);
         let mut urls = urls.await;
         let members = image.brokers.values().map(|broker| Member {
             id: broker.node.0.into(),
             name: format!("broker-{}", broker.node),
             peer_ur_ls: vec![format!("http://{}", broker.grpc_address)],
-            client_ur_ls: urls.remove(&broker.node).and_then(Result::ok).flatten().into_iter().collect(),
+            client_ur_ls: urls
+                .remove(&broker.node)
+                .and_then(Result::ok)
+                .flatten()
+                .into_iter()
+                .collect(),
             is_learner: false,
         });
-        Ok(Response::new(MemberListResponse { header: call.header(0), members: members.collect() }))
+        Ok(Response::new(MemberListResponse {
+            header: call.header(0),
+            members: members.collect(),
+        }))
     }
 }
 
 #[tonic::async_trait]
 impl Maintenance for EtcdService {
-    async fn alarm(&self, request: Request<AlarmRequest>) -> Result<Response<AlarmResponse>, Status> {
+    async fn alarm(
+        &self,
+        request: Request<AlarmRequest>,
+    ) -> Result<Response<AlarmResponse>, Status> {
         let (call, alarm) = TableCall::open(&self.0, request, DESCRIBE).await?;
         if alarm.action == ACTIVATE {
             return Err(Status::unimplemented(
@@ -58,10 +71,15 @@ impl Maintenance for EtcdService {
                  raftline.table.quota.bytes of the topic that stores it",
             ));
         }
-        Ok(Response::new(AlarmResponse { header: call.header(0) }))
+        Ok(Response::new(AlarmResponse {
+            header: call.header(0),
+        }))
     }
 
-    async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
+    async fn status(
+        &self,
+        request: Request<StatusRequest>,
+    ) -> Result<Response<StatusResponse>, Status> {
         let (call, _) = TableCall::open(&self.0, request, DESCRIBE).await?;
         let (usage, leader) = (call.usage(false).await?, self.0.tables.leader(call.group));
         let (header, bytes) = (call.header(usage.revision), usage.bytes.cast_signed());
@@ -75,7 +93,11 @@ impl Maintenance for EtcdService {
             // Tools compare these between members to see which one lags, and the revision shows the same.
             raft_index: usage.revision.unsigned_abs(),
             raft_applied_index: usage.revision.unsigned_abs(),
-            errors: leader.is_none().then(|| "etcdserver: no leader".to_owned()).into_iter().collect(),
+            errors: leader
+                .is_none()
+                .then(|| "etcdserver: no leader".to_owned())
+                .into_iter()
+                .collect(),
             header,
         }))
     }
@@ -85,7 +107,9 @@ impl Maintenance for EtcdService {
         request: Request<DefragmentRequest>,
     ) -> Result<Response<DefragmentResponse>, Status> {
         let (call, _) = TableCall::open(&self.0, request, DESCRIBE).await?;
-        Ok(Response::new(DefragmentResponse { header: call.header(0) }))
+        Ok(Response::new(DefragmentResponse {
+            header: call.header(0),
+        }))
     }
 }
 
@@ -95,8 +119,14 @@ impl Auth for EtcdService {
         &self,
         request: Request<AuthStatusRequest>,
     ) -> Result<Response<AuthStatusResponse>, Status> {
-        let enabled = request.extensions().get::<ConnectionInfo>().is_some_and(|it| it.identity.policy.sasl);
-        Ok(Response::new(AuthStatusResponse { header: Some(broker_header(&self.0)), enabled }))
+        let enabled = request
+            .extensions()
+            .get::<ConnectionInfo>()
+            .is_some_and(|it| it.identity.policy.sasl);
+        Ok(Response::new(AuthStatusResponse {
+            header: Some(broker_header(&self.0)),
+            enabled,
+        }))
     }
 
     /// Checks a password. The token is the user name and password in the form of HTTP Basic authentication, because
@@ -106,7 +136,10 @@ impl Auth for EtcdService {
         request: Request<AuthenticateRequest>,
     ) -> Result<Response<AuthenticateResponse>, Status> {
         let mut context = RequestContext::clone(&*context(&request)?);
-        let connection = request.extensions().get::<ConnectionInfo>().filter(|it| it.identity.policy.sasl);
+        let connection = request
+            .extensions()
+            .get::<ConnectionInfo>()
+            .filter(|it| it.identity.policy.sasl);
         let Some(ConnectionInfo { identity, .. }) = connection else {
             let explanation =
                 "SASL is not enabled on this listener: connect without a user name and password";
@@ -119,10 +152,18 @@ impl Auth for EtcdService {
         let AuthenticateRequest { name, password } = request.get_ref();
         let token = format!("Basic {}", STANDARD.encode(format!("{name}:{password}")));
         match identity
-            .identify(&self.0, &mut context, RequiredPermission::ByName, Some(token.as_bytes()))
+            .identify(
+                &self.0,
+                &mut context,
+                RequiredPermission::ByName,
+                Some(token.as_bytes()),
+            )
             .await
         {
-            Ok(()) => Ok(Response::new(AuthenticateResponse { header: Some(broker_header(&self.0)), token })),
+            Ok(()) => Ok(Response::new(AuthenticateResponse {
+                header: Some(broker_header(&self.0)),
+                token,
+            })),
             Err(LoginError::Refused(why)) => Err(errors::status(
                 Code::InvalidArgument,
                 "etcdserver: authentication failed, invalid user ID or password",

@@ -37,6 +37,9 @@ impl<T: Send + 'static> Responses<T> {
 
     /// Sends a response, and waits while the client is not reading.
     pub async fn send(&self, response: T) -> Result<(), Status> {
-        self.0.send(Ok(response)).await.map_err(|_| Status::cancelled("the client has closed the stream"))
+        self.0
+            .send(Ok(response))
+            .await
+            .map_err(|_| Status::cancelled("the client has closed the stream"))
     }
 }

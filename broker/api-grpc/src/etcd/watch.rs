@@ -35,7 +35,15 @@ impl Watch for EtcdService {
         let (call, ()) = TableCall::open(&self.0, request.map(drop), READ).await?;
         Ok(Responses::stream(call, |call, responses| {
             let (watchers, polls) = Default::default();
-            WatchSession { call, responses, watchers, polls, next_id: 0, created: 0 }.run(requests)
+            WatchSession {
+                call,
+                responses,
+                watchers,
+                polls,
+                next_id: 0,
+                created: 0,
+            }
+            .run(requests)
         }))
     }
 }
@@ -68,7 +76,10 @@ struct Watcher {
 const NO_WATCH: i64 = -1;
 
 impl WatchSession {
-    async fn run(mut self, requests: impl Stream<Item = Result<WatchRequest, Status>>) -> Result<(), Status> {
+    async fn run(
+        mut self,
+        requests: impl Stream<Item = Result<WatchRequest, Status>>,
+    ) -> Result<(), Status> {
         let mut requests = Box::pin(requests.fuse());
         loop {
             tokio::select! {
@@ -95,19 +106,42 @@ impl WatchSession {
         }
         // A watch that starts now must not report a change that was acknowledged before.
         let revision = self.call.usage(request.start_revision == 0).await?.revision;
-        let created = WatchResponse { created: true, ..self.response(NO_WATCH, revision) };
+        let created = WatchResponse {
+            created: true,
+            ..self.response(NO_WATCH, revision)
+        };
         if let Some(reason) = self.objection(&request) {
-            let refused = WatchResponse { canceled: true, cancel_reason: reason.to_owned(), ..created };
+            let refused = WatchResponse {
+                canceled: true,
+                cancel_reason: reason.to_owned(),
+                ..created
+            };
             return self.responses.send(refused).await;
         }
         let watch_id = match request.watch_id {
             0 => self.unused_id(),
             chosen => chosen,
         };
-        let next = if request.start_revision == 0 { revision + 1 } else { request.start_revision };
+        let next = if request.start_revision == 0 {
+            revision + 1
+        } else {
+            request.start_revision
+        };
         self.created += 1;
-        self.watchers.insert(watch_id, Watcher { serial: self.created, request, next });
-        self.responses.send(WatchResponse { watch_id, ..created }).await?;
+        self.watchers.insert(
+            watch_id,
+            Watcher {
+                serial: self.created,
+                request,
+                next,
+            },
+        );
+        self.responses
+            .send(WatchResponse {
+                watch_id,
+                ..created
+            })
+            .await?;
         self.start_poll(watch_id);
         Ok(())
     }
@@ -121,7 +155,9 @@ impl WatchSession {
         } else if request.watch_id != 0 && self.watchers.contains_key(&request.watch_id) {
             Some("mvcc: duplicate watch ID provided on the WatchStream")
         } else if self.polls.len() >= WATCHES_PER_STREAM_MAX {
-            Some("this stream has too many watches: cancel some, or watch a prefix instead of single keys")
+            Some(
+                "this stream has too many watches: cancel some, or watch a prefix instead of single keys",
+            )
         } else {
             None
         }
@@ -140,14 +176,23 @@ impl WatchSession {
             return Ok(());
         }
         let revision = self.call.usage(false).await?.revision;
-        self.responses.send(WatchResponse { canceled: true, ..self.response(id, revision) }).await
+        self.responses
+            .send(WatchResponse {
+                canceled: true,
+                ..self.response(id, revision)
+            })
+            .await
     }
 
     /// Brings every watch to the current revision, and then reports that revision. Like etcd, it reports nothing if a
     /// watch cannot reach that revision now, so that progress never overtakes an event.
     async fn report_progress(&mut self) -> Result<(), Status> {
         let current = self.call.usage(false).await?.revision;
-        if self.watchers.values().any(|watcher| watcher.request.start_revision > current) {
+        if self
+            .watchers
+            .values()
+            .any(|watcher| watcher.request.start_revision > current)
+        {
             return Ok(());
         }
         let Some(furthest) = self.watchers.values().map(|watcher| watcher.next - 1).max() else {
@@ -155,8 +200,20 @@ impl WatchSession {
         };
         let through = current.max(furthest);
         for id in self.watchers.keys().copied().collect::<Vec<_>>() {
-            while let Some(poll) = self.watchers.get(&id).filter(|it| it.next <= through).map(Watcher::poll) {
-                let found = self.call.poll(WatchPoll { through, wait_ms: 0, ..poll }).await?;
+            while let Some(poll) = self
+                .watchers
+                .get(&id)
+                .filter(|it| it.next <= through)
+                .map(Watcher::poll)
+            {
+                let found = self
+                    .call
+                    .poll(WatchPoll {
+                        through,
+                        wait_ms: 0,
+                        ..poll
+                    })
+                    .await?;
                 if found.revision < through {
                     return Ok(());
                 }
@@ -167,9 +224,12 @@ impl WatchSession {
     }
 
     fn start_poll(&mut self, id: i64) {
-        let Some(watcher) = self.watchers.get(&id) else { return };
+        let Some(watcher) = self.watchers.get(&id) else {
+            return;
+        };
         let (call, serial, poll) = (Arc::clone(&self.call), watcher.serial, watcher.poll());
-        self.polls.push(Box::pin(async move { (id, serial, call.poll(poll).await) }));
+        self.polls
+            .push(Box::pin(async move { (id, serial, call.poll(poll).await) }));
     }
 
     /// Sends a poll's events, or a progress notification if the watch is idle and wants those.
@@ -190,33 +250,63 @@ impl WatchSession {
 
     /// Sends the events that a watch has not received yet. A progress request may have overtaken the poll.
     async fn send_events(&mut self, id: i64, found: WatchEvents) -> Result<(), Status> {
-        let WatchEvents { mut events, through, compact_revision, .. } = found;
-        let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
+        let WatchEvents {
+            mut events,
+            through,
+            compact_revision,
+            ..
+        } = found;
+        let Some(watcher) = self.watchers.get_mut(&id) else {
+            return Ok(());
+        };
         if watcher.next < compact_revision {
             self.watchers.remove(&id);
             // As in etcd, this response has no revision, because a client could mistake one for progress.
-            let canceled = WatchResponse { canceled: true, compact_revision, ..self.response(id, 0) };
+            let canceled = WatchResponse {
+                canceled: true,
+                compact_revision,
+                ..self.response(id, 0)
+            };
             return self.responses.send(canceled).await;
         }
         events.retain(|event| watcher.wants(event));
         watcher.next = watcher.next.max(through + 1);
-        let bytes_max = if watcher.request.fragment { REQUEST_BYTES_MAX } else { usize::MAX };
+        let bytes_max = if watcher.request.fragment {
+            REQUEST_BYTES_MAX
+        } else {
+            usize::MAX
+        };
         while !events.is_empty() {
             let rest = events.split_off(fitting(&events, bytes_max));
             let (events, fragment) = (std::mem::replace(&mut events, rest), !events.is_empty());
-            self.responses.send(WatchResponse { events, fragment, ..self.response(id, through) }).await?;
+            self.responses
+                .send(WatchResponse {
+                    events,
+                    fragment,
+                    ..self.response(id, through)
+                })
+                .await?;
         }
         Ok(())
     }
 
     fn response(&self, watch_id: i64, revision: i64) -> WatchResponse {
-        WatchResponse { header: self.call.header(revision), watch_id, ..WatchResponse::default() }
+        WatchResponse {
+            header: self.call.header(revision),
+            watch_id,
+            ..WatchResponse::default()
+        }
     }
 }
 
 impl Watcher {
     fn poll(&self) -> WatchPoll {
-        let WatchCreateRequest { key, range_end, prev_kv, .. } = &self.request;
+        let WatchCreateRequest {
+            key,
+            range_end,
+            prev_kv,
+            ..
+        } = &self.request;
         let (key, range_end) = (key.clone(), range_end.clone());
         WatchPoll {
             key,
@@ -233,7 +323,10 @@ impl Watcher {
             EventType::Put => FilterType::Noput,
             EventType::Delete => FilterType::Nodelete,
         };
-        event.kv.as_ref().is_some_and(|kv| kv.mod_revision >= self.next)
+        event
+            .kv
+            .as_ref()
+            .is_some_and(|kv| kv.mod_revision >= self.next)
             && !self.request.filters.contains(&filter.into())
     }
 }

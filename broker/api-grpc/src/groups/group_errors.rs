@@ -27,7 +27,10 @@ pub(super) fn refusal(group: &str, found: &GroupError) -> Error {
             ),
         ),
         GroupError::GroupIdNotFound => not_found(&group),
-        GroupError::InvalidTxnState => error(ErrorCode::InvalidTransactionState, found.message().to_owned()),
+        GroupError::InvalidTxnState => error(
+            ErrorCode::InvalidTransactionState,
+            found.message().to_owned(),
+        ),
         GroupError::UnknownTopicOrPartition => error(
             ErrorCode::UnknownTopicOrPartition,
             "there is no such partition: `raftline topic describe` lists the partitions".to_owned(),
@@ -35,21 +38,25 @@ pub(super) fn refusal(group: &str, found: &GroupError) -> Error {
         GroupError::NonEmptyGroup => not_empty(&group),
         GroupError::GroupSubscribedToTopic => error(
             ErrorCode::GroupSubscribedToTopic,
-            format!("a member of group `{group}` reads this topic: stop the group's consumers first"),
+            format!(
+                "a member of group `{group}` reads this topic: stop the group's consumers first"
+            ),
         ),
         GroupError::InconsistentGroupProtocol => other_protocol(&group),
-        GroupError::UnknownMemberId | GroupError::IllegalGeneration | GroupError::MemberIdRequired { .. } => {
-            error(
-                ErrorCode::UnknownMember,
-                format!(
-                    "group `{group}` has no such member: join the group first, \
+        GroupError::UnknownMemberId
+        | GroupError::IllegalGeneration
+        | GroupError::MemberIdRequired { .. } => error(
+            ErrorCode::UnknownMember,
+            format!(
+                "group `{group}` has no such member: join the group first, \
                  or rejoin it"
-                ),
-            )
-        }
+            ),
+        ),
         GroupError::FencedMemberEpoch | GroupError::FencedInstanceId => error(
             ErrorCode::FencedMemberEpoch,
-            format!("group `{group}` has removed this member: give up all partitions, then join again"),
+            format!(
+                "group `{group}` has removed this member: give up all partitions, then join again"
+            ),
         ),
         GroupError::StaleMemberEpoch | GroupError::RebalanceInProgress => error(
             ErrorCode::StaleMemberEpoch,
@@ -58,22 +65,25 @@ pub(super) fn refusal(group: &str, found: &GroupError) -> Error {
                  again with the epoch that it returns"
             ),
         ),
-        GroupError::GroupMaxSizeReached(_) | GroupError::InvalidCommitOffsetSize(_) => {
-            error(ErrorCode::LimitExceeded, format!("group `{group}`: {}", found.message()))
-        }
+        GroupError::GroupMaxSizeReached(_) | GroupError::InvalidCommitOffsetSize(_) => error(
+            ErrorCode::LimitExceeded,
+            format!("group `{group}`: {}", found.message()),
+        ),
         GroupError::UnknownServerError
         | GroupError::OffsetMetadataTooLarge
         | GroupError::InvalidGroupId
         | GroupError::InvalidSessionTimeout
         | GroupError::InvalidRequest(_)
         | GroupError::UnsupportedAssignor
-        | GroupError::InvalidRegularExpression { .. } => {
-            error(ErrorCode::InvalidRequest, format!("group `{group}`: {}", found.message()))
-        }
+        | GroupError::InvalidRegularExpression { .. } => error(
+            ErrorCode::InvalidRequest,
+            format!("group `{group}`: {}", found.message()),
+        ),
         // The old member may have crashed, so its successor should retry until the old session expires.
-        GroupError::UnreleasedInstanceId => {
-            error(ErrorCode::Busy, format!("group `{group}`: {}", found.message()))
-        }
+        GroupError::UnreleasedInstanceId => error(
+            ErrorCode::Busy,
+            format!("group `{group}`: {}", found.message()),
+        ),
     }
 }
 

@@ -19,7 +19,12 @@ pub(crate) async fn list(
     let asked = ListGroups { states, types };
     let found = match here_only {
         true => broker.group_router.list_groups_here(&asked).await,
-        false => broker.group_router.list_groups(&asked, context.deadline).await,
+        false => {
+            broker
+                .group_router
+                .list_groups(&asked, context.deadline)
+                .await
+        }
     };
     let groups = found
         .groups

@@ -8,14 +8,16 @@ use raftline_coordinators::consumer_groups::limits::NAME_BYTES_MAX;
 use raftline_coordinators::consumer_groups::record::Assignment;
 use raftline_coordinators::consumer_groups::types::{
     Answer, ClassicDescription, ClassicMemberDescription, CommitOffset, ConsumerDescription,
-    ConsumerHeartbeat, ConsumerMemberDescription, FetchedOffset, GroupError, GroupListing, GroupRequest,
-    GroupResponse, GroupType, OffsetCommit, OffsetDelete, OffsetFetch, PartitionOutcome, TopicPartition,
+    ConsumerHeartbeat, ConsumerMemberDescription, FetchedOffset, GroupError, GroupListing,
+    GroupRequest, GroupResponse, GroupType, OffsetCommit, OffsetDelete, OffsetFetch,
+    PartitionOutcome, TopicPartition,
 };
 use raftline_proto::api::{
-    AdminReply, CommitOffsetsReply, CommitOffsetsRequest, CommittedOffset, ConsumerGroupHeartbeatReply,
-    ConsumerGroupHeartbeatRequest, ConsumerGroupMember, DeleteConsumerGroupRequest, DeleteOffsetsReply,
-    DeleteOffsetsRequest, DescribeConsumerGroupReply, DescribeConsumerGroupRequest, Error, ErrorCode,
-    FetchOffsetsReply, FetchOffsetsRequest, HoldHeartbeatReply, HoldHeartbeatRequest, PartitionFailure,
+    AdminReply, CommitOffsetsReply, CommitOffsetsRequest, CommittedOffset,
+    ConsumerGroupHeartbeatReply, ConsumerGroupHeartbeatRequest, ConsumerGroupMember,
+    DeleteConsumerGroupRequest, DeleteOffsetsReply, DeleteOffsetsRequest,
+    DescribeConsumerGroupReply, DescribeConsumerGroupRequest, Error, ErrorCode, FetchOffsetsReply,
+    FetchOffsetsRequest, HoldHeartbeatReply, HoldHeartbeatRequest, PartitionFailure,
     TopicPartitions,
 };
 use raftline_proto::cursor::Reader;
@@ -34,11 +36,19 @@ async fn ask(
     check_name(request.group().unwrap_or_default())?;
     let change = changes::of_group(&request);
     let outcome = |asked: &Result<CoordinatorAnswer, _>| {
-        asked.as_ref().map_or(changes::command_outcome(asked), |it| changes::outcome(&it.answer))
+        asked
+            .as_ref()
+            .map_or(changes::command_outcome(asked), |it| {
+                changes::outcome(&it.answer)
+            })
     };
     audit::recorded(
         || change,
-        Box::pin(broker.group_router.ask_group_coordinator(request, context.deadline)),
+        Box::pin(
+            broker
+                .group_router
+                .ask_group_coordinator(request, context.deadline),
+        ),
         outcome,
     )
     .await
@@ -48,7 +58,8 @@ async fn ask(
 fn check_name(group: &str) -> Result<(), Error> {
     let size = group.len();
     if size == 0 || size > NAME_BYTES_MAX {
-        let text = format!("a group name must have 1 to {NAME_BYTES_MAX} bytes, but this one has {size}");
+        let text =
+            format!("a group name must have 1 to {NAME_BYTES_MAX} bytes, but this one has {size}");
         return Err(errors::error(ErrorCode::InvalidRequest, text));
     }
     Ok(())
@@ -61,7 +72,9 @@ pub(crate) async fn describe_consumer_group(
 ) -> Result<DescribeConsumerGroupReply, Error> {
     let shown = |mut reply: DescribeConsumerGroupReply| {
         for member in &mut reply.members {
-            member.subscribed_topics.retain(|topic| broker.admission.may_see_topic(context, topic));
+            member
+                .subscribed_topics
+                .retain(|topic| broker.admission.may_see_topic(context, topic));
             for topics in [&mut member.assignment, &mut member.target] {
                 topics.retain(|it| broker.admission.may_see_topic(context, &it.topic));
             }
@@ -69,22 +82,46 @@ pub(crate) async fn describe_consumer_group(
         reply
     };
     let group = request.group;
-    let CoordinatorAnswer { answer, coordinator } =
-        ask(broker, context, GroupRequest::ConsumerDescribe { group: group.clone() }).await?;
+    let CoordinatorAnswer {
+        answer,
+        coordinator,
+    } = ask(
+        broker,
+        context,
+        GroupRequest::ConsumerDescribe {
+            group: group.clone(),
+        },
+    )
+    .await?;
     match answer {
-        Ok(GroupResponse::ConsumerDescribed(found)) => return Ok(shown(consumer(coordinator, group, found))),
+        Ok(GroupResponse::ConsumerDescribed(found)) => {
+            return Ok(shown(consumer(coordinator, group, found)));
+        }
         Err(GroupError::GroupIdNotFound) => {}
         other => return Err(failed(&group, other)),
     }
-    let CoordinatorAnswer { answer, coordinator } =
-        ask(broker, context, GroupRequest::Describe { group: group.clone() }).await?;
+    let CoordinatorAnswer {
+        answer,
+        coordinator,
+    } = ask(
+        broker,
+        context,
+        GroupRequest::Describe {
+            group: group.clone(),
+        },
+    )
+    .await?;
     match answer {
         Ok(GroupResponse::Described(found)) => Ok(shown(classic(coordinator, group, found))),
         other => Err(failed(&group, other)),
     }
 }
 
-fn consumer(coordinator: NodeId, group: String, found: ConsumerDescription) -> DescribeConsumerGroupReply {
+fn consumer(
+    coordinator: NodeId,
+    group: String,
+    found: ConsumerDescription,
+) -> DescribeConsumerGroupReply {
     let listing = GroupListing {
         group,
         protocol_type: "consumer".to_owned(),
@@ -112,7 +149,11 @@ fn consumer(coordinator: NodeId, group: String, found: ConsumerDescription) -> D
     }
 }
 
-fn classic(coordinator: NodeId, group: String, found: ClassicDescription) -> DescribeConsumerGroupReply {
+fn classic(
+    coordinator: NodeId,
+    group: String,
+    found: ClassicDescription,
+) -> DescribeConsumerGroupReply {
     let member = |member: ClassicMemberDescription| ConsumerGroupMember {
         member_id: member.member_id,
         instance_id: member.instance_id,
@@ -147,7 +188,10 @@ pub(crate) async fn consumer_group_heartbeat(
 ) -> Result<ConsumerGroupHeartbeatReply, Error> {
     let group = request.group;
     if request.member_id.is_empty() {
-        return Err(errors::error(ErrorCode::InvalidRequest, "the heartbeat has no member_id"));
+        return Err(errors::error(
+            ErrorCode::InvalidRequest,
+            "the heartbeat has no member_id",
+        ));
     }
     if request.rebalance_timeout_ms == 0 {
         let text = "the heartbeat's rebalance_timeout_ms is 0, but must be at least 1";
@@ -166,14 +210,19 @@ pub(crate) async fn consumer_group_heartbeat(
         rebalance_timeout_ms: i32::try_from(request.rebalance_timeout_ms).unwrap_or(i32::MAX),
         subscribed_topics: Some(request.subscribed_topics),
         subscribed_regex: request.subscribed_regex,
-        topic_filter: broker.admission.topic_filter(&context.principal, context.ip()),
+        topic_filter: broker
+            .admission
+            .topic_filter(&context.principal, context.ip()),
         server_assignor: Some(request.assignor).filter(|assignor| !assignor.is_empty()),
         owned: Some(decode_assignment(&request.owned)?),
         client_id: request.client_id,
         client_host: host,
         fresh_id: rand::random(),
     };
-    match ask(broker, context, GroupRequest::ConsumerHeartbeat(asked)).await?.answer {
+    match ask(broker, context, GroupRequest::ConsumerHeartbeat(asked))
+        .await?
+        .answer
+    {
         Ok(GroupResponse::ConsumerHeartbeat(answer)) => Ok(ConsumerGroupHeartbeatReply {
             member_epoch: answer.member_epoch,
             heartbeat_interval_ms: unsigned(answer.heartbeat_interval_ms),
@@ -196,13 +245,32 @@ pub(crate) async fn hold_heartbeat(
     context: &RequestContext,
     request: HoldHeartbeatRequest,
 ) -> Result<HoldHeartbeatReply, Error> {
-    let HoldHeartbeatRequest { group, member_id, member_epoch } = request;
-    let held =
-        ask(broker, context, GroupRequest::HoldHeartbeat { group: group.clone(), member_id, member_epoch });
-    let held = broker.stop.run_until_cancelled(tokio::time::timeout(HEARTBEAT_HOLD_MAX, held)).await;
-    let Ok(held) = held.ok_or_else(errors::stopping)? else { return Ok(HoldHeartbeatReply::default()) };
+    let HoldHeartbeatRequest {
+        group,
+        member_id,
+        member_epoch,
+    } = request;
+    let held = ask(
+        broker,
+        context,
+        GroupRequest::HoldHeartbeat {
+            group: group.clone(),
+            member_id,
+            member_epoch,
+        },
+    );
+    let held = broker
+        .stop
+        .run_until_cancelled(tokio::time::timeout(HEARTBEAT_HOLD_MAX, held))
+        .await;
+    let Ok(held) = held.ok_or_else(errors::stopping)? else {
+        return Ok(HoldHeartbeatReply::default());
+    };
     match held?.answer {
-        Ok(GroupResponse::Done) => Ok(HoldHeartbeatReply { has_news: true, error: None }),
+        Ok(GroupResponse::Done) => Ok(HoldHeartbeatReply {
+            has_news: true,
+            error: None,
+        }),
         other => Err(failed(&group, other)),
     }
 }
@@ -212,8 +280,11 @@ pub(crate) async fn commit_offsets(
     context: &RequestContext,
     request: CommitOffsetsRequest,
 ) -> Result<CommitOffsetsReply, Error> {
-    let submit =
-        |commit| async { Ok(ask(broker, context, GroupRequest::OffsetCommit(commit)).await?.answer) };
+    let submit = |commit| async {
+        Ok(ask(broker, context, GroupRequest::OffsetCommit(commit))
+            .await?
+            .answer)
+    };
     commit_with(broker, context, request, submit).await
 }
 
@@ -243,8 +314,10 @@ pub(crate) async fn commit_with<F: Future<Output = Result<Answer, Error>>>(
         check_not_share_group(broker, &group).await?;
     }
     let mut offsets = Vec::with_capacity(request.offsets.len());
-    let (stale, current): (Vec<_>, Vec<_>) =
-        request.offsets.into_iter().partition(|asked| is_of_earlier_topic(broker, context, asked));
+    let (stale, current): (Vec<_>, Vec<_>) = request
+        .offsets
+        .into_iter()
+        .partition(|asked| is_of_earlier_topic(broker, context, asked));
     let stale = stale.into_iter().map(|CommittedOffset { topic, partition, .. }| {
         let text = format!(
             "the offset was not committed, because topic `{topic}` was deleted and recreated since the offset \
@@ -257,11 +330,16 @@ pub(crate) async fn commit_with<F: Future<Output = Result<Answer, Error>>>(
         }
     });
     for asked in current {
-        let offset = asked.offset.and_then(|offset| i64::try_from(offset).ok()).ok_or_else(|| {
-            let text =
-                format!("the offset to commit for topic `{}` is missing", errors::display_name(&asked.topic));
-            errors::error(ErrorCode::InvalidRequest, text)
-        })?;
+        let offset = asked
+            .offset
+            .and_then(|offset| i64::try_from(offset).ok())
+            .ok_or_else(|| {
+                let text = format!(
+                    "the offset to commit for topic `{}` is missing",
+                    errors::display_name(&asked.topic)
+                );
+                errors::error(ErrorCode::InvalidRequest, text)
+            })?;
         offsets.push(CommitOffset {
             topic_partition: to_topic_partition(asked.topic, asked.partition)?,
             offset,
@@ -273,7 +351,11 @@ pub(crate) async fn commit_with<F: Future<Output = Result<Answer, Error>>>(
         group: group.clone(),
         member_id: request.member_id,
         instance_id: None,
-        generation: if from_outside { NOT_A_MEMBER } else { request.member_epoch },
+        generation: if from_outside {
+            NOT_A_MEMBER
+        } else {
+            request.member_epoch
+        },
         offsets,
     };
     match submit(commit).await? {
@@ -288,8 +370,10 @@ pub(crate) async fn commit_with<F: Future<Output = Result<Answer, Error>>>(
 
 fn is_of_earlier_topic(broker: &Broker, context: &RequestContext, asked: &CommittedOffset) -> bool {
     let image = broker.view.image();
-    let now =
-        image.topics.named(&asked.topic).and_then(|topic| topic.partitions.get(asked.partition as usize));
+    let now = image
+        .topics
+        .named(&asked.topic)
+        .and_then(|topic| topic.partitions.get(asked.partition as usize));
     now.is_some_and(|now| (1..now.group.0).contains(&asked.raft_group))
         && broker.admission.may_see_topic(context, &asked.topic)
 }
@@ -300,8 +384,11 @@ pub(crate) async fn fetch_offsets(
     request: FetchOffsetsRequest,
 ) -> Result<FetchOffsetsReply, Error> {
     let group = request.group;
-    let partitions =
-        if request.partitions.is_empty() { None } else { Some(flatten_partitions(request.partitions)?) };
+    let partitions = if request.partitions.is_empty() {
+        None
+    } else {
+        Some(flatten_partitions(request.partitions)?)
+    };
     let fetch = OffsetFetch {
         group: group.clone(),
         member_id: None,
@@ -309,9 +396,16 @@ pub(crate) async fn fetch_offsets(
         partitions,
         require_stable: request.require_stable,
     };
-    match ask(broker, context, GroupRequest::OffsetFetch(fetch)).await?.answer {
+    match ask(broker, context, GroupRequest::OffsetFetch(fetch))
+        .await?
+        .answer
+    {
         Ok(GroupResponse::Offsets(mut offsets)) => {
-            offsets.retain(|found| broker.admission.may_see_topic(context, &found.topic_partition.topic));
+            offsets.retain(|found| {
+                broker
+                    .admission
+                    .may_see_topic(context, &found.topic_partition.topic)
+            });
             if let Some(unstable) = offsets.iter().find(|found| found.is_unstable) {
                 return Err(unstable_offset(&group, &unstable.topic_partition));
             }
@@ -322,7 +416,10 @@ pub(crate) async fn fetch_offsets(
                 metadata: found.metadata,
                 raft_group: 0,
             };
-            Ok(FetchOffsetsReply { offsets: offsets.into_iter().map(offset).collect(), error: None })
+            Ok(FetchOffsetsReply {
+                offsets: offsets.into_iter().map(offset).collect(),
+                error: None,
+            })
         }
         other => Err(failed(&group, other)),
     }
@@ -343,11 +440,18 @@ pub(crate) async fn delete_offsets(
     request: DeleteOffsetsRequest,
 ) -> Result<DeleteOffsetsReply, Error> {
     let group = request.group;
-    let delete = OffsetDelete { group: group.clone(), partitions: flatten_partitions(request.partitions)? };
-    match ask(broker, context, GroupRequest::OffsetDelete(delete)).await?.answer {
-        Ok(GroupResponse::Partitions(outcomes)) => {
-            Ok(DeleteOffsetsReply { failures: failures(&group, outcomes), error: None })
-        }
+    let delete = OffsetDelete {
+        group: group.clone(),
+        partitions: flatten_partitions(request.partitions)?,
+    };
+    match ask(broker, context, GroupRequest::OffsetDelete(delete))
+        .await?
+        .answer
+    {
+        Ok(GroupResponse::Partitions(outcomes)) => Ok(DeleteOffsetsReply {
+            failures: failures(&group, outcomes),
+            error: None,
+        }),
         other => Err(failed(&group, other)),
     }
 }
@@ -358,7 +462,16 @@ pub(crate) async fn delete_consumer_group(
     request: DeleteConsumerGroupRequest,
 ) -> Result<AdminReply, Error> {
     let group = request.group;
-    match ask(broker, context, GroupRequest::DeleteGroup { group: group.clone() }).await?.answer {
+    match ask(
+        broker,
+        context,
+        GroupRequest::DeleteGroup {
+            group: group.clone(),
+        },
+    )
+    .await?
+    .answer
+    {
         Ok(GroupResponse::Done) => Ok(AdminReply { error: None }),
         other => Err(failed(&group, other)),
     }
@@ -398,7 +511,10 @@ fn to_topic_partition(topic: String, partition: u32) -> Result<TopicPartition, E
     match i32::try_from(partition) {
         Ok(partition) => Ok(TopicPartition { topic, partition }),
         Err(_) => {
-            let text = format!("topic `{}` has no partition {partition}", errors::display_name(&topic));
+            let text = format!(
+                "topic `{}` has no partition {partition}",
+                errors::display_name(&topic)
+            );
             Err(errors::error(ErrorCode::InvalidRequest, text))
         }
     }
@@ -409,17 +525,25 @@ fn decode_assignment(topics: &[TopicPartitions]) -> Result<Assignment, Error> {
     for topic in topics {
         for partition in &topic.partitions {
             let place = to_topic_partition(topic.topic.clone(), *partition)?;
-            assignment.entry(place.topic).or_default().insert(place.partition);
+            assignment
+                .entry(place.topic)
+                .or_default()
+                .insert(place.partition);
         }
     }
     Ok(assignment)
 }
 
 fn encode_assignment(assignment: &Assignment) -> Vec<TopicPartitions> {
-    let topics = assignment.iter().map(|(topic, partitions)| TopicPartitions {
-        topic: topic.clone(),
-        partitions: partitions.iter().map(|partition| unsigned(*partition)).collect(),
-    });
+    let topics = assignment
+        .iter()
+        .map(|(topic, partitions)| TopicPartitions {
+            topic: topic.clone(),
+            partitions: partitions
+                .iter()
+                .map(|partition| unsigned(*partition))
+                .collect(),
+        });
     topics.collect()
 }
 
@@ -436,7 +560,9 @@ fn parse_classic_assignment(bytes: &[u8]) -> Option<Vec<TopicPartitions>> {
     // The loop stops at the first missing item, so an inflated count is harmless.
     for _ in 0..count {
         let size = usize::try_from(i16::from_be_bytes(reader.array().ok()?)).ok()?;
-        let topic = std::str::from_utf8(reader.bytes(size).ok()?).ok()?.to_owned();
+        let topic = std::str::from_utf8(reader.bytes(size).ok()?)
+            .ok()?
+            .to_owned();
         let mut partitions = Vec::new();
         for _ in 0..i32::from_be_bytes(reader.array().ok()?) {
             partitions.push(u32::try_from(i32::from_be_bytes(reader.array().ok()?)).ok()?);
@@ -461,8 +587,13 @@ mod tests {
 
     #[test]
     fn classic_assignment_is_parsed_and_malformed_bytes_are_rejected() {
-        let bytes = [0, 1, 0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 2, 0, 0, 0, 3, 0, 0, 0, 5, 255, 255, 255, 255];
-        let expected = vec![TopicPartitions { topic: "t".to_owned(), partitions: vec![3, 5] }];
+        let bytes = [
+            0, 1, 0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 2, 0, 0, 0, 3, 0, 0, 0, 5, 255, 255, 255, 255,
+        ];
+        let expected = vec![TopicPartitions {
+            topic: "t".to_owned(),
+            partitions: vec![3, 5],
+        }];
         assert_eq!(parse_classic_assignment(&bytes), Some(expected));
         for cut in 0..21 {
             assert_eq!(parse_classic_assignment(&bytes[..cut]), None, "cut {cut}");

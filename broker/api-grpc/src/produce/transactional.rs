@@ -50,7 +50,8 @@ impl Admissions {
     /// Queues a batch. Returns the channel of its predecessor, and the guard for which its successor waits.
     fn enter(&mut self, group: GroupId) -> (Option<oneshot::Receiver<()>>, oneshot::Sender<()>) {
         if self.0.len() >= 2 * PRODUCE_IN_FLIGHT_MAX {
-            self.0.retain(|_, done| done.try_recv() == Err(TryRecvError::Empty));
+            self.0
+                .retain(|_, done| done.try_recv() == Err(TryRecvError::Empty));
         }
         let (guard, done) = oneshot::channel();
         (self.0.insert(group, done), guard)
@@ -70,8 +71,15 @@ pub(super) fn producer(
     let cause = match (info.role == BatchRole::Plain, id.is_empty(), info.producer) {
         (true, true, _) => return Ok(None),
         // A waiting batch keeps its id in memory, where no budget counts it.
-        _ if id.len() > ID_BYTES_MAX => return Err(errors::transaction(id, TransactionError::InvalidId)),
-        (false, false, Some(stamp)) => return Ok(Some(Producer { id: stamp.id, epoch: stamp.epoch })),
+        _ if id.len() > ID_BYTES_MAX => {
+            return Err(errors::transaction(id, TransactionError::InvalidId));
+        }
+        (false, false, Some(stamp)) => {
+            return Ok(Some(Producer {
+                id: stamp.id,
+                epoch: stamp.epoch,
+            }));
+        }
         (true, false, _) => {
             "the request has a transactional id, but the batch is not transactional. Set the batch's \
              transactional flag, or omit the id"
@@ -79,7 +87,9 @@ pub(super) fn producer(
         (false, true, _) => {
             "the batch is transactional, but the request has no transactional id. Add the id to the request"
         }
-        (false, false, None) => "the batch is transactional, but has no producer id. Set one in its header",
+        (false, false, None) => {
+            "the batch is transactional, but has no producer id. Set one in its header"
+        }
     };
     Err(errors::error(
         ErrorCode::InvalidBatch,
@@ -100,10 +110,14 @@ impl ProduceReader {
             if refused.is_closed() {
                 return;
             }
-            let Err(error) = admit_and_submit(&broker, batch).await else { return };
+            let Err(error) = admit_and_submit(&broker, batch).await else {
+                return;
+            };
             drop(guard);
             // The request keeps its permits until its reply is queued, which bounds the number of these tasks.
-            let Some(request) = requests.lock().remove(&tag) else { return };
+            let Some(request) = requests.lock().remove(&tag) else {
+                return;
+            };
             request.held.1.count_error();
             let reply = ProduceReply {
                 correlation_id: request.correlation_id,
@@ -116,22 +130,54 @@ impl ProduceReader {
 }
 
 async fn admit_and_submit(broker: &Broker, batch: TransactionalAppend) -> Result<(), Error> {
-    let TransactionalAppend { id, producer, topic, partition, append, sink } = batch;
-    let sender = TransactionalSender { id: &id, producer, version: TransactionVersion::Two };
-    let participant =
-        Participant { topic: topic.name.clone(), partition: partition.cast_signed(), group: append.group };
-    let admitted = broker.transactions.admit_batches(sender, &[participant]).await.pop();
-    let precondition = admitted.ok_or_else(errors::busy)?.map_err(|refusal| match refusal {
-        Refusal::Participant(error) => {
-            errors::produce(PartitionName { topic: &topic.name, partition }, &error)
-        }
-        // Whatever the coordinator has done, the batch was not appended.
-        Refusal::Coordinator(error) if error.is_retriable() => {
-            Error { code: ErrorCode::Busy.into(), ..errors::transaction(&id, error) }
-        }
-        Refusal::Coordinator(error) => errors::transaction(&id, error),
-    })?;
+    let TransactionalAppend {
+        id,
+        producer,
+        topic,
+        partition,
+        append,
+        sink,
+    } = batch;
+    let sender = TransactionalSender {
+        id: &id,
+        producer,
+        version: TransactionVersion::Two,
+    };
+    let participant = Participant {
+        topic: topic.name.clone(),
+        partition: partition.cast_signed(),
+        group: append.group,
+    };
+    let admitted = broker
+        .transactions
+        .admit_batches(sender, &[participant])
+        .await
+        .pop();
+    let precondition = admitted
+        .ok_or_else(errors::busy)?
+        .map_err(|refusal| match refusal {
+            Refusal::Participant(error) => errors::produce(
+                PartitionName {
+                    topic: &topic.name,
+                    partition,
+                },
+                &error,
+            ),
+            // Whatever the coordinator has done, the batch was not appended.
+            Refusal::Coordinator(error) if error.is_retriable() => Error {
+                code: ErrorCode::Busy.into(),
+                ..errors::transaction(&id, error)
+            },
+            Refusal::Coordinator(error) => errors::transaction(&id, error),
+        })?;
     let writable = Writable::of(&topic).map_err(errors::read_only)?;
-    let append = Append { precondition, ..append };
-    broker.partitions.append(writable, append, sink).await.map_err(|_| errors::stopping())
+    let append = Append {
+        precondition,
+        ..append
+    };
+    broker
+        .partitions
+        .append(writable, append, sink)
+        .await
+        .map_err(|_| errors::stopping())
 }

@@ -20,19 +20,24 @@ pub(super) async fn heartbeat(
     let heartbeat = Heartbeat {
         member_id: request.member_id,
         member_epoch: request.member_epoch,
-        subscription: Some(Subscription { topics: request.topics }).filter(|it| !it.topics.is_empty()),
+        subscription: Some(Subscription {
+            topics: request.topics,
+        })
+        .filter(|it| !it.topics.is_empty()),
         rack: None,
         client_id: context.client_id.to_string(),
         client_host: context.host(),
         session_timeout_ms: 0,
     };
-    let membership = broker.shares.heartbeat(&request.group, heartbeat).await.map_err(|failure| {
-        match (request.member_epoch, failure.code()) {
+    let membership = broker
+        .shares
+        .heartbeat(&request.group, heartbeat)
+        .await
+        .map_err(|failure| match (request.member_epoch, failure.code()) {
             (0, _) => creation_error(failure),
             (_, Code::GroupIdNotFound) => errors::error(ErrorCode::UnknownMember, failure.message),
             _ => share_error(failure),
-        }
-    })?;
+        })?;
     let assignment = membership.assignment.map(|assignment| {
         let topics = assignment.topics.into_iter();
         let topics = topics.filter(|topic| broker.admission.may_see_topic(context, &topic.name));
@@ -41,12 +46,18 @@ pub(super) async fn heartbeat(
             partitions: topic.partitions.cast_unsigned(),
             name: topic.name,
         });
-        pb::Assignment { topics: topics.collect() }
+        pb::Assignment {
+            topics: topics.collect(),
+        }
     });
     Ok(pb::ShareGroupHeartbeatReply {
         error: None,
         member_epoch: membership.member_epoch,
-        heartbeat_interval_ms: membership.heartbeat_interval.as_millis().try_into().unwrap_or(u32::MAX),
+        heartbeat_interval_ms: membership
+            .heartbeat_interval
+            .as_millis()
+            .try_into()
+            .unwrap_or(u32::MAX),
         assignment,
     })
 }
@@ -57,8 +68,14 @@ pub(super) async fn list(
 ) -> Result<pb::ListShareGroupsReply, Error> {
     let groups = broker.shares.list().await.map_err(share_error)?.into_iter();
     let groups = groups.filter(|listing| broker.admission.may_see_group(context, &listing.group));
-    let groups = groups.map(|it| pb::ShareGroupListing { group: it.group, members: it.members });
-    Ok(pb::ListShareGroupsReply { error: None, groups: groups.collect() })
+    let groups = groups.map(|it| pb::ShareGroupListing {
+        group: it.group,
+        members: it.members,
+    });
+    Ok(pb::ListShareGroupsReply {
+        error: None,
+        groups: groups.collect(),
+    })
 }
 
 pub(super) async fn describe(
@@ -67,7 +84,10 @@ pub(super) async fn describe(
     group: &str,
 ) -> Result<pb::DescribeShareGroupReply, Error> {
     let description = broker.shares.describe(group).await.map_err(share_error)?;
-    let (statuses, now) = (broker.shares.statuses(&description).await, broker.clock.now().wall);
+    let (statuses, now) = (
+        broker.shares.statuses(&description).await,
+        broker.clock.now().wall,
+    );
     let is_shown = |topic: &str| broker.admission.may_see_topic(context, topic);
     let members = description.members.into_iter().map(|described| {
         let member = described.member.unwrap_or_default();
@@ -75,18 +95,26 @@ pub(super) async fn describe(
             member_id: described.id,
             client_id: member.client_id,
             client_host: member.client_host,
-            topics: member.topics.into_iter().filter(|topic| is_shown(topic)).collect(),
+            topics: member
+                .topics
+                .into_iter()
+                .filter(|topic| is_shown(topic))
+                .collect(),
         }
     });
-    let partitions =
-        statuses.into_iter().filter(|status| is_shown(&status.topic)).map(|status| pb::ShareGroupPartition {
+    let partitions = statuses
+        .into_iter()
+        .filter(|status| is_shown(&status.topic))
+        .map(|status| pb::ShareGroupPartition {
             partition: status.partition.index.cast_unsigned(),
             start_offset: status.start_offset(),
             backlog: status.backlog(),
             in_flight: status.head.acquired,
             delayed: status.head.delayed,
             pending_dead_letters: status.head.archiving,
-            oldest_age_ms: status.oldest_age(now).and_then(|age| age.as_millis().try_into().ok()),
+            oldest_age_ms: status
+                .oldest_age(now)
+                .and_then(|age| age.as_millis().try_into().ok()),
             topic: status.topic,
         });
     Ok(pb::DescribeShareGroupReply {
@@ -96,30 +124,55 @@ pub(super) async fn describe(
     })
 }
 
-pub(super) async fn reset(broker: &Broker, request: pb::ResetShareGroupRequest) -> Result<(), Error> {
+pub(super) async fn reset(
+    broker: &Broker,
+    request: pb::ResetShareGroupRequest,
+) -> Result<(), Error> {
     let invalid = |why: &str| errors::error(ErrorCode::InvalidRequest, why);
     let mut starts = Vec::with_capacity(request.offsets.len());
-    for pb::StartOffset { topic: name, partition, offset } in &request.offsets {
+    for pb::StartOffset {
+        topic: name,
+        partition,
+        offset,
+    } in &request.offsets
+    {
         let topic = find_topic(broker, name)?;
         if *partition as usize >= topic.partitions.len() {
-            let place = PartitionName { topic: name, partition: *partition };
+            let place = PartitionName {
+                topic: name,
+                partition: *partition,
+            };
             return Err(errors::unknown_partition(place, topic.partitions.len()));
         }
-        i64::try_from(*offset).map_err(|_| invalid("a start offset exceeds the maximum of 2^63 - 1"))?;
+        i64::try_from(*offset)
+            .map_err(|_| invalid("a start offset exceeds the maximum of 2^63 - 1"))?;
         starts.push((Partition::new(topic.id, partition.cast_signed()), *offset));
     }
     if starts.is_empty() {
-        return Err(invalid("the reset names no partition: give at least one start offset"));
+        return Err(invalid(
+            "the reset names no partition: give at least one start offset",
+        ));
     }
-    broker.shares.reset(&request.group, &starts).await.map_err(creation_error)
+    broker
+        .shares
+        .reset(&request.group, &starts)
+        .await
+        .map_err(creation_error)
 }
 
 pub(super) async fn delete_offsets(
     broker: &Broker,
     request: pb::DeleteShareGroupOffsetsRequest,
 ) -> Result<(), Error> {
-    request.topics.iter().try_for_each(|name| find_topic(broker, name).map(drop))?;
-    broker.shares.delete_offsets(&request.group, &request.topics).await.map_err(share_error)
+    request
+        .topics
+        .iter()
+        .try_for_each(|name| find_topic(broker, name).map(drop))?;
+    broker
+        .shares
+        .delete_offsets(&request.group, &request.topics)
+        .await
+        .map_err(share_error)
 }
 
 pub(super) fn describe_configs(broker: &Broker, group: &str) -> pb::DescribeGroupConfigsReply {
@@ -131,16 +184,26 @@ pub(super) fn describe_configs(broker: &Broker, group: &str) -> pb::DescribeGrou
         is_default: !set.contains_key(key.name),
         documentation: key.documentation.to_owned(),
     });
-    pb::DescribeGroupConfigsReply { error: None, configs: configs.collect() }
+    pb::DescribeGroupConfigsReply {
+        error: None,
+        configs: configs.collect(),
+    }
 }
 
 pub(super) async fn alter_configs(
     broker: &Broker,
     pb::AlterGroupConfigsRequest { group, set, reset }: pb::AlterGroupConfigsRequest,
 ) -> Result<(), Error> {
-    let set = set.into_iter().map(|(name, value)| (name, ConfigChange::Set(value)));
-    let changes = set.chain(reset.into_iter().map(|name| (name, ConfigChange::Reset))).collect();
-    let altered = broker.cluster.alter_configs(ConfigOwner::Group(&group), changes, false).await;
+    let set = set
+        .into_iter()
+        .map(|(name, value)| (name, ConfigChange::Set(value)));
+    let changes = set
+        .chain(reset.into_iter().map(|name| (name, ConfigChange::Reset)))
+        .collect();
+    let altered = broker
+        .cluster
+        .alter_configs(ConfigOwner::Group(&group), changes, false)
+        .await;
     altered.map_err(|why| errors::no_topic(&group, why))
 }
 

@@ -57,20 +57,40 @@ async fn run(
 ) -> Result<(), Status> {
     // Receiving a message is not cancel safe, but polling this stream is.
     let mut requests = pin!(stream::unfold(requests, |mut reader| async move {
-        Some((reader.decode_next::<pb::QueueRequest>().await.transpose()?, reader))
+        Some((
+            reader.decode_next::<pb::QueueRequest>().await.transpose()?,
+            reader,
+        ))
     }));
-    let group = match requests.next().await.transpose()?.map(|(message, _)| message.request) {
+    let group = match requests
+        .next()
+        .await
+        .transpose()?
+        .map(|(message, _)| message.request)
+    {
         Some(Some(Request::Group(group))) => group,
         Some(_) => {
-            return Err(Status::invalid_argument("the stream's first request must name the share group"));
+            return Err(Status::invalid_argument(
+                "the stream's first request must name the share group",
+            ));
         }
         None => return Ok(()),
     };
     let session = broker.shares.open_session(&group);
-    let consumer = Consumer { broker, group: &group, session: &session };
+    let consumer = Consumer {
+        broker,
+        group: &group,
+        session: &session,
+    };
     drop(consumer.admit(&mut context).await?);
     let (mut fetch, mut waiting) = (None::<BoxFuture<'_, pb::Fetched>>, FuturesUnordered::new());
-    let send = async |reply| drop(replies.send(Ok(pb::QueueReply { reply: Some(reply) })).await);
+    let send = async |reply| {
+        drop(
+            replies
+                .send(Ok(pb::QueueReply { reply: Some(reply) }))
+                .await,
+        )
+    };
     loop {
         tokio::select! {
             Some(fetched) = OptionFuture::from(fetch.as_mut()) => {
@@ -150,7 +170,9 @@ impl<'a> Consumer<'a> {
         admitted: Admitted,
     ) -> Result<BoxFuture<'a, pb::Fetched>, Status> {
         if request.max_records == 0 {
-            return Err(Status::invalid_argument("the fetch's max_records is 0, but must be at least 1"));
+            return Err(Status::invalid_argument(
+                "the fetch's max_records is 0, but must be at least 1",
+            ));
         }
         if request.partitions.len() > QUEUE_FETCH_PARTITIONS_MAX {
             return Err(Status::invalid_argument(format!(
@@ -158,13 +180,22 @@ impl<'a> Consumer<'a> {
                 request.partitions.len()
             )));
         }
-        let mut partitions =
-            request.partitions.iter().map(decode_partition).collect::<Result<Vec<_>, _>>()?;
+        let mut partitions = request
+            .partitions
+            .iter()
+            .map(decode_partition)
+            .collect::<Result<Vec<_>, _>>()?;
         partitions.sort_unstable_by_key(|partition| (partition.topic(), partition.index));
         partitions.dedup();
         let admission = &self.broker.admission;
-        let asked = if request.max_bytes == 0 { limits::FETCH_BYTES } else { request.max_bytes.into() };
-        let bytes_max = asked.min(limits::FETCH_BYTES_MAX).min(admission.fetch_bytes_max(&context));
+        let asked = if request.max_bytes == 0 {
+            limits::FETCH_BYTES
+        } else {
+            request.max_bytes.into()
+        };
+        let bytes_max = asked
+            .min(limits::FETCH_BYTES_MAX)
+            .min(admission.fetch_bytes_max(&context));
         let acquire_limits = AcquireLimits {
             records_max: request.max_records as usize,
             bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),
@@ -173,26 +204,38 @@ impl<'a> Consumer<'a> {
         let wait = Duration::from_millis(request.max_wait_ms.into()).min(limits::FETCH_WAIT_MAX);
         let fetching = async move {
             // The earlier replies are paid for first, so that no lock runs during the throttle time.
-            admission.throttle(admission.charge(&context, QuotaKind::Fetch, 0)).await;
+            admission
+                .throttle(admission.charge(&context, QuotaKind::Fetch, 0))
+                .await;
             let (mut readable, mut results) = (Vec::with_capacity(partitions.len()), Vec::new());
             for topic in partitions.chunk_by(|one, next| one.topic() == next.topic()) {
                 match self.check_read(&context, topic[0].topic()) {
                     Ok(()) => readable.extend_from_slice(topic),
-                    Err(error) => results.extend(topic.iter().map(|it| fetched(*it, Err(error.clone())))),
+                    Err(error) => {
+                        results.extend(topic.iter().map(|it| fetched(*it, Err(error.clone()))))
+                    }
                 }
             }
             let acquiring = pin!(self.session.fetch(&readable, acquire_limits, wait));
             let acquired = admission.metered(&context, acquiring).await.into_iter();
-            results
-                .extend(acquired.map(|(partition, result)| fetched(partition, result.map_err(share_error))));
-            let bytes = results.iter().flat_map(|result| &result.batches).map(|batch| batch.len()).sum();
+            results.extend(
+                acquired.map(|(partition, result)| fetched(partition, result.map_err(share_error))),
+            );
+            let bytes = results
+                .iter()
+                .flat_map(|result| &result.batches)
+                .map(|batch| batch.len())
+                .sum();
             admission.charge(&context, QuotaKind::Fetch, bytes);
             if results.iter().any(|result| result.error.is_some()) {
                 admitted.count_error();
             }
             let lock_duration = self.broker.shares.group_settings(self.group).lock_duration;
             let lock_duration_ms = lock_duration.as_millis().try_into().unwrap_or(u32::MAX);
-            pb::Fetched { partitions: results, lock_duration_ms }
+            pb::Fetched {
+                partitions: results,
+                lock_duration_ms,
+            }
         };
         Ok(fetching.boxed())
     }
@@ -201,18 +244,28 @@ impl<'a> Consumer<'a> {
     fn acknowledge(
         self,
         context: &RequestContext,
-        pb::Acknowledge { correlation_id, acknowledgements }: pb::Acknowledge,
+        pb::Acknowledge {
+            correlation_id,
+            acknowledgements,
+        }: pb::Acknowledge,
         admitted: Admitted,
     ) -> Result<impl Future<Output = pb::Acknowledged> + use<>, Status> {
-        if acknowledgements.iter().map(|it| it.offsets.len().max(1)).sum::<usize>() > ACKNOWLEDGED_OFFSETS_MAX
+        if acknowledgements
+            .iter()
+            .map(|it| it.offsets.len().max(1))
+            .sum::<usize>()
+            > ACKNOWLEDGED_OFFSETS_MAX
         {
-            let why = format!("a request may acknowledge at most {ACKNOWLEDGED_OFFSETS_MAX} offsets");
+            let why =
+                format!("a request may acknowledge at most {ACKNOWLEDGED_OFFSETS_MAX} offsets");
             return Err(Status::invalid_argument(why));
         }
         let (mut failures, mut pending) = (Vec::new(), Vec::new());
         for acknowledgement in acknowledgements {
-            let partition = decode_partition(&acknowledgement.partition.clone().unwrap_or_default())?;
-            let (verdict, mut offsets) = (decode_verdict(&acknowledgement)?, acknowledgement.offsets);
+            let partition =
+                decode_partition(&acknowledgement.partition.clone().unwrap_or_default())?;
+            let (verdict, mut offsets) =
+                (decode_verdict(&acknowledgement)?, acknowledgement.offsets);
             offsets.sort_unstable();
             offsets.dedup();
             if let Err(error) = self.check_read(context, partition.topic()) {
@@ -220,18 +273,29 @@ impl<'a> Consumer<'a> {
                 continue;
             }
             let applied = self.apply(partition, &offsets, verdict);
-            if applied.rejection().is_none_or(|why| why.code() != Code::InvalidRecordState) {
+            if applied
+                .rejection()
+                .is_none_or(|why| why.code() != Code::InvalidRecordState)
+            {
                 pending.push((partition, offsets, applied));
                 continue;
             }
             // The queue applies all or none, but one expired lock must not fail the other records.
-            let singly = |offset| (partition, vec![offset], self.apply(partition, &[offset], verdict));
+            let singly = |offset| {
+                (
+                    partition,
+                    vec![offset],
+                    self.apply(partition, &[offset], verdict),
+                )
+            };
             pending.extend(offsets.into_iter().map(singly));
         }
         Ok(async move {
             for (partition, offsets, applied) in pending {
                 let was_applied = applied.rejection().is_none();
-                let Err(why) = applied.durable().await else { continue };
+                let Err(why) = applied.durable().await else {
+                    continue;
+                };
                 let mut error = share_error(why);
                 if was_applied && error.code() != ErrorCode::TimedOut {
                     let why = format!(
@@ -246,15 +310,27 @@ impl<'a> Consumer<'a> {
             if !failures.is_empty() {
                 admitted.count_error();
             }
-            pb::Acknowledged { correlation_id, failures }
+            pb::Acknowledged {
+                correlation_id,
+                failures,
+            }
         })
     }
 
     /// Applies one verdict to ascending offsets.
-    fn apply(self, partition: Partition, offsets: &[u64], verdict: Verdict) -> PendingAcknowledgement {
+    fn apply(
+        self,
+        partition: Partition,
+        offsets: &[u64],
+        verdict: Verdict,
+    ) -> PendingAcknowledgement {
         let runs = offsets.chunk_by(|one, next| one + 1 == *next);
-        let runs = runs.map(|run| Acknowledgement { offsets: run[0]..=run[run.len() - 1], verdict });
-        self.session.acknowledge(partition, &runs.collect::<Vec<_>>())
+        let runs = runs.map(|run| Acknowledgement {
+            offsets: run[0]..=run[run.len() - 1],
+            verdict,
+        });
+        self.session
+            .acknowledge(partition, &runs.collect::<Vec<_>>())
     }
 
     fn check_read(self, context: &RequestContext, id: TopicId) -> Result<(), Error> {
@@ -264,40 +340,55 @@ impl<'a> Consumer<'a> {
                 format!("the topic was deleted, or is too new for this broker to know. Its id is {id}"),
             )
         })?;
-        let allowed = self.broker.admission.require(context, Operation::Read, Resource::topic(&topic.name));
+        let allowed =
+            self.broker
+                .admission
+                .require(context, Operation::Read, Resource::topic(&topic.name));
         allowed.map_err(errors::not_authorized)
     }
 }
 
 fn decode_partition(named: &pb::QueuePartition) -> Result<Partition, Status> {
     let id = u128::from_str_radix(&named.topic_id, 16).map_err(|_| {
-        Status::invalid_argument("the topic_id is missing or invalid: expected 32 hexadecimal digits")
+        Status::invalid_argument(
+            "the topic_id is missing or invalid: expected 32 hexadecimal digits",
+        )
     })?;
-    let index = i32::try_from(named.partition)
-        .map_err(|_| Status::invalid_argument("the partition number exceeds the maximum of 2^31 - 1"))?;
+    let index = i32::try_from(named.partition).map_err(|_| {
+        Status::invalid_argument("the partition number exceeds the maximum of 2^31 - 1")
+    })?;
     Ok(Partition::new(TopicId(id), index))
 }
 
 fn decode_verdict(acknowledgement: &pb::Acknowledgement) -> Result<Verdict, Status> {
     Ok(match acknowledgement.r#type() {
         AcknowledgementType::Accept => Verdict::Accept,
-        AcknowledgementType::Release => Verdict::Release(acknowledgement.delay_ms.map(Duration::from_millis)),
+        AcknowledgementType::Release => {
+            Verdict::Release(acknowledgement.delay_ms.map(Duration::from_millis))
+        }
         AcknowledgementType::Reject => Verdict::Reject,
         AcknowledgementType::Renew => Verdict::Renew,
         AcknowledgementType::Return => Verdict::Return,
         AcknowledgementType::Unspecified => {
-            return Err(Status::invalid_argument("the acknowledgement's type is missing or unknown"));
+            return Err(Status::invalid_argument(
+                "the acknowledgement's type is missing or unknown",
+            ));
         }
     })
 }
 
 fn encode_partition(partition: Partition) -> pb::QueuePartition {
-    pb::QueuePartition { topic_id: partition.topic().to_string(), partition: partition.index.cast_unsigned() }
+    pb::QueuePartition {
+        topic_id: partition.topic().to_string(),
+        partition: partition.index.cast_unsigned(),
+    }
 }
 
 fn fetched(partition: Partition, result: Result<Acquisition, Error>) -> pb::FetchedPartition {
     let error = result.as_ref().err().cloned();
-    let Acquisition { batches, ranges, .. } = result.unwrap_or_default();
+    let Acquisition {
+        batches, ranges, ..
+    } = result.unwrap_or_default();
     let locked = ranges.into_iter().map(|range| pb::LockedRange {
         first_offset: *range.offsets.start(),
         last_offset: *range.offsets.end(),
@@ -312,5 +403,9 @@ fn fetched(partition: Partition, result: Result<Acquisition, Error>) -> pb::Fetc
 }
 
 fn failure(partition: Partition, offsets: Vec<u64>, error: Error) -> pb::AcknowledgementFailure {
-    pb::AcknowledgementFailure { partition: Some(encode_partition(partition)), offsets, error: Some(error) }
+    pb::AcknowledgementFailure {
+        partition: Some(encode_partition(partition)),
+        offsets,
+        error: Some(error),
+    }
 }

@@ -43,7 +43,10 @@ pub(super) struct QuotaChange {
 
 /// Creates a user or replaces its password, for both SCRAM mechanisms.
 pub(super) async fn set_user(Action(viewer, query): Action, body: Body<NewPassword>) -> Done {
-    viewer.broker.admission.require_credential_change(&viewer.context, &query.name)?;
+    viewer
+        .broker
+        .admission
+        .require_credential_change(&viewer.context, &query.name)?;
     let password = body?.0.password;
     if password.is_empty() {
         return Err(invalid("the password must not be empty"));
@@ -54,50 +57,93 @@ pub(super) async fn set_user(Action(viewer, query): Action, body: Body<NewPasswo
             let salt = random_bytes::<24>();
             let salted = scram::salted_password(mechanism, &password, &salt, iterations);
             let credential = Some(scram::credential(mechanism, &salted, &salt, iterations));
-            AccessRecord::Credential { user: query.name.as_str().into(), mechanism, credential }
+            AccessRecord::Credential {
+                user: query.name.as_str().into(),
+                mechanism,
+                credential,
+            }
         });
         changes.collect::<Vec<_>>()
     };
-    let changes = tokio::task::spawn_blocking(hash).await.map_err(|error| unavailable(error.to_string()))?;
+    let changes = tokio::task::spawn_blocking(hash)
+        .await
+        .map_err(|error| unavailable(error.to_string()))?;
     apply(&viewer, &changes).await
 }
 
 pub(super) async fn delete_user(Action(viewer, query): Action) -> Done {
-    viewer.broker.admission.require_credential_change(&viewer.context, &query.name)?;
+    viewer
+        .broker
+        .admission
+        .require_credential_change(&viewer.context, &query.name)?;
     let removal = |&mechanism| AccessRecord::Credential {
         user: query.name.as_str().into(),
         mechanism,
         credential: None,
     };
-    apply(&viewer, &ScramMechanism::ALL.iter().map(removal).collect::<Vec<_>>()).await
+    apply(
+        &viewer,
+        &ScramMechanism::ALL.iter().map(removal).collect::<Vec<_>>(),
+    )
+    .await
 }
 
-pub(super) async fn create_acl(Action(viewer, _): Action, JsonBody(acl): JsonBody<AclFields>) -> Done {
-    apply(&viewer, &[AccessRecord::AclCreated(acl.parse().map_err(invalid)?)]).await
+pub(super) async fn create_acl(
+    Action(viewer, _): Action,
+    JsonBody(acl): JsonBody<AclFields>,
+) -> Done {
+    apply(
+        &viewer,
+        &[AccessRecord::AclCreated(acl.parse().map_err(invalid)?)],
+    )
+    .await
 }
 
-pub(super) async fn delete_acl(Action(viewer, _): Action, JsonBody(acl): JsonBody<AclFields>) -> Done {
-    apply(&viewer, &[AccessRecord::AclDeleted(acl.parse().map_err(invalid)?)]).await
+pub(super) async fn delete_acl(
+    Action(viewer, _): Action,
+    JsonBody(acl): JsonBody<AclFields>,
+) -> Done {
+    apply(
+        &viewer,
+        &[AccessRecord::AclDeleted(acl.parse().map_err(invalid)?)],
+    )
+    .await
 }
 
 pub(super) async fn quotas(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let image = viewer.broker.view.image();
-    let all =
-        image.access.quotas.iter().filter(|((entity, _), _)| entity.to_string().contains(&query.filter));
+    let all = image
+        .access
+        .quotas
+        .iter()
+        .filter(|((entity, _), _)| entity.to_string().contains(&query.filter));
     let (total, shown) = query.window(all);
     let rows = shown.into_iter().map(|((entity, kind), rate)| {
-        let entity: BTreeMap<_, _> = entity.parts().map(|(kind, name)| (kind, name.name())).collect();
+        let entity: BTreeMap<_, _> = entity
+            .parts()
+            .map(|(kind, name)| (kind, name.name()))
+            .collect();
         json!({ "entity": entity, "key": kind.name(), "rate": rate.get() })
     });
     Ok(list_view(rows, json!({ "total": total })))
 }
 
-pub(super) async fn set_quota(Action(viewer, _): Action, JsonBody(quota): JsonBody<QuotaChange>) -> Done {
-    let parts = quota.entity.iter().map(|(kind, name)| (&**kind, name.as_deref()));
+pub(super) async fn set_quota(
+    Action(viewer, _): Action,
+    JsonBody(quota): JsonBody<QuotaChange>,
+) -> Done {
+    let parts = quota
+        .entity
+        .iter()
+        .map(|(kind, name)| (&**kind, name.as_deref()));
     let change = AccessRecord::Quota {
         entity: QuotaEntity::from_parts(parts).map_err(invalid)?,
         kind: quota.key.parse().map_err(invalid::<String>)?,
-        rate: quota.rate.map(QuotaRate::new).transpose().map_err(invalid)?,
+        rate: quota
+            .rate
+            .map(QuotaRate::new)
+            .transpose()
+            .map_err(invalid)?,
     };
     apply(&viewer, &[change]).await
 }
@@ -110,12 +156,21 @@ impl AclFields {
             self.operation.parse::<Operation>()?.code(),
             self.permission.parse::<Permission>()?.code(),
         ];
-        Acl::from_parts(codes.map(i32::from), [&self.name, &self.principal, &self.hosts])
+        Acl::from_parts(
+            codes.map(i32::from),
+            [&self.name, &self.principal, &self.hosts],
+        )
     }
 }
 
 async fn apply(viewer: &Viewer, changes: &[AccessRecord]) -> Done {
-    Ok(done(viewer.broker.cluster.change_access(&viewer.context, changes).await?))
+    Ok(done(
+        viewer
+            .broker
+            .cluster
+            .change_access(&viewer.context, changes)
+            .await?,
+    ))
 }
 
 fn invalid<T: Into<String>>(why: T) -> HttpError {

@@ -49,49 +49,81 @@ struct PlannedMove {
 /// Returns the samples of the last hour from every broker that answers.
 pub(super) async fn history(Viewer { broker, .. }: &Viewer, _: &ViewQuery) -> ViewResult {
     let nodes: Vec<_> = broker.view.image().brokers.keys().copied().collect();
-    let answers = broker.inspection.inquire_all(nodes, &Inquiry::History).await;
-    let rows = answers
-        .into_iter()
-        .filter_map(|(node, samples)| Some(BrokerHistory { node: node.0, samples: samples.ok()? }));
+    let answers = broker
+        .inspection
+        .inquire_all(nodes, &Inquiry::History)
+        .await;
+    let rows = answers.into_iter().filter_map(|(node, samples)| {
+        Some(BrokerHistory {
+            node: node.0,
+            samples: samples.ok()?,
+        })
+    });
     Ok(list_view(rows, json!({})))
 }
 
-pub(super) async fn alter(Action(viewer, query): Action, JsonBody(change): JsonBody<BrokerChange>) -> Done {
-    let cordon =
-        change.cordoned.map(|is_cordoned| (CORDONED_LOG_DIRS.name, is_cordoned.then(|| "*".to_owned())));
-    let priority = change.leader_priority.map(|priority| (LEADER_PRIORITY.name, Some(priority.to_string())));
-    let configs = cordon.into_iter().chain(priority).map(|(name, value)| (name.to_owned(), value)).collect();
+pub(super) async fn alter(
+    Action(viewer, query): Action,
+    JsonBody(change): JsonBody<BrokerChange>,
+) -> Done {
+    let cordon = change
+        .cordoned
+        .map(|is_cordoned| (CORDONED_LOG_DIRS.name, is_cordoned.then(|| "*".to_owned())));
+    let priority = change
+        .leader_priority
+        .map(|priority| (LEADER_PRIORITY.name, Some(priority.to_string())));
+    let configs = cordon
+        .into_iter()
+        .chain(priority)
+        .map(|(name, value)| (name.to_owned(), value))
+        .collect();
     let node = find_broker(&viewer, &query)?;
-    viewer.execute(ControllerCommand::AlterBroker { node, configs }).await.map(done)
+    viewer
+        .execute(ControllerCommand::AlterBroker { node, configs })
+        .await
+        .map(done)
 }
 
 /// Lists the reassignments in progress, with the log sizes of the leader and of the slowest new replica.
 pub(super) async fn moves(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let (broker, image) = (&viewer.broker, viewer.broker.view.image());
     let (total, shown) = query.window(partitions(&image).filter(|(.., record)| record.is_moving()));
-    let nodes: BTreeSet<NodeId> = shown.iter().flat_map(|(.., record)| record.replicas.clone()).collect();
+    let nodes: BTreeSet<NodeId> = shown
+        .iter()
+        .flat_map(|(.., record)| record.replicas.clone())
+        .collect();
     let inquiry = Inquiry::Replicas(shown.iter().map(|(.., record)| record.group.0).collect());
-    let logs = broker.inspection.inquire_all::<Vec<Option<ReplicaLogState>>>(nodes, &inquiry).await;
-    let rows = shown.iter().enumerate().map(|(nth, (topic, partition, record))| {
-        let bytes = |node: NodeId| match logs.get(&node)?.as_ref().ok()?.get(nth)? {
-            Some(ReplicaLogState::Open { bytes, .. }) => Some(*bytes),
-            Some(ReplicaLogState::Closed { .. }) | None => None,
-        };
-        json!({
-            "topic": topic, "partition": partition,
-            "adding": record.reported_adding().map(NodeId::get).collect::<Vec<_>>(),
-            "removing": record.reported_removing().map(NodeId::get).collect::<Vec<_>>(),
-            "bytes": broker.view.leader(record.group).and_then(|known| bytes(known.leader?)),
-            "copied": record.adding().map(bytes).min().flatten(),
-        })
-    });
+    let logs = broker
+        .inspection
+        .inquire_all::<Vec<Option<ReplicaLogState>>>(nodes, &inquiry)
+        .await;
+    let rows = shown
+        .iter()
+        .enumerate()
+        .map(|(nth, (topic, partition, record))| {
+            let bytes = |node: NodeId| match logs.get(&node)?.as_ref().ok()?.get(nth)? {
+                Some(ReplicaLogState::Open { bytes, .. }) => Some(*bytes),
+                Some(ReplicaLogState::Closed { .. }) | None => None,
+            };
+            json!({
+                "topic": topic, "partition": partition,
+                "adding": record.reported_adding().map(NodeId::get).collect::<Vec<_>>(),
+                "removing": record.reported_removing().map(NodeId::get).collect::<Vec<_>>(),
+                "bytes": broker.view.leader(record.group).and_then(|known| bytes(known.leader?)),
+                "copied": record.adding().map(bytes).min().flatten(),
+            })
+        });
     Ok(list_view(rows, json!({ "total": total })))
 }
 
 pub(super) async fn cancel_move(Action(viewer, query): Action) -> Done {
     let partition = query.partition.and_then(|index| index.try_into().ok());
-    let partition = partition.ok_or_else(|| HttpError::malformed("the parameter `partition` is missing"))?;
-    viewer.execute(placement(query.name, partition, Vec::new())).await.map(done)
+    let partition =
+        partition.ok_or_else(|| HttpError::malformed("the parameter `partition` is missing"))?;
+    viewer
+        .execute(placement(query.name, partition, Vec::new()))
+        .await
+        .map(done)
 }
 
 pub(super) async fn preview_drain(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
@@ -112,32 +144,55 @@ pub(super) async fn drain(Action(viewer, query): Action) -> Done {
     let DrainPlan { moves, blocked } = plan_drain(&viewer, find_broker(&viewer, &query)?);
     let (clock, total, mut started) = (viewer.broker.clock, moves.len(), 0);
     let until = clock.after(DRAIN_STEP_TIME);
-    for PlannedMove { topic, partition, replicas, .. } in moves {
+    for PlannedMove {
+        topic,
+        partition,
+        replicas,
+        ..
+    } in moves
+    {
         if clock.monotonic() >= until {
             break;
         }
-        viewer.execute(placement(topic, partition, replicas)).await?;
+        viewer
+            .execute(placement(topic, partition, replicas))
+            .await?;
         started += 1;
     }
-    Ok(Json(json!({ "started": started, "remaining": total - started, "blocked": blocked.len() })))
+    Ok(Json(
+        json!({ "started": started, "remaining": total - started, "blocked": blocked.len() }),
+    ))
 }
 
 /// Chooses a broker for each replica as `raftline cluster drain` does: first the rack with the fewest replicas of the
 /// partition, then the broker with the fewest replicas overall.
 fn plan_drain(viewer: &Viewer, drained: NodeId) -> DrainPlan {
-    let (image, outlook) = (viewer.broker.view.image(), viewer.broker.liveness.snapshot());
+    let (image, outlook) = (
+        viewer.broker.view.image(),
+        viewer.broker.liveness.snapshot(),
+    );
     let is_eligible = |node: &NodeId| outlook.is_up(*node) && !is_cordoned(&image, *node);
-    let mut held: BTreeMap<NodeId, usize> =
-        image.brokers.keys().copied().filter(is_eligible).map(|node| (node, 0)).collect();
+    let mut held: BTreeMap<NodeId, usize> = image
+        .brokers
+        .keys()
+        .copied()
+        .filter(is_eligible)
+        .map(|node| (node, 0))
+        .collect();
     for node in partitions(&image).flat_map(|(.., record)| record.destination()) {
         held.entry(node).and_modify(|count| *count += 1);
     }
     let mut plan = DrainPlan::default();
     for (topic, partition, record) in partitions(&image) {
         let mut replicas = record.destination();
-        let Some(at) = replicas.iter().position(|node| *node == drained) else { continue };
+        let Some(at) = replicas.iter().position(|node| *node == drained) else {
+            continue;
+        };
         let in_rack = |node| {
-            replicas.iter().filter(|it| **it != drained && image.rack(**it) == image.rack(node)).count()
+            replicas
+                .iter()
+                .filter(|it| **it != drained && image.rack(**it) == image.rack(node))
+                .count()
         };
         let free = held
             .iter_mut()
@@ -146,7 +201,12 @@ fn plan_drain(viewer: &Viewer, drained: NodeId) -> DrainPlan {
             Some((&to, count)) => {
                 *count += 1;
                 replicas[at] = to;
-                plan.moves.push(PlannedMove { topic: topic.to_owned(), partition, to, replicas });
+                plan.moves.push(PlannedMove {
+                    topic: topic.to_owned(),
+                    partition,
+                    to,
+                    replicas,
+                });
             }
             None => plan.blocked.push(format!("{topic}/{partition}")),
         }
@@ -157,22 +217,34 @@ fn plan_drain(viewer: &Viewer, drained: NodeId) -> DrainPlan {
 /// Builds the command that starts a reassignment. An empty list of replicas cancels one.
 fn placement(name: String, partition: u32, replicas: Vec<NodeId>) -> ControllerCommand {
     let index = PartitionIndex(partition);
-    ControllerCommand::PlacePartition { name, index, replicas, witness: None, pinning: Pinning::Unchanged }
+    ControllerCommand::PlacePartition {
+        name,
+        index,
+        replicas,
+        witness: None,
+        pinning: Pinning::Unchanged,
+    }
 }
 
 fn partitions(image: &MetadataImage) -> impl Iterator<Item = (&str, u32, &PartitionRecord)> {
-    image
-        .topics
-        .iter()
-        .flat_map(|topic| (0..).zip(&topic.partitions).map(|(index, record)| (&*topic.name, index, record)))
+    image.topics.iter().flat_map(|topic| {
+        (0..)
+            .zip(&topic.partitions)
+            .map(|(index, record)| (&*topic.name, index, record))
+    })
 }
 
 fn find_broker(viewer: &Viewer, query: &ViewQuery) -> Result<NodeId, HttpError> {
-    let node = query.number.and_then(|node| node.try_into().ok()).map(NodeId);
-    node.filter(|node| viewer.broker.view.image().brokers.contains_key(node)).ok_or_else(|| {
-        not_found(match query.number {
-            Some(id) => format!("the cluster has no broker {id}"),
-            None => "the request names no broker: add the query parameter number=BROKER_ID".to_owned(),
+    let node = query
+        .number
+        .and_then(|node| node.try_into().ok())
+        .map(NodeId);
+    node.filter(|node| viewer.broker.view.image().brokers.contains_key(node))
+        .ok_or_else(|| {
+            not_found(match query.number {
+                Some(id) => format!("the cluster has no broker {id}"),
+                None => "the request names no broker: add the query parameter number=BROKER_ID"
+                    .to_owned(),
+            })
         })
-    })
 }

@@ -22,7 +22,12 @@ pub(super) async fn alter_topic(
         .into_iter()
         .map(|(name, value)| (name, value.map_or(ConfigChange::Reset, ConfigChange::Set)))
         .collect();
-    match viewer.broker.cluster.alter_configs(ConfigOwner::Topic(&topic.name), changes, false).await {
+    match viewer
+        .broker
+        .cluster
+        .alter_configs(ConfigOwner::Topic(&topic.name), changes, false)
+        .await
+    {
         Ok(()) => Ok(Json(json!({}))),
         Err(TopicError::Refused(refused)) => Err(HttpError::unprocessable(422, refused.text)),
         Err(_) => Err(not_found("the topic no longer exists")),
@@ -40,10 +45,18 @@ pub(super) async fn transfer(
         .as_ref()
         .and_then(|topic| topic.partitions.get(query.partition?))
         .ok_or_else(|| not_found("there is no such partition"))?;
-    match viewer.broker.leadership.transfer_and_wait(partition.group, None).await {
+    match viewer
+        .broker
+        .leadership
+        .transfer_and_wait(partition.group, None)
+        .await
+    {
         Ok(Some(leader)) => {
-            let preferred = preferred_leader(&viewer.broker.view.image(), partition).unwrap_or(leader);
-            Ok(Json(json!({ "leader": leader.0, "preferred": preferred.0 })))
+            let preferred =
+                preferred_leader(&viewer.broker.view.image(), partition).unwrap_or(leader);
+            Ok(Json(
+                json!({ "leader": leader.0, "preferred": preferred.0 }),
+            ))
         }
         Ok(None) => Err(unavailable(
             "the leadership transfer started, but no other replica has taken over yet: if the leader does not \
@@ -54,6 +67,8 @@ pub(super) async fn transfer(
             "the leadership was not transferred: no other replica that could \
                  lead is up",
         )),
-        Err(_) => Err(unavailable("the partition's leader is unavailable: try again")),
+        Err(_) => Err(unavailable(
+            "the partition's leader is unavailable: try again",
+        )),
     }
 }

@@ -41,7 +41,10 @@ pub(super) async fn respond(
         }
         drop(place);
     });
-    Ok(([(header::CONTENT_TYPE, "text/event-stream")], Body::from_stream(ReceiverStream::new(body)))
+    Ok((
+        [(header::CONTENT_TYPE, "text/event-stream")],
+        Body::from_stream(ReceiverStream::new(body)),
+    )
         .into_response())
 }
 
@@ -50,15 +53,21 @@ pub(super) fn document(json: String) -> Response {
 }
 
 fn acquire_stream_slot(viewer: &Viewer) -> Option<Arc<Arc<str>>> {
-    let (mut streams, place) =
-        (viewer.console.streams.lock(), Arc::new(Arc::clone(&viewer.context.principal)));
+    let (mut streams, place) = (
+        viewer.console.streams.lock(),
+        Arc::new(Arc::clone(&viewer.context.principal)),
+    );
     streams.retain(|stream| stream.strong_count() > 0);
     let own = streams
         .iter()
         .filter_map(Weak::upgrade)
         .filter(|other| *other == place && &***other != ANONYMOUS)
         .count();
-    let kept = if viewer.may(Operation::Describe, Resource::CLUSTER) { 0 } else { STREAMS_MAX / 4 };
+    let kept = if viewer.may(Operation::Describe, Resource::CLUSTER) {
+        0
+    } else {
+        STREAMS_MAX / 4
+    };
     (streams.len() + kept < STREAMS_MAX && own < STREAMS_PER_USER_MAX)
         .then_some(place)
         .inspect(|place| streams.push(Arc::downgrade(place)))
@@ -84,18 +93,31 @@ async fn send_updates(
             Ok(refreshed) => refreshed,
             Err(refusal) => {
                 return drop(
-                    events.send(Ok(format!("event: refused\ndata: {}\n\n", json!(refusal.message)))).await,
+                    events
+                        .send(Ok(format!(
+                            "event: refused\ndata: {}\n\n",
+                            json!(refusal.message)
+                        )))
+                        .await,
                 );
             }
         };
-        event = if next == last { ":\n\n".to_owned() } else { data(&next) };
+        event = if next == last {
+            ":\n\n".to_owned()
+        } else {
+            data(&next)
+        };
         last = next;
     }
 }
 
 /// Builds the JSON for a console page with live updates again. Permissions, quotas and metrics apply to each refresh as
 /// they do to a request.
-async fn refresh(view: ConsoleView, viewer: &Viewer, query: &mut ViewQuery) -> Result<String, HttpError> {
+async fn refresh(
+    view: ConsoleView,
+    viewer: &Viewer,
+    query: &mut ViewQuery,
+) -> Result<String, HttpError> {
     let (broker, mut context) = (&viewer.broker, Arc::clone(&viewer.context));
     let _admitted = broker.admission.admit_after_throttle(&mut context).await.map_err(|_| {
         unavailable(
@@ -103,6 +125,11 @@ async fn refresh(view: ConsoleView, viewer: &Viewer, query: &mut ViewQuery) -> R
              request. Changing ACLs will not help. Ask the broker's administrator, then reload the page",
         )
     })?;
-    broker.admission.require_declared(&context, viewer.right, None)?;
-    broker.admission.metered(&context, view(viewer, query)).await
+    broker
+        .admission
+        .require_declared(&context, viewer.right, None)?;
+    broker
+        .admission
+        .metered(&context, view(viewer, query))
+        .await
 }

@@ -39,7 +39,9 @@ impl PartitionProgress {
 }
 
 pub(super) async fn groups(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let Viewer { broker, context, .. } = viewer;
+    let Viewer {
+        broker, context, ..
+    } = viewer;
     let all = all_groups(viewer).await;
     let (total, shown) = query.window(all.groups.values().filter(|(it, _)| {
         it.group.contains(&query.filter) && broker.admission.may_see_group(context, &it.group)
@@ -66,21 +68,36 @@ pub(super) async fn groups(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 }
 
 pub(super) async fn group(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    viewer.broker.admission.require(&viewer.context, Operation::Describe, Resource::group(&query.name))?;
+    viewer.broker.admission.require(
+        &viewer.context,
+        Operation::Describe,
+        Resource::group(&query.name),
+    )?;
     let (state, described) = members(viewer, &query.name).await?;
     let (mut progress, mut members) = (committed(viewer, &query.name).await?, Vec::new());
     for ([id, client, host], mut assignment) in described {
-        assignment.retain(|topic, _| viewer.broker.admission.may_see_topic(&viewer.context, topic));
+        assignment.retain(|topic, _| {
+            viewer
+                .broker
+                .admission
+                .may_see_topic(&viewer.context, topic)
+        });
         let owned: Vec<_> = assignment
             .iter()
             .flat_map(|(topic, partitions)| partitions.iter().map(|it| (topic.clone(), *it)))
             .collect();
-        members.push(json!({ "id": id, "client": client, "host": host, "partitions": owned.len() }));
+        members
+            .push(json!({ "id": id, "client": client, "host": host, "partitions": owned.len() }));
         owned
             .into_iter()
             .for_each(|partition| progress.entry(partition).or_default().member = Some(id.clone()));
     }
-    find_ends(viewer, &mut progress, query.first.saturating_sub(ENDS_MAX - ROWS_MAX)).await;
+    find_ends(
+        viewer,
+        &mut progress,
+        query.first.saturating_sub(ENDS_MAX - ROWS_MAX),
+    )
+    .await;
     let (total, shown) = query.window(&progress);
     let topics: BTreeSet<_> = progress.keys().map(|(topic, _)| topic).collect();
     let rows = shown.into_iter().map(|((topic, partition), it)| json!({
@@ -112,7 +129,10 @@ pub(super) async fn readers(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         progress.retain(|(topic, _), _| *topic == query.name);
         let is_assigned = async || {
             let described = members(viewer, &listed.group).await;
-            described.is_ok_and(|(_, all)| all.iter().any(|(_, assigned)| assigned.contains_key(&query.name)))
+            described.is_ok_and(|(_, all)| {
+                all.iter()
+                    .any(|(_, assigned)| assigned.contains_key(&query.name))
+            })
         };
         if !progress.is_empty() || (listed.members > 0 && is_assigned().await) {
             find_ends(viewer, &mut progress, 0).await;
@@ -121,7 +141,10 @@ pub(super) async fn readers(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     }
     let shares = super::shares::readers(viewer, topic.id).await;
     is_whole &= shares.is_some();
-    Ok(list_view(rows.into_iter().chain(shares.into_iter().flatten()), json!({ "is_whole": is_whole })))
+    Ok(list_view(
+        rows.into_iter().chain(shares.into_iter().flatten()),
+        json!({ "is_whole": is_whole }),
+    ))
 }
 
 pub(super) async fn delete(Action(viewer, query): Action) -> Done {
@@ -133,30 +156,62 @@ pub(super) async fn delete(Action(viewer, query): Action) -> Done {
 
 /// Sends a request that changes an empty group to its coordinator, and audits it.
 pub(super) async fn change(
-    Viewer { broker, context, .. }: &Viewer,
+    Viewer {
+        broker, context, ..
+    }: &Viewer,
     request: GroupRequest,
     audited: Vec<AuditedChange>,
 ) -> Result<GroupResponse, HttpError> {
     if !(1..=NAME_BYTES_MAX).contains(&request.group().map_or(0, str::len)) {
-        return Err(HttpError::malformed(format!("a group name must have 1 to {NAME_BYTES_MAX} bytes")));
+        return Err(HttpError::malformed(format!(
+            "a group name must have 1 to {NAME_BYTES_MAX} bytes"
+        )));
     }
     let outcome = |asked: &Result<CoordinatorAnswer, _>| {
-        asked.as_ref().map_or(changes::command_outcome(asked), |it| changes::outcome(&it.answer))
+        asked
+            .as_ref()
+            .map_or(changes::command_outcome(asked), |it| {
+                changes::outcome(&it.answer)
+            })
     };
-    let asked = Box::pin(broker.group_router.ask_group_coordinator(request, context.deadline));
-    audit::recorded(|| audited, asked, outcome).await?.answer.map_err(|error| match error {
-        GroupError::GroupIdNotFound => not_found("there is no such consumer group"),
-        GroupError::UnknownMemberId | GroupError::NonEmptyGroup => HttpError::unprocessable(
-            422,
-            "nothing was changed, because the group has members: stop its consumers first",
-        ),
-        error => unavailable(error.message()),
-    })
+    let asked = Box::pin(
+        broker
+            .group_router
+            .ask_group_coordinator(request, context.deadline),
+    );
+    audit::recorded(|| audited, asked, outcome)
+        .await?
+        .answer
+        .map_err(|error| match error {
+            GroupError::GroupIdNotFound => not_found("there is no such consumer group"),
+            GroupError::UnknownMemberId | GroupError::NonEmptyGroup => HttpError::unprocessable(
+                422,
+                "nothing was changed, because the group has members: stop its consumers first",
+            ),
+            error => unavailable(error.message()),
+        })
 }
 
-async fn all_groups(Viewer { broker, console, .. }: &Viewer) -> Arc<AllGroups> {
-    let (now, list) = (broker.clock.monotonic(), ListGroups { states: Vec::new(), types: Vec::new() });
-    console.groups.get(now, (), Box::pin(broker.group_router.list_groups(&list, Some(now)))).await
+async fn all_groups(
+    Viewer {
+        broker, console, ..
+    }: &Viewer,
+) -> Arc<AllGroups> {
+    let (now, list) = (
+        broker.clock.monotonic(),
+        ListGroups {
+            states: Vec::new(),
+            types: Vec::new(),
+        },
+    );
+    console
+        .groups
+        .get(
+            now,
+            (),
+            Box::pin(broker.group_router.list_groups(&list, Some(now))),
+        )
+        .await
 }
 
 /// Returns a group's state and, for each member, its id, client id, host and assignment.
@@ -164,9 +219,21 @@ async fn members(
     viewer: &Viewer,
     group: &str,
 ) -> Result<(String, Vec<([String; 3], Assignment)>), HttpError> {
-    let mut answer = ask(viewer, GroupRequest::ConsumerDescribe { group: group.to_owned() }).await?;
+    let mut answer = ask(
+        viewer,
+        GroupRequest::ConsumerDescribe {
+            group: group.to_owned(),
+        },
+    )
+    .await?;
     if answer == Err(GroupError::GroupIdNotFound) {
-        answer = ask(viewer, GroupRequest::Describe { group: group.to_owned() }).await?;
+        answer = ask(
+            viewer,
+            GroupRequest::Describe {
+                group: group.to_owned(),
+            },
+        )
+        .await?;
     }
     match answer {
         Ok(GroupResponse::ConsumerDescribed(found)) => {
@@ -209,16 +276,29 @@ pub(super) async fn committed(viewer: &Viewer, group: &str) -> Result<GroupProgr
             ));
         }
         Err(error) => {
-            return Err(unavailable(format!("the group's offsets could not be read: {}", error.message())));
+            return Err(unavailable(format!(
+                "the group's offsets could not be read: {}",
+                error.message()
+            )));
         }
     };
-    let shown = offsets
-        .into_iter()
-        .filter(|it| viewer.broker.admission.may_see_topic(&viewer.context, &it.topic_partition.topic));
-    let progress =
-        |offset: i64| PartitionProgress { committed: offset.try_into().ok(), ..PartitionProgress::default() };
+    let shown = offsets.into_iter().filter(|it| {
+        viewer
+            .broker
+            .admission
+            .may_see_topic(&viewer.context, &it.topic_partition.topic)
+    });
+    let progress = |offset: i64| PartitionProgress {
+        committed: offset.try_into().ok(),
+        ..PartitionProgress::default()
+    };
     Ok(shown
-        .map(|it| ((it.topic_partition.topic, it.topic_partition.partition), progress(it.offset)))
+        .map(|it| {
+            (
+                (it.topic_partition.topic, it.topic_partition.partition),
+                progress(it.offset),
+            )
+        })
         .collect())
 }
 
@@ -226,24 +306,48 @@ pub(super) async fn committed(viewer: &Viewer, group: &str) -> Result<GroupProgr
 async fn find_ends(viewer: &Viewer, progress: &mut GroupProgress, first: usize) {
     let image = viewer.broker.view.image();
     let group_of = |(topic, partition): &(String, i32)| -> Option<GroupId> {
-        Some(image.topics.named(topic)?.partitions.get(usize::try_from(*partition).ok()?)?.group)
+        Some(
+            image
+                .topics
+                .named(topic)?
+                .partitions
+                .get(usize::try_from(*partition).ok()?)?
+                .group,
+        )
     };
-    let asked = progress.keys().skip(first).take(ENDS_MAX).filter_map(group_of).collect();
+    let asked = progress
+        .keys()
+        .skip(first)
+        .take(ENDS_MAX)
+        .filter_map(group_of)
+        .collect();
     let ends = viewer.broker.replicas.ends(asked).await;
     for (partition, it) in progress {
-        it.end = group_of(partition).and_then(|group| ends.get(&group)).map(|end| end.0);
+        it.end = group_of(partition)
+            .and_then(|group| ends.get(&group))
+            .map(|end| end.0);
     }
 }
 
 /// Returns the consumer group's total lag, or `None` if any partition's lag is unknown. An assigned partition without a
 /// committed offset has unknown lag.
 fn total_lag(progress: &GroupProgress) -> Option<u64> {
-    let counted = progress.values().filter(|it| it.committed.is_some() || it.member.is_some());
-    counted.map(PartitionProgress::lag).reduce(|sum, lag| Some(sum? + lag?))?
+    let counted = progress
+        .values()
+        .filter(|it| it.committed.is_some() || it.member.is_some());
+    counted
+        .map(PartitionProgress::lag)
+        .reduce(|sum, lag| Some(sum? + lag?))?
 }
 
 async fn ask(Viewer { broker, .. }: &Viewer, request: GroupRequest) -> Result<Answer, HttpError> {
-    let asked =
-        Box::pin(broker.group_router.ask_group_coordinator(request, Some(broker.clock.after(INQUIRY_WAIT))));
-    Ok(asked.await.map_err(|refused| unavailable(refused.text))?.answer)
+    let asked = Box::pin(
+        broker
+            .group_router
+            .ask_group_coordinator(request, Some(broker.clock.after(INQUIRY_WAIT))),
+    );
+    Ok(asked
+        .await
+        .map_err(|refused| unavailable(refused.text))?
+        .answer)
 }

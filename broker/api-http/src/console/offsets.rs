@@ -1,7 +1,8 @@
 //! Looks up offsets at the partitions' leaders, and previews and commits a consumer group's offset reset.
 
 use super::{
-    Action, Body, Done, ViewQuery, ViewResult, Viewer, done, groups, list_view, not_found, unavailable,
+    Action, Body, Done, ViewQuery, ViewResult, Viewer, done, groups, list_view, not_found,
+    unavailable,
 };
 use crate::json::HttpError;
 use raftline_coordinators::consumer_groups::limits::REQUEST_PARTITIONS_MAX;
@@ -28,10 +29,23 @@ pub(super) struct NewOffsets {
 /// Lists, for each partition of a topic, the offset at the requested position and the high watermark. The row of a
 /// partition whose leader does not answer is null.
 pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let (topic, from) = (viewer.topic(Operation::Describe, &query.name)?, position(query)?);
-    let found =
-        resolve(viewer, topic.partitions.iter().map(|record| (record, from)).collect(), query).await?;
-    let rows = found.into_iter().map(|offsets| offsets.map(|it| [it.start, it.end]));
+    let (topic, from) = (
+        viewer.topic(Operation::Describe, &query.name)?,
+        position(query)?,
+    );
+    let found = resolve(
+        viewer,
+        topic
+            .partitions
+            .iter()
+            .map(|record| (record, from))
+            .collect(),
+        query,
+    )
+    .await?;
+    let rows = found
+        .into_iter()
+        .map(|offsets| offsets.map(|it| [it.start, it.end]));
     Ok(list_view(rows, json!({ "id": topic.id.to_string() })))
 }
 
@@ -43,17 +57,26 @@ pub(super) async fn preview_reset(viewer: &Viewer, query: &ViewQuery) -> ViewRes
         "" => progress.keys().map(|(topic, _)| &**topic).collect(),
         topic => [topic].into(),
     };
-    let topics = names.into_iter().map(|name| viewer.topic(Operation::Describe, name));
+    let topics = names
+        .into_iter()
+        .map(|name| viewer.topic(Operation::Describe, name));
     let topics = topics.collect::<Result<Vec<_>, _>>()?;
     let (mut places, mut rows) = (Vec::new(), Vec::new());
     for topic in &topics {
         for (partition, record) in (0..).zip(&topic.partitions) {
-            if query.partition.is_some_and(|only| i32::try_from(only) != Ok(partition)) {
+            if query
+                .partition
+                .is_some_and(|only| i32::try_from(only) != Ok(partition))
+            {
                 continue;
             }
-            let current = progress.get(&(topic.name.clone(), partition)).and_then(|it| it.committed);
+            let current = progress
+                .get(&(topic.name.clone(), partition))
+                .and_then(|it| it.committed);
             let from = match (query.shift, current) {
-                (Some(shift), Some(current)) => BrowseFrom::Offset(current.saturating_add_signed(shift)),
+                (Some(shift), Some(current)) => {
+                    BrowseFrom::Offset(current.saturating_add_signed(shift))
+                }
                 (Some(_), None) => continue,
                 (None, _) => position(query)?,
             };
@@ -76,7 +99,10 @@ pub(super) async fn preview_reset(viewer: &Viewer, query: &ViewQuery) -> ViewRes
             offsets.ok_or_else(|| unavailable(format!("the leader of {topic}/{partition} did not answer: try again")))?;
         Ok(json!({ "topic": topic, "partition": partition, "current": current, "new": start, "end": end }))
     });
-    Ok(list_view(rows.collect::<Result<Vec<_>, HttpError>>()?, json!({})))
+    Ok(list_view(
+        rows.collect::<Result<Vec<_>, HttpError>>()?,
+        json!({}),
+    ))
 }
 
 /// Commits offsets for a group that has no members.
@@ -84,11 +110,16 @@ pub(super) async fn commit(Action(viewer, query): Action, body: Body<NewOffsets>
     viewer.require(Operation::Read, Resource::group(&query.name))?;
     let (wanted, mut offsets) = (body?.0.offsets, Vec::new());
     if !(1..=REQUEST_PARTITIONS_MAX).contains(&wanted.len()) {
-        let text =
-            format!("nothing was reset: one reset must cover 1 to {REQUEST_PARTITIONS_MAX} partitions");
+        let text = format!(
+            "nothing was reset: one reset must cover 1 to {REQUEST_PARTITIONS_MAX} partitions"
+        );
         return Err(HttpError::unprocessable(422, text));
     }
-    let change = changes::one("reset-offsets", format!("group:{}", query.name), json!({ "offsets": wanted }));
+    let change = changes::one(
+        "reset-offsets",
+        format!("group:{}", query.name),
+        json!({ "offsets": wanted }),
+    );
     for (topic, partition, offset) in wanted {
         viewer.topic(Operation::Read, &topic)?;
         offsets.push(CommitOffset {
@@ -116,9 +147,15 @@ pub(super) async fn commit(Action(viewer, query): Action, body: Body<NewOffsets>
              and please report this with `raftline debug bundle`",
         ));
     };
-    match outcomes.into_iter().find_map(|it| Some((it.topic_partition, it.error?))) {
+    match outcomes
+        .into_iter()
+        .find_map(|it| Some((it.topic_partition, it.error?)))
+    {
         Some((TopicPartition { topic, partition }, error)) => {
-            let text = format!("the offset of {topic}/{partition} was not reset: {}", error.message());
+            let text = format!(
+                "the offset of {topic}/{partition} was not reset: {}",
+                error.message()
+            );
             Err(HttpError::unprocessable(422, text))
         }
         None => Ok(done(())),
@@ -130,7 +167,10 @@ pub(super) fn by_leader<'a>(
     viewer: &Viewer,
     records: impl IntoIterator<Item = &'a PartitionRecord>,
 ) -> BTreeMap<NodeId, Vec<usize>> {
-    let (outlook, mut led) = (viewer.broker.liveness.snapshot(), BTreeMap::<_, Vec<_>>::new());
+    let (outlook, mut led) = (
+        viewer.broker.liveness.snapshot(),
+        BTreeMap::<_, Vec<_>>::new(),
+    );
     for (nth, record) in records.into_iter().enumerate() {
         if let (Some(leader), _) = viewer.broker.liveness.leader_and_in_sync(&outlook, record) {
             led.entry(leader).or_default().push(nth);
@@ -145,12 +185,29 @@ async fn resolve(
     query: &ViewQuery,
 ) -> Result<Vec<Option<Range<u64>>>, HttpError> {
     let only_committed = super::records::only_committed(query)?;
-    let (mut found, led) = (vec![None; places.len()], by_leader(viewer, places.iter().map(|it| it.0)));
+    let (mut found, led) = (
+        vec![None; places.len()],
+        by_leader(viewer, places.iter().map(|it| it.0)),
+    );
     for (leader, indexes) in led {
-        let places = indexes.iter().map(|nth| (places[*nth].0.group.0, places[*nth].1)).collect();
-        let inquiry = Inquiry::Offsets { places, only_committed };
-        if let Ok((answers, _)) = viewer.broker.inspection.inquire::<Vec<_>>(leader, inquiry).await {
-            indexes.into_iter().zip(answers).for_each(|(nth, offsets)| found[nth] = offsets);
+        let places = indexes
+            .iter()
+            .map(|nth| (places[*nth].0.group.0, places[*nth].1))
+            .collect();
+        let inquiry = Inquiry::Offsets {
+            places,
+            only_committed,
+        };
+        if let Ok((answers, _)) = viewer
+            .broker
+            .inspection
+            .inquire::<Vec<_>>(leader, inquiry)
+            .await
+        {
+            indexes
+                .into_iter()
+                .zip(answers)
+                .for_each(|(nth, offsets)| found[nth] = offsets);
         }
     }
     Ok(found)

@@ -79,13 +79,24 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
              enter its number."
         ));
     }
-    let records_max =
-        ROWS_MAX.checked_div(chosen.len()).ok_or_else(|| not_found("the topic has no such partition"))?;
-    let (beginning, mut cursor, bytes_left) =
-        (beginning(query, records_max)?, read_cursor(&query.cursor)?, PAGE_BYTES_MAX / chosen.len());
-    if !cursor.is_empty() && chosen.iter().all(|(_, record)| !cursor.contains_key(&record.group.0)) {
+    let records_max = ROWS_MAX
+        .checked_div(chosen.len())
+        .ok_or_else(|| not_found("the topic has no such partition"))?;
+    let (beginning, mut cursor, bytes_left) = (
+        beginning(query, records_max)?,
+        read_cursor(&query.cursor)?,
+        PAGE_BYTES_MAX / chosen.len(),
+    );
+    if !cursor.is_empty()
+        && chosen
+            .iter()
+            .all(|(_, record)| !cursor.contains_key(&record.group.0))
+    {
         remarks.push("The topic was deleted and recreated. Reading from its start.".to_owned());
-        cursor = chosen.iter().map(|(_, record)| (record.group.0, BrowseFrom::Offset(0))).collect();
+        cursor = chosen
+            .iter()
+            .map(|(_, record)| (record.group.0, BrowseFrom::Offset(0)))
+            .collect();
     }
     if !query.filter.is_empty() && matches!(beginning, BrowseFrom::Last(1..)) {
         remarks.push(format!(
@@ -93,16 +104,28 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
              set From to Oldest (from=start in the HTTP API)."
         ));
     }
-    let (outlook, mut by_leader) = (viewer.broker.liveness.snapshot(), BTreeMap::<_, VecDeque<_>>::new());
+    let (outlook, mut by_leader) = (
+        viewer.broker.liveness.snapshot(),
+        BTreeMap::<_, VecDeque<_>>::new(),
+    );
     for (partition, record) in chosen {
         let from = cursor.get(&record.group.0).copied().unwrap_or(beginning);
         if matches!(from, BrowseFrom::Last(0)) {
             // If the partition cannot be read now, its end will have moved by the time it can be. So remember the time
             // instead.
-            cursor.insert(record.group.0, BrowseFrom::Time(viewer.broker.clock.now().wall.0));
+            cursor.insert(
+                record.group.0,
+                BrowseFrom::Time(viewer.broker.clock.now().wall.0),
+            );
         }
         by_leader
-            .entry(viewer.broker.liveness.leader_and_in_sync(&outlook, record).0)
+            .entry(
+                viewer
+                    .broker
+                    .liveness
+                    .leader_and_in_sync(&outlook, record)
+                    .0,
+            )
             .or_default()
             .push_back(PartitionScan {
                 partition,
@@ -135,19 +158,32 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
         }
     }
     query.cursor = write_cursor(&cursor);
-    Ok(list_view(rows, json!({ "cursor": query.cursor, "is_at_end": is_at_end, "remarks": remarks })))
+    Ok(list_view(
+        rows,
+        json!({ "cursor": query.cursor, "is_at_end": is_at_end, "remarks": remarks }),
+    ))
 }
 
 /// Scans the offset ranges in the parameter `ranges` forwards, and reports how far each scan got. The browser chooses
 /// the ranges, which lets it read backwards and merge any number of partitions by time.
 pub(super) async fn messages(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let (topic, only_committed) = (viewer.topic(Operation::Read, &query.name)?, only_committed(query)?);
+    let (topic, only_committed) = (
+        viewer.topic(Operation::Read, &query.name)?,
+        only_committed(query)?,
+    );
     let ranges = query.ranges.split(',').map(|range| {
-        let numbers: Vec<u64> = range.split(':').map(|number| number.parse().ok()).collect::<Option<_>>()?;
-        let [partition, from, up_to] = numbers[..] else { return None };
+        let numbers: Vec<u64> = range
+            .split(':')
+            .map(|number| number.parse().ok())
+            .collect::<Option<_>>()?;
+        let [partition, from, up_to] = numbers[..] else {
+            return None;
+        };
         Some((usize::try_from(partition).ok()?, from..up_to))
     });
-    let ranges = ranges.collect::<Option<BTreeMap<_, _>>>().filter(|all| all.len() <= BROWSED_PARTITIONS_MAX);
+    let ranges = ranges
+        .collect::<Option<BTreeMap<_, _>>>()
+        .filter(|all| all.len() <= BROWSED_PARTITIONS_MAX);
     let ranges = ranges.ok_or_else(|| {
         HttpError::malformed(format!(
             "the parameter `ranges` must list 1 to {BROWSED_PARTITIONS_MAX} offset ranges, separated by \
@@ -162,26 +198,34 @@ pub(super) async fn messages(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
              topic",
         ));
     }
-    let (outlook, mut by_leader) = (viewer.broker.liveness.snapshot(), BTreeMap::<_, VecDeque<_>>::new());
+    let (outlook, mut by_leader) = (
+        viewer.broker.liveness.snapshot(),
+        BTreeMap::<_, VecDeque<_>>::new(),
+    );
     for (&partition, range) in &ranges {
-        let record =
-            topic.partitions.get(partition).ok_or_else(|| not_found("the topic has no such partition"))?;
+        let record = topic
+            .partitions
+            .get(partition)
+            .ok_or_else(|| not_found("the topic has no such partition"))?;
         let (leader, _) = viewer.broker.liveness.leader_and_in_sync(&outlook, record);
-        by_leader.entry(leader).or_default().push_back(PartitionScan {
-            partition,
-            group: record.group.0,
-            from: BrowseFrom::Offset(range.start),
-            up_to: range.end,
-            filter: String::new(),
-            search: query.filter.to_ascii_lowercase(),
-            only_committed,
-            records_max: ROWS_MAX,
-            bytes_left: PAGE_BYTES_MAX / ranges.len(),
-            next: range.start,
-            is_at_end: true,
-            times: None,
-            found: Vec::new(),
-        });
+        by_leader
+            .entry(leader)
+            .or_default()
+            .push_back(PartitionScan {
+                partition,
+                group: record.group.0,
+                from: BrowseFrom::Offset(range.start),
+                up_to: range.end,
+                filter: String::new(),
+                search: query.filter.to_ascii_lowercase(),
+                only_committed,
+                records_max: ROWS_MAX,
+                bytes_left: PAGE_BYTES_MAX / ranges.len(),
+                next: range.start,
+                is_at_end: true,
+                times: None,
+                found: Vec::new(),
+            });
     }
     let (mut rows, mut scans) = (Vec::new(), Vec::new());
     for (partition, outcome) in scan_all(viewer, by_leader).await {
@@ -200,7 +244,9 @@ pub(super) fn only_committed(query: &ViewQuery) -> Result<bool, HttpError> {
     match &*query.transactions {
         "" | "all" => Ok(false),
         "committed" => Ok(true),
-        _ => Err(HttpError::malformed("the parameter `transactions` must be all or committed")),
+        _ => Err(HttpError::malformed(
+            "the parameter `transactions` must be all or committed",
+        )),
     }
 }
 
@@ -256,7 +302,11 @@ async fn scan_all(
         while !scans.is_empty() {
             match scan_first(viewer, leader, &mut scans).await {
                 Ok(some) => outcomes.extend(some),
-                Err(why) => outcomes.extend(scans.drain(..).map(|scan| (scan.partition, Err(why.clone())))),
+                Err(why) => outcomes.extend(
+                    scans
+                        .drain(..)
+                        .map(|scan| (scan.partition, Err(why.clone()))),
+                ),
             }
         }
     }
@@ -272,14 +322,22 @@ async fn scan_first(
 ) -> Result<ScanOutcomes, String> {
     let inquiry = Inquiry::Excerpts {
         places: scans.iter().map(|scan| (scan.group, scan.from)).collect(),
-        records_max: scans.iter().map(PartitionScan::records_needed).max().unwrap_or(0),
+        records_max: scans
+            .iter()
+            .map(PartitionScan::records_needed)
+            .max()
+            .unwrap_or(0),
         only_committed: scans[0].only_committed,
     };
     let leader = leader.ok_or(
         "the partition has no leader. Try again shortly. If this persists, run `raftline cluster health`",
     )?;
-    let (excerpts, batches): (Vec<Result<Excerpt, String>>, _) =
-        viewer.broker.inspection.inquire(leader, inquiry).await.map_err(|why| match &*why {
+    let (excerpts, batches): (Vec<Result<Excerpt, String>>, _) = viewer
+        .broker
+        .inspection
+        .inquire(leader, inquiry)
+        .await
+        .map_err(|why| match &*why {
             OTHER_VERSION => super::writes::other_version(leader),
             _ => why,
         })?;
@@ -294,7 +352,14 @@ async fn scan_first(
     for (scan, excerpt) in scans.drain(..excerpts.len()).zip(excerpts) {
         let partition = scan.partition;
         let outcome = match excerpt {
-            Ok(it) => scan.run(viewer, it.offsets, batches.by_ref().take(it.batches).collect()).await,
+            Ok(it) => {
+                scan.run(
+                    viewer,
+                    it.offsets,
+                    batches.by_ref().take(it.batches).collect(),
+                )
+                .await
+            }
             Err(why) => Err(why),
         };
         outcomes.insert(partition, outcome);
@@ -305,8 +370,11 @@ async fn scan_first(
 impl PartitionScan {
     /// Returns the number of records to read, which for a search is more than the number to return.
     fn records_needed(&self) -> u64 {
-        let wanted =
-            if self.filter.is_empty() && self.search.is_empty() { self.records_max as u64 } else { u64::MAX };
+        let wanted = if self.filter.is_empty() && self.search.is_empty() {
+            self.records_max as u64
+        } else {
+            u64::MAX
+        };
         wanted.min(self.up_to.saturating_sub(self.next))
     }
 
@@ -323,17 +391,28 @@ impl PartitionScan {
         }
         tokio::time::sleep(BROWSING_PAUSE).await;
         let bytes = batches.iter().map(Bytes::len).sum();
-        broker.admission.throttle(broker.admission.charge(&viewer.context, QuotaKind::Fetch, bytes)).await;
-        let is_light = bytes <= SCANNED_IN_PLACE_BYTES_MAX && batches.iter().all(|it| is_uncompressed(it));
+        broker
+            .admission
+            .throttle(
+                broker
+                    .admission
+                    .charge(&viewer.context, QuotaKind::Fetch, bytes),
+            )
+            .await;
+        let is_light =
+            bytes <= SCANNED_IN_PLACE_BYTES_MAX && batches.iter().all(|it| is_uncompressed(it));
         let scan = move || {
-            self.take(&batches).map_err(|error| format!("at offset {}: {error:#}", self.next))?;
+            self.take(&batches)
+                .map_err(|error| format!("at offset {}: {error:#}", self.next))?;
             self.is_at_end = self.next >= offsets.end.min(self.up_to);
             Ok(self)
         };
         if is_light {
             return scan();
         }
-        let turn = Arc::clone(&viewer.console.decompression_lock).lock_owned().await;
+        let turn = Arc::clone(&viewer.console.decompression_lock)
+            .lock_owned()
+            .await;
         let scanned = tokio::task::spawn_blocking(move || {
             let _turn = turn;
             scan()
@@ -363,27 +442,43 @@ impl PartitionScan {
                 } else if record.offset.0 < self.next {
                     continue;
                 }
-                self.times =
-                    Some((self.times.map_or(record.timestamp.0, |(first, _)| first), record.timestamp.0));
-                let is_found = self.search.is_empty() || contains(record.key) || contains(record.value) || {
-                    record.headers
-                }
-                .any(|header| contains(Some(header.name)) || contains(header.value));
+                self.times = Some((
+                    self.times.map_or(record.timestamp.0, |(first, _)| first),
+                    record.timestamp.0,
+                ));
+                let is_found = self.search.is_empty()
+                    || contains(record.key)
+                    || contains(record.value)
+                    || { record.headers }
+                        .any(|header| contains(Some(header.name)) || contains(header.value));
                 if is_found && filter.find(record.key.unwrap_or_default()).is_some() {
-                    let (size, small) =
-                        (record.value.map(<[u8]>::len), |bytes| encoded(bytes, VALUE_BYTES_MAX / 64));
+                    let (size, small) = (record.value.map(<[u8]>::len), |bytes| {
+                        encoded(bytes, VALUE_BYTES_MAX / 64)
+                    });
                     let headers: Vec<_> = record
                         .headers
                         .take(HEADERS_MAX)
                         .map(|header| [small(Some(header.name)), small(header.value)])
                         .collect();
                     let (key, value) = (small(record.key), encoded(record.value, VALUE_BYTES_MAX));
-                    let shown =
-                        headers.iter().flatten().chain([&key, &value]).flatten().map(String::len).sum();
+                    let shown = headers
+                        .iter()
+                        .flatten()
+                        .chain([&key, &value])
+                        .flatten()
+                        .map(String::len)
+                        .sum();
                     self.bytes_left = self.bytes_left.saturating_sub(shown);
                     let (offset, time) = (record.offset.0, record.timestamp.0);
-                    let row =
-                        RecordRow { partition: self.partition, offset, time, key, value, size, headers };
+                    let row = RecordRow {
+                        partition: self.partition,
+                        offset,
+                        time,
+                        key,
+                        value,
+                        size,
+                        headers,
+                    };
                     self.found.push(to_raw_value(&row).expect("it has no map"));
                 }
                 self.next = self.next.max(record.offset.0.saturating_add(1));
@@ -399,7 +494,8 @@ impl PartitionScan {
 }
 
 fn is_uncompressed(batch: &[u8]) -> bool {
-    BatchHeader::decode(batch).is_ok_and(|header| matches!(header.attributes.codec(), Ok(Codec::None)))
+    BatchHeader::decode(batch)
+        .is_ok_and(|header| matches!(header.attributes.codec(), Ok(Codec::None)))
 }
 
 pub(super) fn encoded(bytes: Option<&[u8]>, bytes_max: usize) -> Option<String> {

@@ -39,14 +39,20 @@ impl Console {
     ) -> Result<Option<Arc<BrowserSession>>, HttpError> {
         let header = |name| header_text(request.headers(), name);
         let name = cookie_name(broker);
-        let cookie =
-            header("cookie").split(';').find_map(|part| part.trim().strip_prefix(&name)?.strip_prefix('='));
+        let cookie = header("cookie")
+            .split(';')
+            .find_map(|part| part.trim().strip_prefix(&name)?.strip_prefix('='));
         let session = cookie.and_then(|cookie| {
-            self.sessions.lock().iter().find(|it| it.cookie.is(cookie.as_bytes())).cloned()
+            self.sessions
+                .lock()
+                .iter()
+                .find(|it| it.cookie.is(cookie.as_bytes()))
+                .cloned()
         });
         let session = session.filter(|session| broker.admission.is_login_valid(&session.login));
-        let lacks_token =
-            session.as_ref().is_some_and(|it| !it.csrf_token.is(header("x-csrf-token").as_bytes()));
+        let lacks_token = session
+            .as_ref()
+            .is_some_and(|it| !it.csrf_token.is(header("x-csrf-token").as_bytes()));
         if !request.method().is_safe() && lacks_token {
             let why = "nothing was changed, because this page does not match your current login (wrong or missing \
                  CSRF token). Reload the page, then try again";
@@ -60,12 +66,17 @@ impl Console {
             [(); 2].map(|()| Secret::new(URL_SAFE_NO_PAD.encode(random_bytes::<32>())));
         let mut sessions = self.sessions.lock();
         sessions.retain(|session| broker.admission.is_login_valid(&session.login));
-        let own: Vec<usize> =
-            (0..sessions.len()).filter(|at| sessions[*at].login.principal == login.principal).collect();
+        let own: Vec<usize> = (0..sessions.len())
+            .filter(|at| sessions[*at].login.principal == login.principal)
+            .collect();
         if own.len() >= SESSIONS_PER_USER_MAX || sessions.len() >= SESSIONS_MAX {
             sessions.remove(own.first().copied().unwrap_or(0));
         }
-        let session = Arc::new(BrowserSession { login, cookie, csrf_token });
+        let session = Arc::new(BrowserSession {
+            login,
+            cookie,
+            csrf_token,
+        });
         sessions.push_back(Arc::clone(&session));
         session
     }
@@ -74,29 +85,47 @@ impl Console {
 impl Viewer {
     /// Returns false after a logout, a password change or the expiry of the login.
     pub(super) fn is_still_logged_in(&self) -> bool {
-        let login = self.session.as_ref().map(|session| &session.login).or(self.login.as_ref());
+        let login = self
+            .session
+            .as_ref()
+            .map(|session| &session.login)
+            .or(self.login.as_ref());
         login.is_none_or(|login| self.broker.admission.is_login_valid(login))
-            && self
-                .session
-                .as_ref()
-                .is_none_or(|own| self.console.sessions.lock().iter().any(|it| Arc::ptr_eq(it, own)))
+            && self.session.as_ref().is_none_or(|own| {
+                self.console
+                    .sessions
+                    .lock()
+                    .iter()
+                    .any(|it| Arc::ptr_eq(it, own))
+            })
     }
 
     fn set_cookie(&self, value: &str, lifetime: Duration) -> Response {
         let (name, seconds, secure) = (
             cookie_name(&self.broker),
             lifetime.as_secs(),
-            if self.identity.has_tls { "; Secure" } else { "" },
+            if self.identity.has_tls {
+                "; Secure"
+            } else {
+                ""
+            },
         );
-        let cookie =
-            format!("{name}={value}; Path=/console; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
+        let cookie = format!(
+            "{name}={value}; Path=/console; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}"
+        );
         ([(header::SET_COOKIE, cookie)], Json(json!({}))).into_response()
     }
 }
 
 /// Describes the viewer's session. A viewer that has not logged in learns only that a login is required.
 pub(super) async fn describe(Extension(viewer): Extension<Viewer>) -> Json<Value> {
-    let Viewer { broker, context, identity: visitor, session, .. } = &viewer;
+    let Viewer {
+        broker,
+        context,
+        identity: visitor,
+        session,
+        ..
+    } = &viewer;
     if visitor.needs_login() && session.is_none() && viewer.login.is_none() {
         return Json(json!({ "needs_login": true }));
     }
@@ -121,8 +150,13 @@ pub(super) async fn log_in(Extension(viewer): Extension<Viewer>) -> Result<Respo
              console without logging in"
         })
     };
-    let (mut login, clock) = (viewer.login.clone().ok_or_else(lacking)?, viewer.broker.clock);
-    let ends = *login.expires.insert(clock.no_later_than(login.expires, SESSION_LIFETIME));
+    let (mut login, clock) = (
+        viewer.login.clone().ok_or_else(lacking)?,
+        viewer.broker.clock,
+    );
+    let ends = *login
+        .expires
+        .insert(clock.no_later_than(login.expires, SESSION_LIFETIME));
     Ok(viewer.set_cookie(
         viewer.console.begin(&viewer.broker, login).cookie.expose(),
         ends.since(clock.monotonic()),
@@ -130,11 +164,12 @@ pub(super) async fn log_in(Extension(viewer): Extension<Viewer>) -> Result<Respo
 }
 
 pub(super) async fn log_out(Extension(viewer): Extension<Viewer>) -> Response {
-    viewer
-        .console
-        .sessions
-        .lock()
-        .retain(|it| viewer.session.as_ref().is_none_or(|own| !Arc::ptr_eq(it, own)));
+    viewer.console.sessions.lock().retain(|it| {
+        viewer
+            .session
+            .as_ref()
+            .is_none_or(|own| !Arc::ptr_eq(it, own))
+    });
     viewer.set_cookie("", Duration::ZERO)
 }
 

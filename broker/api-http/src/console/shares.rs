@@ -10,9 +10,13 @@ use raftline_services::shares::PartitionStatus;
 use serde_json::{Value, json};
 
 pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let Viewer { broker, context, .. } = viewer;
+    let Viewer {
+        broker, context, ..
+    } = viewer;
     let mut all = Box::pin(broker.shares.list()).await.map_err(refusal)?;
-    all.retain(|it| it.group.contains(&query.filter) && broker.admission.may_see_group(context, &it.group));
+    all.retain(|it| {
+        it.group.contains(&query.filter) && broker.admission.may_see_group(context, &it.group)
+    });
     let (total, shown) = query.window(all);
     let rows = shown.into_iter().map(|it| json!({ "name": it.group, "members": it.members, "dead_letter_topic": dead_letter_topic(viewer, &it.group) }));
     Ok(list_view(rows, json!({ "total": total })))
@@ -20,14 +24,24 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 
 /// Returns a group's members, and its progress in the visible topics.
 pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let (Viewer { broker, context, .. }, group) = (viewer, Resource::group(&query.name));
+    let (
+        Viewer {
+            broker, context, ..
+        },
+        group,
+    ) = (viewer, Resource::group(&query.name));
     viewer.require(Operation::Describe, group)?;
-    let description = Box::pin(broker.shares.describe(&query.name)).await.map_err(refusal)?;
+    let description = Box::pin(broker.shares.describe(&query.name))
+        .await
+        .map_err(refusal)?;
     let is_visible = |topic: &str| broker.admission.may_see_topic(context, topic);
     let mut statuses = Box::pin(broker.shares.statuses(&description)).await;
     statuses.retain(|it| is_visible(&it.topic));
-    let members =
-        description.members.iter().filter_map(|it| Some((&it.id, it.member.as_ref()?))).map(|(id, it)| {
+    let members = description
+        .members
+        .iter()
+        .filter_map(|it| Some((&it.id, it.member.as_ref()?)))
+        .map(|(id, it)| {
             let topics: Vec<_> = it.topics.iter().filter(|topic| is_visible(topic)).collect();
             json!({ "id": id, "client": it.client_id, "host": it.client_host, "topics": topics })
         });
@@ -58,11 +72,21 @@ pub(super) async fn readers(viewer: &Viewer, topic: TopicId) -> Option<Vec<Value
     }
     for listed in all {
         let mut description = Box::pin(shares.describe(&listed.group)).await.ok()?;
-        description.partitions.retain(|it| it.partition.is_some_and(|partition| partition.topic() == topic));
+        description.partitions.retain(|it| {
+            it.partition
+                .is_some_and(|partition| partition.topic() == topic)
+        });
         if !description.partitions.is_empty() {
-            let lag: Option<u64> =
-                Box::pin(shares.statuses(&description)).await.iter().map(PartitionStatus::backlog).sum();
-            let state = if listed.members == 0 { "Empty" } else { "Stable" };
+            let lag: Option<u64> = Box::pin(shares.statuses(&description))
+                .await
+                .iter()
+                .map(PartitionStatus::backlog)
+                .sum();
+            let state = if listed.members == 0 {
+                "Empty"
+            } else {
+                "Stable"
+            };
             rows.push(json!({ "name": listed.group, "state": state, "members": listed.members, "lag": lag, "is_share": true }));
         }
     }
@@ -71,7 +95,10 @@ pub(super) async fn readers(viewer: &Viewer, topic: TopicId) -> Option<Vec<Value
 
 pub(super) async fn delete(Action(viewer, query): Action) -> Done {
     viewer.require(Operation::Delete, Resource::group(&query.name))?;
-    Box::pin(viewer.broker.shares.delete(&query.name)).await.map(done).map_err(refusal)
+    Box::pin(viewer.broker.shares.delete(&query.name))
+        .await
+        .map(done)
+        .map_err(refusal)
 }
 
 /// Returns the name of a group's dead-letter topic, if it has one and the viewer may see its configs.

@@ -7,7 +7,9 @@ use crate::limits::{INQUIRY_WAIT, LOCK_KEYS_MAX, ROWS_MAX, TABLE_VALUE_BYTES_MAX
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use raftline_proto::access::{Operation, QuotaKind};
-use raftline_proto::etcdserverpb::{LeaseLeasesRequest, LeaseTimeToLiveRequest, RangeRequest, RangeResponse};
+use raftline_proto::etcdserverpb::{
+    LeaseLeasesRequest, LeaseTimeToLiveRequest, RangeRequest, RangeResponse,
+};
 use raftline_proto::resp::reply::{RedisReply, decode_replies};
 use raftline_proto::resp::request::encode_command;
 use raftline_proto::table::UsageRequest;
@@ -21,9 +23,17 @@ use std::collections::BTreeMap;
 
 /// Lists the visible tables. The sizes are null if a table does not answer in time.
 pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let (Viewer { broker, context, .. }, image) = (viewer, viewer.broker.view.image());
-    let mut all: Vec<_> =
-        image.topics.iter().filter_map(|it| Some((it, TableKind::of(&it.configs)?))).collect();
+    let (
+        Viewer {
+            broker, context, ..
+        },
+        image,
+    ) = (viewer, viewer.broker.view.image());
+    let mut all: Vec<_> = image
+        .topics
+        .iter()
+        .filter_map(|it| Some((it, TableKind::of(&it.configs)?)))
+        .collect();
     all.retain(|(it, _)| {
         it.name.contains(&query.filter) && broker.admission.may_see_topic(context, &it.name)
     });
@@ -55,7 +65,9 @@ pub(super) async fn leases(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let ((total, shown), mut rows) = (query.window(lease_ids(viewer, query).await?), Vec::new());
     for id in shown {
         let request = TableOperation::TimeToLive(LeaseTimeToLiveRequest { id, keys: true });
-        let Outcome::TimeToLive(it) = ask(viewer, query, request).await? else { return Err(unexpected()) };
+        let Outcome::TimeToLive(it) = ask(viewer, query, request).await? else {
+            return Err(unexpected());
+        };
         rows.push(json!({
             "id": format!("{id:x}"), "ttl": it.ttl.max(0), "granted": it.granted_ttl, "keys": it.keys.len(),
             "first_key": it.keys.first().map(|key| shortened(key)),
@@ -67,16 +79,29 @@ pub(super) async fn leases(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 /// Lists locks and elections. Each contender has the key `NAME/LEASE`, and the oldest key is the holder's.
 pub(super) async fn locks(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     viewer.topic(Operation::Read, &query.name)?;
-    let request = RangeRequest { limit: LOCK_KEYS_MAX, keys_only: true, ..with_prefix(&query.filter) };
-    let (found, mut locks) = (range(viewer, query, request).await?, BTreeMap::<_, Vec<_>>::new());
+    let request = RangeRequest {
+        limit: LOCK_KEYS_MAX,
+        keys_only: true,
+        ..with_prefix(&query.filter)
+    };
+    let (found, mut locks) = (
+        range(viewer, query, request).await?,
+        BTreeMap::<_, Vec<_>>::new(),
+    );
     // A range without values omits each key's lease, so the end of the key is compared with the live leases.
-    let live: BTreeMap<_, _> =
-        lease_ids(viewer, query).await?.into_iter().map(|id| (format!("{id:x}").into_bytes(), id)).collect();
+    let live: BTreeMap<_, _> = lease_ids(viewer, query)
+        .await?
+        .into_iter()
+        .map(|id| (format!("{id:x}").into_bytes(), id))
+        .collect();
     for it in &found.kvs {
         if let Some(at) = memchr::memrchr(b'/', &it.key)
             && let Some(lease) = live.get(&it.key[at + 1..])
         {
-            locks.entry(&it.key[..at]).or_default().push((it.create_revision, *lease));
+            locks
+                .entry(&it.key[..at])
+                .or_default()
+                .push((it.create_revision, *lease));
         }
     }
     let (total, shown) = query.window(locks);
@@ -84,11 +109,16 @@ pub(super) async fn locks(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         let (revision, lease) = contenders.iter().min()?;
         Some(json!({ "name": shortened(name), "lease": format!("{lease:x}"), "revision": revision, "waiting": contenders.len() - 1 }))
     });
-    Ok(charged(viewer, list_view(rows, json!({ "total": total, "is_whole": !found.more }))).await)
+    Ok(charged(
+        viewer,
+        list_view(rows, json!({ "total": total, "is_whole": !found.more })),
+    )
+    .await)
 }
 
 async fn lease_ids(viewer: &Viewer, query: &ViewQuery) -> Result<Vec<i64>, HttpError> {
-    let Outcome::Leases(all) = ask(viewer, query, TableOperation::Leases(LeaseLeasesRequest {})).await?
+    let Outcome::Leases(all) =
+        ask(viewer, query, TableOperation::Leases(LeaseLeasesRequest {})).await?
     else {
         return Err(unexpected());
     };
@@ -96,16 +126,27 @@ async fn lease_ids(viewer: &Viewer, query: &ViewQuery) -> Result<Vec<i64>, HttpE
 }
 
 /// Returns a table's number of keys and its size in bytes.
-async fn usage(Viewer { broker, .. }: &Viewer, topic: &TopicImage, kind: TableKind) -> Option<(u64, u64)> {
+async fn usage(
+    Viewer { broker, .. }: &Viewer,
+    topic: &TopicImage,
+    kind: TableKind,
+) -> Option<(u64, u64)> {
     let (mut keys, mut bytes) = (0, 0);
     for partition in &topic.partitions {
         let deadline = broker.clock.after(INQUIRY_WAIT);
         let part = if kind.is_redis() {
-            Box::pin(broker.tables.region_usage(partition, deadline)).await.map(|it| (it.keys, it.bytes))?
+            Box::pin(broker.tables.region_usage(partition, deadline))
+                .await
+                .map(|it| (it.keys, it.bytes))?
         } else {
-            let request = TableOperation::Usage(UsageRequest { linearizable: false });
-            let answer = Box::pin(broker.tables.ask(partition.group, request, Some(deadline))).await;
-            let Ok(Outcome::Usage(it)) = answer else { return None };
+            let request = TableOperation::Usage(UsageRequest {
+                linearizable: false,
+            });
+            let answer =
+                Box::pin(broker.tables.ask(partition.group, request, Some(deadline))).await;
+            let Ok(Outcome::Usage(it)) = answer else {
+                return None;
+            };
             (it.keys, it.bytes)
         };
         (keys, bytes) = (keys + part.0, bytes + part.1);
@@ -114,7 +155,10 @@ async fn usage(Viewer { broker, .. }: &Viewer, topic: &TopicImage, kind: TableKi
 }
 
 async fn etcd_keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let mut request = RangeRequest { limit: 50, ..with_prefix(&query.filter) };
+    let mut request = RangeRequest {
+        limit: 50,
+        ..with_prefix(&query.filter)
+    };
     if !query.cursor.is_empty() {
         let from = STANDARD.decode(&query.cursor);
         request.key = from
@@ -122,8 +166,11 @@ async fn etcd_keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             .into();
     }
     let found = range(viewer, query, request).await?;
-    let cursor =
-        found.kvs.last().filter(|_| found.more).map(|last| STANDARD.encode([&last.key[..], b"\0"].concat()));
+    let cursor = found
+        .kvs
+        .last()
+        .filter(|_| found.more)
+        .map(|last| STANDARD.encode([&last.key[..], b"\0"].concat()));
     let rows = found.kvs.iter().map(|it| json!({
         "key": shortened(&it.key), "value": shortened(&it.value), "size": it.value.len(), "revision": it.mod_revision,
         "lease": (it.lease != 0).then(|| format!("{:x}", it.lease)),
@@ -132,24 +179,50 @@ async fn etcd_keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 }
 
 async fn redis_keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let escaped = query
-        .filter
-        .bytes()
-        .flat_map(|byte| [b'\\', byte].into_iter().skip(usize::from(!b"*?[]\\".contains(&byte))));
+    let escaped = query.filter.bytes().flat_map(|byte| {
+        [b'\\', byte]
+            .into_iter()
+            .skip(usize::from(!b"*?[]\\".contains(&byte)))
+    });
     let pattern: Vec<u8> = escaped.chain([b'*']).collect();
-    let (cursor, count) = (if query.cursor.is_empty() { "0" } else { &query.cursor }, ROWS_MAX.to_string());
-    let scan: Vec<&[u8]> = vec![b"SCAN", cursor.as_bytes(), b"MATCH", &pattern, b"COUNT", count.as_bytes()];
+    let (cursor, count) = (
+        if query.cursor.is_empty() {
+            "0"
+        } else {
+            &query.cursor
+        },
+        ROWS_MAX.to_string(),
+    );
+    let scan: Vec<&[u8]> = vec![
+        b"SCAN",
+        cursor.as_bytes(),
+        b"MATCH",
+        &pattern,
+        b"COUNT",
+        count.as_bytes(),
+    ];
     let page = match run(viewer, query, &[scan]).await?.pop() {
         Some(RedisReply::Array(page)) => page,
         Some(RedisReply::Error(why)) => return Err(unavailable(why)),
         _ => return Err(unexpected()),
     };
-    let [RedisReply::Bytes(cursor), RedisReply::Array(keys)] = &page[..] else { return Err(unexpected()) };
+    let [RedisReply::Bytes(cursor), RedisReply::Array(keys)] = &page[..] else {
+        return Err(unexpected());
+    };
     let keys: Vec<&[u8]> = keys
         .iter()
-        .filter_map(|it| if let RedisReply::Bytes(key) = it { Some(&key[..]) } else { None })
+        .filter_map(|it| {
+            if let RedisReply::Bytes(key) = it {
+                Some(&key[..])
+            } else {
+                None
+            }
+        })
         .collect();
-    let (last, mut reads) = ((TABLE_VALUE_BYTES_MAX - 1).to_string(), Vec::<Vec<&[u8]>>::new());
+    let (last, mut reads) = (
+        (TABLE_VALUE_BYTES_MAX - 1).to_string(),
+        Vec::<Vec<&[u8]>>::new(),
+    );
     for &key in &keys {
         reads.extend([
             vec![&b"TYPE"[..], key],
@@ -176,12 +249,19 @@ async fn redis_keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 }
 
 /// Runs Redis commands, and returns one reply for each.
-async fn run(viewer: &Viewer, query: &ViewQuery, reads: &[Vec<&[u8]>]) -> Result<Vec<RedisReply>, HttpError> {
-    let (tables, mut pipeline, mut replies) = (&viewer.broker.tables, Pipeline::default(), Vec::new());
-    let mut table =
-        tables.redis_table(&query.name, None).map_err(|_| not_found("the table no longer exists"))?;
+async fn run(
+    viewer: &Viewer,
+    query: &ViewQuery,
+    reads: &[Vec<&[u8]>],
+) -> Result<Vec<RedisReply>, HttpError> {
+    let (tables, mut pipeline, mut replies) =
+        (&viewer.broker.tables, Pipeline::default(), Vec::new());
+    let mut table = tables
+        .redis_table(&query.name, None)
+        .map_err(|_| not_found("the table no longer exists"))?;
     for arguments in reads {
-        let route = commands::find(arguments[0]).and_then(|command| table.route(command, arguments));
+        let route =
+            commands::find(arguments[0]).and_then(|command| table.route(command, arguments));
         pipeline.push(route.ok_or_else(unexpected)?, &[&encode_command(arguments)]);
     }
     while !pipeline.is_empty() {
@@ -200,7 +280,11 @@ fn with_prefix(prefix: &str) -> RangeRequest {
         Some(last) => *last += 1,
         None => (key, end) = (vec![0], vec![0]),
     }
-    RangeRequest { key: key.into(), range_end: end.into(), ..RangeRequest::default() }
+    RangeRequest {
+        key: key.into(),
+        range_end: end.into(),
+        ..RangeRequest::default()
+    }
 }
 
 async fn range(
@@ -244,8 +328,20 @@ async fn ask(
 }
 
 /// Counts a response against the viewer's fetch quota, as the tables' own APIs do.
-async fn charged(Viewer { broker, context, .. }: &Viewer, response: String) -> String {
-    broker.admission.throttle(broker.admission.charge(context, QuotaKind::Fetch, response.len())).await;
+async fn charged(
+    Viewer {
+        broker, context, ..
+    }: &Viewer,
+    response: String,
+) -> String {
+    broker
+        .admission
+        .throttle(
+            broker
+                .admission
+                .charge(context, QuotaKind::Fetch, response.len()),
+        )
+        .await;
     response
 }
 

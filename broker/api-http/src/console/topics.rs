@@ -18,7 +18,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The usage of all topics by name, and when it was measured.
-pub(super) type UsageCache = tokio::sync::Mutex<Option<(Monotonic, Arc<BTreeMap<String, TopicUsage>>)>>;
+pub(super) type UsageCache =
+    tokio::sync::Mutex<Option<(Monotonic, Arc<BTreeMap<String, TopicUsage>>)>>;
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -39,7 +40,9 @@ pub(super) struct PartitionTotal {
 /// Lists the visible topics. As in Kafka, sizes and rates need permission to describe the cluster. The sort uses only
 /// values that the viewer may see, so that the order reveals nothing.
 pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let Viewer { broker, context, .. } = viewer;
+    let Viewer {
+        broker, context, ..
+    } = viewer;
     let (usage, image) = (usage(viewer).await, broker.view.image());
     let sees_sizes = viewer.may(Operation::Describe, Resource::CLUSTER);
     let records = |topic: &TopicImage| usage.get(&topic.name).map(|it| it.records);
@@ -47,7 +50,9 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let mut all: Vec<_> = image
         .topics
         .iter()
-        .filter(|it| it.name.contains(&query.filter) && broker.admission.may_see_topic(context, &it.name))
+        .filter(|it| {
+            it.name.contains(&query.filter) && broker.admission.may_see_topic(context, &it.name)
+        })
         .collect();
     all.sort_unstable_by_key(|topic| &topic.name);
     match query.sort.trim_start_matches('-') {
@@ -72,7 +77,10 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     all.sort_by_key(|topic| topic.name.starts_with("__"));
     let ((total, shown), mut rows, mut seen) = (query.window(all), Vec::new(), 0);
     for topic in shown {
-        let counts = broker.inspection.count_partitions(&[topic], &mut seen).await;
+        let counts = broker
+            .inspection
+            .count_partitions(&[topic], &mut seen)
+            .await;
         rows.push(json!({
             "name": topic.name, "partitions": topic.partitions.len(), "replication": topic.replication(),
             "leaderless": counts.leaderless, "under_replicated": counts.under_replicated,
@@ -85,7 +93,10 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 
 /// Summarises one topic, with the actions that the viewer may take on it.
 pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let (topic, usage) = (viewer.topic(Operation::Describe, &query.name)?, usage(viewer).await);
+    let (topic, usage) = (
+        viewer.topic(Operation::Describe, &query.name)?,
+        usage(viewer).await,
+    );
     let usage = usage.get(&topic.name);
     let measured = usage.filter(|_| viewer.may(Operation::Describe, Resource::CLUSTER));
     let may = |operation| viewer.may(operation, Resource::topic(&topic.name));
@@ -102,25 +113,54 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 }
 
 pub(super) async fn create(Action(viewer, query): Action, body: Body<NewTopic>) -> Done {
-    let Viewer { broker, context, .. } = &viewer;
+    let Viewer {
+        broker, context, ..
+    } = &viewer;
     broker.admission.require_create(context, &query.name)?;
-    let JsonBody(NewTopic { partitions, replication, configs }) = body?;
-    let command =
-        broker.cluster.create_topic_command(query.name, (partitions, replication), configs, Vec::new());
+    let JsonBody(NewTopic {
+        partitions,
+        replication,
+        configs,
+    }) = body?;
+    let command = broker.cluster.create_topic_command(
+        query.name,
+        (partitions, replication),
+        configs,
+        Vec::new(),
+    );
     viewer.execute(command).await.map(done)
 }
 
-pub(super) async fn add_partitions(Action(viewer, query): Action, body: Body<PartitionTotal>) -> Done {
+pub(super) async fn add_partitions(
+    Action(viewer, query): Action,
+    body: Body<PartitionTotal>,
+) -> Done {
     viewer.topic(Operation::Alter, &query.name)?;
     let (name, total) = (query.name, body?.0.total);
-    viewer.execute(ControllerCommand::AddPartitions { name, total, assignment: Vec::new() }).await.map(done)
+    viewer
+        .execute(ControllerCommand::AddPartitions {
+            name,
+            total,
+            assignment: Vec::new(),
+        })
+        .await
+        .map(done)
 }
 
 /// Deletes a topic. With the parameter `id`, a topic that was recreated since the page loaded is not deleted.
 pub(super) async fn delete(Action(viewer, query): Action) -> Done {
-    viewer.broker.admission.require_delete(&viewer.context, &query.name)?;
+    viewer
+        .broker
+        .admission
+        .require_delete(&viewer.context, &query.name)?;
     let id = query.topic_id()?;
-    viewer.execute(ControllerCommand::DeleteTopic { name: query.name, id }).await.map(done)
+    viewer
+        .execute(ControllerCommand::DeleteTopic {
+            name: query.name,
+            id,
+        })
+        .await
+        .map(done)
 }
 
 fn config(viewer: &Viewer, topic: &TopicImage, name: &str) -> Option<String> {
@@ -130,15 +170,23 @@ fn config(viewer: &Viewer, topic: &TopicImage, name: &str) -> Option<String> {
 }
 
 /// Sums the usage that all brokers report. All viewers share the result, because measuring visits every partition.
-async fn usage(Viewer { broker, console, .. }: &Viewer) -> Arc<BTreeMap<String, TopicUsage>> {
+async fn usage(
+    Viewer {
+        broker, console, ..
+    }: &Viewer,
+) -> Arc<BTreeMap<String, TopicUsage>> {
     let mut cache = console.usage.lock().await;
-    if let Some((_, known)) =
-        cache.as_ref().filter(|(at, _)| broker.clock.monotonic().since(*at) < USAGE_AGE_MAX)
+    if let Some((_, known)) = cache
+        .as_ref()
+        .filter(|(at, _)| broker.clock.monotonic().since(*at) < USAGE_AGE_MAX)
     {
         return Arc::clone(known);
     }
     let nodes: Vec<_> = broker.view.image().brokers.keys().copied().collect();
-    let answers = broker.inspection.inquire_all::<BTreeMap<String, TopicUsage>>(nodes, &Inquiry::Usage).await;
+    let answers = broker
+        .inspection
+        .inquire_all::<BTreeMap<String, TopicUsage>>(nodes, &Inquiry::Usage)
+        .await;
     let mut totals = BTreeMap::<String, TopicUsage>::new();
     for (name, part) in answers.into_values().flatten().flatten() {
         let total = totals.entry(name).or_default();

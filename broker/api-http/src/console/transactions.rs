@@ -11,10 +11,16 @@ use serde_json::json;
 
 /// Lists the visible transactional ids, with open transactions first.
 pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let listed = viewer.broker.transactions.list(Vec::new(), Reach::Anywhere).await;
-    let mut all = listed.map_err(|_| unavailable("a transaction coordinator did not answer: try again"))?;
+    let listed = viewer
+        .broker
+        .transactions
+        .list(Vec::new(), Reach::Anywhere)
+        .await;
+    let mut all =
+        listed.map_err(|_| unavailable("a transaction coordinator did not answer: try again"))?;
     all.retain(|it| {
-        it.id.contains(&query.filter) && viewer.may(Operation::Describe, Resource::transactional_id(&it.id))
+        it.id.contains(&query.filter)
+            && viewer.may(Operation::Describe, Resource::transactional_id(&it.id))
     });
     all.sort_by_key(|it| !it.state.is_open());
     let (total, shown) = query.window(all);
@@ -26,12 +32,27 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 }
 
 pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let (Viewer { broker, context, .. }, id) = (viewer, Resource::transactional_id(&query.name));
+    let (
+        Viewer {
+            broker, context, ..
+        },
+        id,
+    ) = (viewer, Resource::transactional_id(&query.name));
     viewer.require(Operation::Describe, id)?;
-    let found = broker.transactions.describe(&query.name, Reach::Anywhere).await.map_err(refusal)?;
-    let (total, shown) = query
-        .window(found.participants.iter().filter(|it| broker.admission.may_see_topic(context, &it.topic)));
-    let rows = shown.into_iter().map(|it| json!({ "topic": it.topic, "partition": it.partition }));
+    let found = broker
+        .transactions
+        .describe(&query.name, Reach::Anywhere)
+        .await
+        .map_err(refusal)?;
+    let (total, shown) = query.window(
+        found
+            .participants
+            .iter()
+            .filter(|it| broker.admission.may_see_topic(context, &it.topic)),
+    );
+    let rows = shown
+        .into_iter()
+        .map(|it| json!({ "topic": it.topic, "partition": it.partition }));
     Ok(list_view(
         rows,
         json!({
@@ -44,7 +65,13 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 
 pub(super) async fn abort(Action(viewer, query): Action) -> Done {
     viewer.require(Operation::Write, Resource::transactional_id(&query.name))?;
-    viewer.broker.transactions.abort(&query.name).await.map(done).map_err(refusal)
+    viewer
+        .broker
+        .transactions
+        .abort(&query.name)
+        .await
+        .map(done)
+        .map_err(refusal)
 }
 
 fn refusal(error: TransactionError) -> HttpError {

@@ -43,30 +43,49 @@ pub(super) async fn overview(viewer: &Viewer, _: &ViewQuery) -> ViewResult {
 /// Lists a topic's partitions. Users that may describe the cluster see the state that each replica reports. Other users
 /// see only the offsets that ListOffsets would return.
 pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let (broker, topic) = (&viewer.broker, viewer.topic(Operation::Describe, &query.name)?);
+    let (broker, topic) = (
+        &viewer.broker,
+        viewer.topic(Operation::Describe, &query.name)?,
+    );
     let (total, shown) = query.window(topic.partitions.iter().enumerate());
-    let nodes: BTreeSet<NodeId> = shown.iter().flat_map(|(_, record)| record.replicas.clone()).collect();
+    let nodes: BTreeSet<NodeId> = shown
+        .iter()
+        .flat_map(|(_, record)| record.replicas.clone())
+        .collect();
     let groups: Vec<_> = shown.iter().map(|(_, record)| record.group.0).collect();
     let inquiry = Inquiry::Replicas(groups.clone());
     let told = viewer
         .console
         .replicas
-        .get(broker.clock.monotonic(), groups, broker.inspection.inquire_all(nodes, &inquiry))
+        .get(
+            broker.clock.monotonic(),
+            groups,
+            broker.inspection.inquire_all(nodes, &inquiry),
+        )
         .await;
-    let (outlook, sees_logs) =
-        (broker.liveness.snapshot(), viewer.may(Operation::Describe, Resource::CLUSTER));
+    let (outlook, sees_logs) = (
+        broker.liveness.snapshot(),
+        viewer.may(Operation::Describe, Resource::CLUSTER),
+    );
     let rows = shown.iter().enumerate().map(|(nth, &(partition, record))| {
         let log = |node: NodeId| told.get(&node)?.as_ref().ok()?.get(nth)?.as_ref();
         let (leader, in_sync) = broker.liveness.leader_and_in_sync(&outlook, record);
-        let replicas = record.replicas.iter().copied().chain(record.awaited()).map(|node| ReplicaCell {
-            node: node.0,
-            up: outlook.is_up(node),
-            in_sync: in_sync.contains(&node),
-            witness: record.witnesses().contains(&node),
-            log: log(node).filter(|_| sees_logs),
-        });
+        let replicas = record
+            .replicas
+            .iter()
+            .copied()
+            .chain(record.awaited())
+            .map(|node| ReplicaCell {
+                node: node.0,
+                up: outlook.is_up(node),
+                in_sync: in_sync.contains(&node),
+                witness: record.witnesses().contains(&node),
+                log: log(node).filter(|_| sees_logs),
+            });
         let (start, end, stable) = match leader.and_then(log) {
-            Some(ReplicaLogState::Open { start, end, stable, .. }) => (Some(*start), Some(*end), *stable),
+            Some(ReplicaLogState::Open {
+                start, end, stable, ..
+            }) => (Some(*start), Some(*end), *stable),
             Some(ReplicaLogState::Closed { .. }) | None => (None, None, None),
         };
         let term = broker.view.leader(record.group).map(|it| it.term.0);
@@ -108,13 +127,19 @@ pub(super) async fn broker_configs(viewer: &Viewer, _: &ViewQuery) -> ViewResult
     Ok(viewer.console.broker_configs.get_or_init(make).clone())
 }
 
-pub(super) async fn subjects(Viewer { broker, context, .. }: &Viewer, query: &ViewQuery) -> ViewResult {
+pub(super) async fn subjects(
+    Viewer {
+        broker, context, ..
+    }: &Viewer,
+    query: &ViewQuery,
+) -> ViewResult {
     let known = &broker.view.image().schemas;
-    let live = known.subjects("").filter(|(_, subject)| subject.versions.values().any(|it| !it.is_deleted));
-    let (total, shown) =
-        query.window(live.filter(|(name, _)| {
-            name.contains(&query.filter) && broker.admission.may_see_subject(context, name)
-        }));
+    let live = known
+        .subjects("")
+        .filter(|(_, subject)| subject.versions.values().any(|it| !it.is_deleted));
+    let (total, shown) = query.window(live.filter(|(name, _)| {
+        name.contains(&query.filter) && broker.admission.may_see_subject(context, name)
+    }));
     let rows = shown
         .into_iter()
         .flat_map(|(name, _)| schemas::find(known, name, WhichVersion::Latest, Deleted::Excluded));
@@ -124,10 +149,14 @@ pub(super) async fn subjects(Viewer { broker, context, .. }: &Viewer, query: &Vi
 
 pub(super) async fn subject(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let (known, name) = (&viewer.broker.view.image().schemas, &query.name);
-    viewer.broker.admission.require(&viewer.context, Operation::Describe, subject_resource(name))?;
-    let version = query
-        .number
-        .map_or(WhichVersion::Latest, |it| WhichVersion::Number(it.try_into().unwrap_or(u32::MAX)));
+    viewer.broker.admission.require(
+        &viewer.context,
+        Operation::Describe,
+        subject_resource(name),
+    )?;
+    let version = query.number.map_or(WhichVersion::Latest, |it| {
+        WhichVersion::Number(it.try_into().unwrap_or(u32::MAX))
+    });
     let found = schemas::find(known, name, version, Deleted::Excluded)?;
     Ok(json_text(&json!({
         "version": found.version, "id": found.id.0, "language": found.schema.language, "text": found.schema.text,
@@ -140,7 +169,12 @@ pub(super) async fn subject(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     })))
 }
 
-pub(super) async fn schema(Viewer { broker, context, .. }: &Viewer, query: &ViewQuery) -> ViewResult {
+pub(super) async fn schema(
+    Viewer {
+        broker, context, ..
+    }: &Viewer,
+    query: &ViewQuery,
+) -> ViewResult {
     let id = query.number.and_then(|id| id.try_into().ok()).map(SchemaId).ok_or_else(|| {
         not_found(
             "no schema was found, because the query parameter `number` is missing or is not a schema id. \
@@ -155,24 +189,26 @@ pub(super) async fn schema(Viewer { broker, context, .. }: &Viewer, query: &View
 
 pub(super) async fn users(Viewer { broker, .. }: &Viewer, query: &ViewQuery) -> ViewResult {
     let (image, mut users) = (broker.view.image(), BTreeMap::<&str, Vec<&str>>::new());
-    for (user, mechanism) in image.access.credentials.keys().filter(|(user, _)| user.contains(&query.filter))
+    for (user, mechanism) in image
+        .access
+        .credentials
+        .keys()
+        .filter(|(user, _)| user.contains(&query.filter))
     {
         users.entry(user).or_default().push(mechanism.name());
     }
     let (total, shown) = query.window(users);
-    let rows = shown.into_iter().map(|(name, mechanisms)| json!({ "name": name, "mechanisms": mechanisms }));
+    let rows = shown
+        .into_iter()
+        .map(|(name, mechanisms)| json!({ "name": name, "mechanisms": mechanisms }));
     Ok(list_view(rows, json!({ "total": total })))
 }
 
 pub(super) async fn acls(Viewer { broker, .. }: &Viewer, query: &ViewQuery) -> ViewResult {
     let image = broker.view.image();
-    let (total, shown) = query.window(
-        image
-            .access
-            .acls
-            .iter()
-            .filter(|it| it.principal.contains(&query.filter) || it.pattern.name.contains(&query.filter)),
-    );
+    let (total, shown) = query.window(image.access.acls.iter().filter(|it| {
+        it.principal.contains(&query.filter) || it.pattern.name.contains(&query.filter)
+    }));
     let rows = shown.into_iter().map(|acl| json!({
         "principal": acl.principal, "permission": acl.permission.name(), "operation": acl.operation.name(), "hosts": acl.hosts.to_string(),
         "resource": acl.pattern.resource_type.name(), "pattern": acl.pattern.pattern_type.name(), "name": acl.pattern.name,

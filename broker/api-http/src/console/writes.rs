@@ -41,27 +41,56 @@ pub(super) struct RecordDeletion {
 }
 
 pub(super) async fn produce(Action(viewer, query): Action, body: Body<NewRecord>) -> Done {
-    let (Viewer { broker, context, .. }, topic) = (&viewer, viewer.topic(Operation::Write, &query.name)?);
+    let (
+        Viewer {
+            broker, context, ..
+        },
+        topic,
+    ) = (&viewer, viewer.topic(Operation::Write, &query.name)?);
     let (JsonBody(record), writable) = (body?, Writable::of(&topic).map_err(invalid)?);
     let partition = find_partition(&topic, record.partition)?;
     let (key, value) = (decode(record.key.as_ref())?, decode(record.value.as_ref())?);
-    let values =
-        record.headers.iter().map(|(_, value)| decode(value.as_ref())).collect::<Result<Vec<_>, _>>()?;
+    let values = record
+        .headers
+        .iter()
+        .map(|(_, value)| decode(value.as_ref()))
+        .collect::<Result<Vec<_>, _>>()?;
     let headers = record.headers.iter().zip(&values);
-    let headers: Vec<_> =
-        headers.map(|((name, _), value)| Header { name: name.as_bytes(), value: value.as_deref() }).collect();
-    let rejected = |why: &dyn std::fmt::Display| invalid(format!("the record was not produced: {why}"));
+    let headers: Vec<_> = headers
+        .map(|((name, _), value)| Header {
+            name: name.as_bytes(),
+            value: value.as_deref(),
+        })
+        .collect();
+    let rejected =
+        |why: &dyn std::fmt::Display| invalid(format!("the record was not produced: {why}"));
     let mut builder = Builder::new(Codec::None);
     builder
-        .push(broker.clock.now().wall, key.as_deref(), value.as_deref(), &headers)
+        .push(
+            broker.clock.now().wall,
+            key.as_deref(),
+            value.as_deref(),
+            &headers,
+        )
         .map_err(|why| rejected(&why))?;
     let batch = builder.build();
-    broker.admission.throttle(broker.admission.charge(context, QuotaKind::Produce, batch.len())).await;
-    broker.batches.check(writable, &batch, &mut ScanBudget::new(context)).await.map_err(|why| match why {
-        BatchRefusal::Invalid(why) => rejected(&why),
-        BatchRefusal::Undecided => unavailable(SCHEMAS_UNDECIDED),
-        BatchRefusal::OverBudget => unavailable(OVER_BUDGET),
-    })?;
+    broker
+        .admission
+        .throttle(
+            broker
+                .admission
+                .charge(context, QuotaKind::Produce, batch.len()),
+        )
+        .await;
+    broker
+        .batches
+        .check(writable, &batch, &mut ScanBudget::new(context))
+        .await
+        .map_err(|why| match why {
+            BatchRefusal::Invalid(why) => rejected(&why),
+            BatchRefusal::Undecided => unavailable(SCHEMAS_UNDECIDED),
+            BatchRefusal::OverBudget => unavailable(OVER_BUDGET),
+        })?;
     let leader = by_leader(&viewer, [partition]).into_keys().next();
     let leader = leader.ok_or_else(|| {
         unavailable(
@@ -69,10 +98,18 @@ pub(super) async fn produce(Action(viewer, query): Action, body: Body<NewRecord>
              run `raftline cluster health`",
         )
     })?;
-    let append =
-        Inquiry::Append { topic: query.name, group: partition.group.0, batch: STANDARD.encode(&batch) };
-    match forward::<WriteOutcome>(&viewer, leader, append).await.flatten() {
-        Ok(offset) => Ok(Json(json!({ "partition": record.partition, "offset": offset }))),
+    let append = Inquiry::Append {
+        topic: query.name,
+        group: partition.group.0,
+        batch: STANDARD.encode(&batch),
+    };
+    match forward::<WriteOutcome>(&viewer, leader, append)
+        .await
+        .flatten()
+    {
+        Ok(offset) => Ok(Json(
+            json!({ "partition": record.partition, "offset": offset }),
+        )),
         Err(WriteFailure::Rejected(why)) => Err(rejected(&why)),
         Err(WriteFailure::Unknown) => Err(unavailable(
             "the record may or may not have been produced, because its commit was not confirmed: look for it before you \
@@ -82,46 +119,68 @@ pub(super) async fn produce(Action(viewer, query): Action, body: Body<NewRecord>
 }
 
 /// Deletes the oldest records of up to `ROWS_MAX` partitions. Stops at the first leader that reports a failure.
-pub(super) async fn delete_records(Action(viewer, query): Action, body: Body<RecordDeletion>) -> Done {
-    let (topic, id) = (viewer.topic(Operation::Delete, &query.name)?, query.topic_id()?);
+pub(super) async fn delete_records(
+    Action(viewer, query): Action,
+    body: Body<RecordDeletion>,
+) -> Done {
+    let (topic, id) = (
+        viewer.topic(Operation::Delete, &query.name)?,
+        query.topic_id()?,
+    );
     let wanted = body?.0.up_to;
     Writable::of(&topic).map_err(invalid)?;
     if id.is_some_and(|id| id != topic.id) {
-        return Err(invalid("nothing was deleted, because the topic was recreated: load the page again"));
+        return Err(invalid(
+            "nothing was deleted, because the topic was recreated: load the page again",
+        ));
     } else if wanted.len() > ROWS_MAX {
         return Err(invalid(format!(
             "nothing was deleted: one request may name at most {ROWS_MAX} partitions"
         )));
     }
-    let records =
-        wanted.iter().map(|(index, _)| find_partition(&topic, *index)).collect::<Result<Vec<_>, _>>()?;
+    let records = wanted
+        .iter()
+        .map(|(index, _)| find_partition(&topic, *index))
+        .collect::<Result<Vec<_>, _>>()?;
     let led = by_leader(&viewer, records.iter().copied());
     if led.values().map(Vec::len).sum::<usize>() < wanted.len() {
-        return Err(unavailable("nothing was deleted, because a partition has no leader: try again"));
+        return Err(unavailable(
+            "nothing was deleted, because a partition has no leader: try again",
+        ));
     }
     for (leader, indexes) in led {
-        let ends = indexes.iter().map(|nth| (records[*nth].group.0, wanted[*nth].1)).collect();
+        let ends = indexes
+            .iter()
+            .map(|nth| (records[*nth].group.0, wanted[*nth].1))
+            .collect();
         let deletion = forward::<Vec<WriteOutcome>>(
             &viewer,
             leader,
-            Inquiry::DeleteRecords { topic: topic.name.clone(), ends },
+            Inquiry::DeleteRecords {
+                topic: topic.name.clone(),
+                ends,
+            },
         );
         let change = |nth: &usize| {
             let details = json!({ "partition": wanted[*nth].0, "below": wanted[*nth].1 });
             changes::one("delete-records", format!("topic:{}", topic.name), details)
         };
-        let outcomes =
-            audit::recorded(|| indexes.iter().flat_map(change).collect(), deletion, audited_outcome).await;
+        let outcomes = audit::recorded(
+            || indexes.iter().flat_map(change).collect(),
+            deletion,
+            audited_outcome,
+        )
+        .await;
         let outcomes = outcomes.unwrap_or_else(|failure| vec![Err(failure)]);
         for (nth, outcome) in indexes.iter().zip(outcomes) {
             let partition = wanted[*nth].0;
             outcome.map_err(|failure| match failure {
-                WriteFailure::Rejected(why) => {
-                    invalid(format!("the records of partition {partition} were not deleted: {why}"))
-                }
-                WriteFailure::Unknown => {
-                    unavailable(format!("the deletion in partition {partition} was not confirmed: try again"))
-                }
+                WriteFailure::Rejected(why) => invalid(format!(
+                    "the records of partition {partition} were not deleted: {why}"
+                )),
+                WriteFailure::Unknown => unavailable(format!(
+                    "the deletion in partition {partition} was not confirmed: try again"
+                )),
             })?;
         }
     }
@@ -132,7 +191,13 @@ pub(super) async fn delete_records(Action(viewer, query): Action, body: Body<Rec
 fn audited_outcome(outcomes: &Result<Vec<WriteOutcome>, WriteFailure>) -> Outcome {
     match outcomes {
         Ok(all) if all.iter().all(Result::is_ok) => Outcome::Done,
-        Ok(all) if all.iter().all(|it| matches!(it, Err(WriteFailure::Rejected(_)))) => Outcome::Failed,
+        Ok(all)
+            if all
+                .iter()
+                .all(|it| matches!(it, Err(WriteFailure::Rejected(_)))) =>
+        {
+            Outcome::Failed
+        }
         Err(WriteFailure::Rejected(_)) => Outcome::Failed,
         Ok(_) | Err(WriteFailure::Unknown) => Outcome::Unknown,
     }
@@ -144,10 +209,12 @@ async fn forward<T: DeserializeOwned>(
     write: Inquiry,
 ) -> Result<T, WriteFailure> {
     let answer = viewer.broker.inspection.inquire(leader, write).await;
-    answer.map(|(outcome, _)| outcome).map_err(|why| match &*why {
-        OTHER_VERSION => WriteFailure::Rejected(other_version(leader)),
-        _ => WriteFailure::Unknown,
-    })
+    answer
+        .map(|(outcome, _)| outcome)
+        .map_err(|why| match &*why {
+            OTHER_VERSION => WriteFailure::Rejected(other_version(leader)),
+            _ => WriteFailure::Unknown,
+        })
 }
 
 /// Explains [`OTHER_VERSION`], whose text brokers match on.
@@ -161,7 +228,9 @@ pub(super) fn other_version(leader: NodeId) -> String {
 fn find_partition(topic: &TopicImage, index: usize) -> Result<&PartitionRecord, HttpError> {
     let (name, count) = (&topic.name, topic.partitions.len());
     topic.partitions.get(index).ok_or_else(|| {
-        not_found(format!("topic `{name}` has no partition {index}: it has {count}, numbered from 0"))
+        not_found(format!(
+            "topic `{name}` has no partition {index}: it has {count}, numbered from 0"
+        ))
     })
 }
 

@@ -21,7 +21,11 @@ pub(super) struct IdOptions {
 
 fn id_of(text: &str) -> Result<SchemaId, HttpError> {
     let id = text.parse().map(SchemaId);
-    id.map_err(|_| HttpError::malformed(format!("`{text}` is not a schema id: expected a positive number")))
+    id.map_err(|_| {
+        HttpError::malformed(format!(
+            "`{text}` is not a schema id: expected a positive number"
+        ))
+    })
 }
 
 pub(super) async fn schema(
@@ -31,9 +35,17 @@ pub(super) async fn schema(
     QueryParams(options): QueryParams<IdOptions>,
 ) -> JsonResult<SchemaResponse> {
     let subject = options.subject.as_deref();
-    let (schema, within) = broker.schemas.by_id(subject, id_of(&id)?, context.deadline).await?;
-    broker.admission.require_schema(&context, [(&*within, id_of(&id)?)])?;
-    let text = broker.schemas.text(&within, &schema, options.format.as_deref()).await?;
+    let (schema, within) = broker
+        .schemas
+        .by_id(subject, id_of(&id)?, context.deadline)
+        .await?;
+    broker
+        .admission
+        .require_schema(&context, [(&*within, id_of(&id)?)])?;
+    let text = broker
+        .schemas
+        .text(&within, &schema, options.format.as_deref())
+        .await?;
     let mut told = SchemaResponse::new(&schema, text);
     if options.fetch_max_id {
         told.max_id = Some(broker.view.image().schemas.next_id(&within).0 - 1);
@@ -49,14 +61,27 @@ pub(super) async fn text(
     QueryParams(options): QueryParams<IdOptions>,
 ) -> Result<SchemaText, HttpError> {
     let subject = options.subject.as_deref();
-    let (schema, within) = broker.schemas.by_id(subject, id_of(&id)?, context.deadline).await?;
-    broker.admission.require_schema(&context, [(&*within, id_of(&id)?)])?;
-    Ok(SchemaText(broker.schemas.text(&within, &schema, options.format.as_deref()).await?))
+    let (schema, within) = broker
+        .schemas
+        .by_id(subject, id_of(&id)?, context.deadline)
+        .await?;
+    broker
+        .admission
+        .require_schema(&context, [(&*within, id_of(&id)?)])?;
+    Ok(SchemaText(
+        broker
+            .schemas
+            .text(&within, &schema, options.format.as_deref())
+            .await?,
+    ))
 }
 
 fn guid_of(text: &str) -> Result<Guid, HttpError> {
-    text.parse()
-        .map_err(|()| HttpError::malformed(format!("`{text}` is not a GUID: expected 32 hexadecimal digits")))
+    text.parse().map_err(|()| {
+        HttpError::malformed(format!(
+            "`{text}` is not a GUID: expected 32 hexadecimal digits"
+        ))
+    })
 }
 
 /// Returns the schema with this GUID. A schema has the same GUID in every schema context (namespace).
@@ -66,10 +91,18 @@ pub(super) async fn by_guid(
     PathParams(guid): PathParams<String>,
     QueryParams(options): QueryParams<IdOptions>,
 ) -> JsonResult<SchemaResponse> {
-    let (schema, places) = broker.schemas.by_guid(guid_of(&guid)?, context.deadline).await?;
-    broker.admission.require_schema(&context, places.iter().map(|(within, id)| (&**within, *id)))?;
+    let (schema, places) = broker
+        .schemas
+        .by_guid(guid_of(&guid)?, context.deadline)
+        .await?;
+    broker
+        .admission
+        .require_schema(&context, places.iter().map(|(within, id)| (&**within, *id)))?;
     let within = places.first().map_or("", |(within, _)| within);
-    let text = broker.schemas.text(within, &schema, options.format.as_deref()).await?;
+    let text = broker
+        .schemas
+        .text(within, &schema, options.format.as_deref())
+        .await?;
     Ok(RegistryJson(SchemaResponse::new(&schema, text)))
 }
 
@@ -85,9 +118,17 @@ pub(super) async fn of_guid(
     context: Context,
     PathParams(guid): PathParams<String>,
 ) -> JsonResult<Vec<ContextId>> {
-    let (_, places) = broker.schemas.by_guid(guid_of(&guid)?, context.deadline).await?;
-    broker.admission.require_schema(&context, places.iter().map(|(within, id)| (&**within, *id)))?;
-    let told = |(within, id): (Arc<str>, SchemaId)| ContextId { context: context_name(&within), id: id.0 };
+    let (_, places) = broker
+        .schemas
+        .by_guid(guid_of(&guid)?, context.deadline)
+        .await?;
+    broker
+        .admission
+        .require_schema(&context, places.iter().map(|(within, id)| (&**within, *id)))?;
+    let told = |(within, id): (Arc<str>, SchemaId)| ContextId {
+        context: context_name(&within),
+        id: id.0,
+    };
     Ok(RegistryJson(places.into_iter().map(told).collect()))
 }
 
@@ -112,15 +153,20 @@ pub(super) async fn versions(
         return Err(SchemaRefusal::SchemaNotFound(Some(id)).into());
     }
     let is_told = |name: &str, number: u32| {
-        let version = schemas.subject(name).and_then(|subject| subject.versions.get(&number));
+        let version = schemas
+            .subject(name)
+            .and_then(|subject| subject.versions.get(&number));
         listing.deleted() != Deleted::Excluded || version.is_some_and(|version| !version.is_deleted)
     };
-    let versions = schemas
-        .versions_of(within, id)
-        .filter(|(name, number)| is_told(name, *number) && broker.admission.may_see_subject(&context, name));
-    Ok(RegistryJson(
-        listing.page(versions.map(|(name, version)| VersionResponse { subject: name.to_string(), version })),
-    ))
+    let versions = schemas.versions_of(within, id).filter(|(name, number)| {
+        is_told(name, *number) && broker.admission.may_see_subject(&context, name)
+    });
+    Ok(RegistryJson(listing.page(versions.map(
+        |(name, version)| VersionResponse {
+            subject: name.to_string(),
+            version,
+        },
+    ))))
 }
 
 pub(super) async fn subjects(
@@ -130,7 +176,10 @@ pub(super) async fn subjects(
     listing: QueryParams<ListParams>,
 ) -> JsonResult<Vec<String>> {
     let RegistryJson(versions) = versions(broker, context, id, listing).await?;
-    let mut names: Vec<String> = versions.into_iter().map(|version| version.subject).collect();
+    let mut names: Vec<String> = versions
+        .into_iter()
+        .map(|version| version.subject)
+        .collect();
     names.dedup();
     Ok(RegistryJson(names))
 }

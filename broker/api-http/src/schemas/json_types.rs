@@ -4,7 +4,9 @@ use crate::json::{HttpError, flag};
 use raftline_proto::ids::SchemaId;
 use raftline_proto::metadata::{Schema, SchemaReference};
 use raftline_schemas::Language;
-use raftline_services::schemas::{Deleted, Details, Guid, RegisteredSchema, SchemaDraft, has_prefix};
+use raftline_services::schemas::{
+    Deleted, Details, Guid, RegisteredSchema, SchemaDraft, has_prefix,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -42,24 +44,45 @@ impl SchemaRequest {
         };
         // A number too large for `u32` saturates, and is later rejected like any other that is too large to import.
         let number = |number: Option<i64>| {
-            number.filter(|number| *number > 0).map(|number| u32::try_from(number).unwrap_or(u32::MAX))
+            number
+                .filter(|number| *number > 0)
+                .map(|number| u32::try_from(number).unwrap_or(u32::MAX))
         };
-        let reference = |Reference { name, subject, version }| {
-            let version = if version == -1 { Some(0) } else { number(Some(version)) };
+        let reference = |Reference {
+                             name,
+                             subject,
+                             version,
+                         }| {
+            let version = if version == -1 {
+                Some(0)
+            } else {
+                number(Some(version))
+            };
             let version = version.ok_or_else(|| {
                 HttpError::unprocessable(
                     42202,
                     format!("invalid version in reference `{name}`: use 1 or higher, or -1 for the latest"),
                 )
             });
-            version.map(|version| SchemaReference { name, subject, version })
+            version.map(|version| SchemaReference {
+                name,
+                subject,
+                version,
+            })
         };
-        let references = self.references.unwrap_or_default().into_iter().map(reference);
+        let references = self
+            .references
+            .unwrap_or_default()
+            .into_iter()
+            .map(reference);
         Ok(SchemaDraft {
             language,
             text: self.schema.unwrap_or_default(),
             references: references.collect::<Result<_, _>>()?,
-            details: Details { metadata: self.metadata, rule_set: self.rule_set },
+            details: Details {
+                metadata: self.metadata,
+                rule_set: self.rule_set,
+            },
             id: number(self.id).map(SchemaId),
             version: number(self.version),
         })
@@ -94,15 +117,24 @@ impl SchemaResponse {
     /// Builds the response to a lookup by id, which has no subject or version.
     pub(super) fn new(schema: &Schema, text: String) -> Self {
         let reference = |reference: &SchemaReference| {
-            let SchemaReference { name, subject, version } = reference.clone();
-            Reference { name, subject, version: version.into() }
+            let SchemaReference {
+                name,
+                subject,
+                version,
+            } = reference.clone();
+            Reference {
+                name,
+                subject,
+                version: version.into(),
+            }
         };
         Self {
             subject: None,
             version: None,
             id: None,
             guid: None,
-            schema_type: Some(schema.language.clone()).filter(|language| language != Language::Avro.name()),
+            schema_type: Some(schema.language.clone())
+                .filter(|language| language != Language::Avro.name()),
             references: schema.references.iter().map(reference).collect(),
             details: Details::of(schema),
             schema: text,
@@ -112,10 +144,21 @@ impl SchemaResponse {
 
     /// Builds the response for a version of a subject.
     pub(super) fn of(registered: &RegisteredSchema, text: String) -> Self {
-        let RegisteredSchema { subject, version, id, schema } = registered;
+        let RegisteredSchema {
+            subject,
+            version,
+            id,
+            schema,
+        } = registered;
         let (subject, version, id) = (Some(subject.clone()), Some(*version), Some(id.0));
         let guid = Some(Guid::from(&**schema).to_string());
-        Self { subject, version, id, guid, ..Self::new(schema, text) }
+        Self {
+            subject,
+            version,
+            id,
+            guid,
+            ..Self::new(schema, text)
+        }
     }
 }
 
@@ -176,7 +219,10 @@ impl ListParams {
 
     /// Returns the requested page of `all`, limited to `at_most` items.
     pub(super) fn page_of<T>(&self, all: impl Iterator<Item = T>, at_most: usize) -> Vec<T> {
-        let limit = usize::try_from(self.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
+        let limit = usize::try_from(self.limit)
+            .ok()
+            .filter(|limit| *limit > 0)
+            .unwrap_or(usize::MAX);
         all.skip(self.offset).take(limit.min(at_most)).collect()
     }
 }

@@ -5,7 +5,9 @@ use super::{BrokerState, Context, JsonResult};
 use crate::json::{HttpError, JsonBody, QueryParams, RegistryJson, flag};
 use axum::extract::{FromRequestParts, State};
 use axum::http::request::Parts;
-use raftline_services::schemas::{Compatibility, Mode, SchemaRefusal, Settings, normal_name, settings};
+use raftline_services::schemas::{
+    Compatibility, Mode, SchemaRefusal, Settings, normal_name, settings,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use settings::NewSettings;
@@ -67,7 +69,11 @@ impl<S: Send + Sync> FromRequestParts<S> for Scope {
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, HttpError> {
         let subject = Option::<axum::extract::Path<String>>::from_request_parts(parts, state).await;
         let subject = subject.map_err(|error| HttpError::malformed(error.body_text()))?;
-        Ok(Self(subject.map(|subject| normal_name(&subject.0).to_owned()).unwrap_or_default()))
+        Ok(Self(
+            subject
+                .map(|subject| normal_name(&subject.0).to_owned())
+                .unwrap_or_default(),
+        ))
     }
 }
 
@@ -130,7 +136,10 @@ pub(super) async fn set_config(
         is_normalizing: sent.normalize,
         validates_new_schemas: sent.validate_new_schemas,
     };
-    broker.schemas.configure(&scope, set, context.deadline).await?;
+    broker
+        .schemas
+        .configure(&scope, set, context.deadline)
+        .await?;
     Ok(RegistryJson(sent))
 }
 
@@ -140,9 +149,21 @@ pub(super) async fn reset_config(
     context: Context,
     scope: Scope,
 ) -> JsonResult<ConfigResponse> {
-    let options = SettingOptions { default_to_global: true, ..SettingOptions::default() };
-    let before = config(broker.clone(), context.clone(), scope.clone(), QueryParams(options)).await?;
-    broker.schemas.reset(&scope.0, Settings::Compatibility, context.deadline).await?;
+    let options = SettingOptions {
+        default_to_global: true,
+        ..SettingOptions::default()
+    };
+    let before = config(
+        broker.clone(),
+        context.clone(),
+        scope.clone(),
+        QueryParams(options),
+    )
+    .await?;
+    broker
+        .schemas
+        .reset(&scope.0, Settings::Compatibility, context.deadline)
+        .await?;
     Ok(before)
 }
 
@@ -158,7 +179,9 @@ pub(super) async fn mode(
     if !(is_set || settings::is_for_all(scope) || options.default_to_global) {
         return Err(SchemaRefusal::NoMode(scope.to_owned()).into());
     }
-    Ok(RegistryJson(ModeBody { mode: settings::mode(&image.schemas, scope).name().to_owned() }))
+    Ok(RegistryJson(ModeBody {
+        mode: settings::mode(&image.schemas, scope).name().to_owned(),
+    }))
 }
 
 pub(super) async fn set_mode(
@@ -169,17 +192,37 @@ pub(super) async fn set_mode(
     JsonBody(sent): JsonBody<ModeBody>,
 ) -> JsonResult<ModeBody> {
     let mode = Mode::named(&sent.mode).ok_or_else(|| {
-        let text = "Invalid mode. Valid values are READWRITE, READONLY, READONLY_OVERRIDE and IMPORT";
+        let text =
+            "Invalid mode. Valid values are READWRITE, READONLY, READONLY_OVERRIDE and IMPORT";
         HttpError::unprocessable(42204, text)
     })?;
-    broker.schemas.set_mode(&scope, mode, options.force, context.deadline).await?;
+    broker
+        .schemas
+        .set_mode(&scope, mode, options.force, context.deadline)
+        .await?;
     Ok(RegistryJson(sent))
 }
 
 /// Resets the mode, and returns the mode that applied before.
-pub(super) async fn reset_mode(broker: BrokerState, context: Context, scope: Scope) -> JsonResult<ModeBody> {
-    let options = SettingOptions { default_to_global: true, ..SettingOptions::default() };
-    let before = mode(broker.clone(), context.clone(), scope.clone(), QueryParams(options)).await?;
-    broker.schemas.reset(&scope.0, Settings::Mode, context.deadline).await?;
+pub(super) async fn reset_mode(
+    broker: BrokerState,
+    context: Context,
+    scope: Scope,
+) -> JsonResult<ModeBody> {
+    let options = SettingOptions {
+        default_to_global: true,
+        ..SettingOptions::default()
+    };
+    let before = mode(
+        broker.clone(),
+        context.clone(),
+        scope.clone(),
+        QueryParams(options),
+    )
+    .await?;
+    broker
+        .schemas
+        .reset(&scope.0, Settings::Mode, context.deadline)
+        .await?;
     Ok(before)
 }

@@ -9,8 +9,8 @@ use axum::extract::State;
 use axum::response::Response;
 use raftline_services::broker::Broker;
 use raftline_services::schemas::{
-    Deleted, Deletion, Guid, RegisteredSchema, SchemaDraft, SchemaRefusal, WhichVersion, find, find_anywhere,
-    normal_name, subject_name, versions as versions_of,
+    Deleted, Deletion, Guid, RegisteredSchema, SchemaDraft, SchemaRefusal, WhichVersion, find,
+    find_anywhere, normal_name, subject_name, versions as versions_of,
 };
 use raftline_shard::image::schemas::{SubjectImage, context_of};
 use serde::Deserialize;
@@ -34,11 +34,19 @@ pub(super) struct VersionOptions {
 
 impl VersionOptions {
     const fn deleted(&self) -> Deleted {
-        if self.deleted { Deleted::Included } else { Deleted::Excluded }
+        if self.deleted {
+            Deleted::Included
+        } else {
+            Deleted::Excluded
+        }
     }
 
     const fn deletion(&self) -> Deletion {
-        if self.permanent { Deletion::Permanent } else { Deletion::Soft }
+        if self.permanent {
+            Deletion::Permanent
+        } else {
+            Deletion::Soft
+        }
     }
 }
 
@@ -51,13 +59,20 @@ pub(super) async fn list(
     let deleted = listing.deleted();
     // `deletedOnly` lists only subjects whose versions are all deleted.
     let is_told = |subject: &SubjectImage| match deleted {
-        Deleted::Only => !subject.versions.is_empty() && subject.versions.values().all(|v| v.is_deleted),
-        _ => subject.versions.values().any(|version| deleted.admits(version)),
+        Deleted::Only => {
+            !subject.versions.is_empty() && subject.versions.values().all(|v| v.is_deleted)
+        }
+        _ => subject
+            .versions
+            .values()
+            .any(|version| deleted.admits(version)),
     };
     let subjects = image.schemas.subjects("").filter(|(name, _)| {
         listing.matches_subject(name) && broker.admission.may_see_subject(&context, name)
     });
-    let names = subjects.filter(|(_, subject)| is_told(subject)).map(|(name, _)| name.to_string());
+    let names = subjects
+        .filter(|(_, subject)| is_told(subject))
+        .map(|(name, _)| name.to_string());
     Ok(RegistryJson(listing.page(names)))
 }
 
@@ -69,10 +84,9 @@ pub(super) async fn contexts(
     let image = broker.schemas.current(context.deadline).await?;
     let is_shown = |within: &str| {
         broker.admission.may_see_subject(&context, within)
-            || image
-                .schemas
-                .subjects(within)
-                .any(|(name, _)| name.starts_with(within) && broker.admission.may_see_subject(&context, name))
+            || image.schemas.subjects(within).any(|(name, _)| {
+                name.starts_with(within) && broker.admission.may_see_subject(&context, name)
+            })
     };
     // The default context is always listed.
     let names = image
@@ -81,7 +95,9 @@ pub(super) async fn contexts(
         .filter(|name| !name.is_empty() && is_shown(name))
         .map(|name| context_name(name));
     let names = std::iter::once(context_name("")).chain(names);
-    Ok(RegistryJson(listing.page(names.filter(|name| name.starts_with(&listing.context_prefix)))))
+    Ok(RegistryJson(listing.page(
+        names.filter(|name| name.starts_with(&listing.context_prefix)),
+    )))
 }
 
 /// The most schemas in one response, whatever limit is requested. Confluent's registry has the same cap.
@@ -100,12 +116,25 @@ pub(super) async fn schemas(
     });
     let all = subjects.flat_map(|(name, _)| {
         let versions = versions_of(schemas, name, listing.deleted()).unwrap_or_default();
-        let before = if listing.latest_only { versions.len().saturating_sub(1) } else { 0 };
-        versions.into_keys().skip(before).map(move |number| (Arc::clone(name), number))
+        let before = if listing.latest_only {
+            versions.len().saturating_sub(1)
+        } else {
+            0
+        };
+        versions
+            .into_keys()
+            .skip(before)
+            .map(move |number| (Arc::clone(name), number))
     });
     let page = listing.page_of(all, SCHEMAS_LISTED_MAX);
     let found = page.into_iter().filter_map(move |(name, number)| {
-        let found = find(&image.schemas, &name, WhichVersion::Number(number), Deleted::Included).ok()?;
+        let found = find(
+            &image.schemas,
+            &name,
+            WhichVersion::Number(number),
+            Deleted::Included,
+        )
+        .ok()?;
         Some(SchemaResponse::of(&found, found.schema.text.clone()))
     });
     Ok(stream_json_array(found))
@@ -131,9 +160,20 @@ async fn find_version(
 ) -> Result<(RegisteredSchema, String), HttpError> {
     let which = parse_version(&version)?;
     let image = broker.schemas.current(context.deadline).await?;
-    let found = find_anywhere(&image.schemas, normal_name(&subject), which, options.deleted())?;
-    let text =
-        broker.schemas.text(context_of(&found.subject), &found.schema, options.format.as_deref()).await?;
+    let found = find_anywhere(
+        &image.schemas,
+        normal_name(&subject),
+        which,
+        options.deleted(),
+    )?;
+    let text = broker
+        .schemas
+        .text(
+            context_of(&found.subject),
+            &found.schema,
+            options.format.as_deref(),
+        )
+        .await?;
     Ok((found, text))
 }
 
@@ -156,14 +196,28 @@ pub(super) async fn with_metadata(
     QueryParams(asked): QueryParams<Vec<(String, String)>>,
     QueryParams(options): QueryParams<VersionOptions>,
 ) -> JsonResult<SchemaResponse> {
-    let all =
-        |name: &str| asked.iter().filter(|(key, _)| key == name).map(|(_, value)| value.clone()).collect();
+    let all = |name: &str| {
+        asked
+            .iter()
+            .filter(|(key, _)| key == name)
+            .map(|(_, value)| value.clone())
+            .collect()
+    };
     let (keys, values): (Vec<String>, Vec<String>) = (all("key"), all("value"));
     let properties: Vec<(String, String)> = keys.into_iter().zip(values).collect();
     let subject = normal_name(&subject);
-    let found =
-        broker.schemas.with_metadata(subject, properties, options.deleted(), context.deadline).await?;
-    let text = broker.schemas.text(context_of(subject), &found.schema, options.format.as_deref()).await?;
+    let found = broker
+        .schemas
+        .with_metadata(subject, properties, options.deleted(), context.deadline)
+        .await?;
+    let text = broker
+        .schemas
+        .text(
+            context_of(subject),
+            &found.schema,
+            options.format.as_deref(),
+        )
+        .await?;
     Ok(RegistryJson(SchemaResponse::of(&found, text)))
 }
 
@@ -174,7 +228,9 @@ pub(super) async fn text(
     PathParams(place): PathParams<(String, String)>,
     QueryParams(options): QueryParams<VersionOptions>,
 ) -> Result<SchemaText, HttpError> {
-    Ok(SchemaText(find_version(broker, context, place, &options).await?.1))
+    Ok(SchemaText(
+        find_version(broker, context, place, &options).await?.1,
+    ))
 }
 
 /// Returns the ids of the schemas that reference a version.
@@ -189,20 +245,30 @@ pub(super) async fn referrers(
     let schemas = &image.schemas;
     let found = find(schemas, normal_name(&subject), which, Deleted::Included)?;
     let is_told = |name: &str, number: u32| {
-        let version = schemas.subject(name).and_then(|subject| subject.versions.get(&number));
+        let version = schemas
+            .subject(name)
+            .and_then(|subject| subject.versions.get(&number));
         version.is_some_and(|version| listing.deleted().admits(version))
     };
-    let referrers = schemas.referrers(&found.subject, found.version).filter(|(within, id)| {
-        schemas
-            .versions_of(within, *id)
-            .any(|(name, number)| is_told(name, number) && broker.admission.may_see_subject(&context, name))
-    });
+    let referrers = schemas
+        .referrers(&found.subject, found.version)
+        .filter(|(within, id)| {
+            schemas.versions_of(within, *id).any(|(name, number)| {
+                is_told(name, number) && broker.admission.may_see_subject(&context, name)
+            })
+        });
     Ok(RegistryJson(listing.page(referrers.map(|(_, id)| id.0))))
 }
 
-fn draft(broker: &Broker, context: &Context, sent: SchemaRequest) -> Result<SchemaDraft, HttpError> {
+fn draft(
+    broker: &Broker,
+    context: &Context,
+    sent: SchemaRequest,
+) -> Result<SchemaDraft, HttpError> {
     let draft = sent.into_draft()?;
-    broker.admission.require_references(context, &draft.references)?;
+    broker
+        .admission
+        .require_references(context, &draft.references)?;
     Ok(draft)
 }
 
@@ -216,10 +282,17 @@ pub(super) async fn register(
     let subject = subject_name(&subject)?;
     let registered = broker
         .schemas
-        .register(subject, draft(&broker, &context, sent)?, options.normalize, context.deadline)
+        .register(
+            subject,
+            draft(&broker, &context, sent)?,
+            options.normalize,
+            context.deadline,
+        )
         .await?;
     let guid = Guid::from(&*registered.schema).to_string();
-    Ok(RegistryJson(json!({ "id": registered.id.0, "version": registered.version, "guid": guid })))
+    Ok(RegistryJson(
+        json!({ "id": registered.id.0, "version": registered.version, "guid": guid }),
+    ))
 }
 
 pub(super) async fn look_up(
@@ -232,10 +305,21 @@ pub(super) async fn look_up(
     let subject = normal_name(&subject);
     let found = broker
         .schemas
-        .look_up(subject, draft(&broker, &context, sent)?, options.deleted(), context.deadline)
+        .look_up(
+            subject,
+            draft(&broker, &context, sent)?,
+            options.deleted(),
+            context.deadline,
+        )
         .await?;
-    let text =
-        broker.schemas.text(context_of(&found.subject), &found.schema, options.format.as_deref()).await?;
+    let text = broker
+        .schemas
+        .text(
+            context_of(&found.subject),
+            &found.schema,
+            options.format.as_deref(),
+        )
+        .await?;
     Ok(RegistryJson(SchemaResponse::of(&found, text)))
 }
 
@@ -246,7 +330,12 @@ pub(super) async fn delete(
     QueryParams(options): QueryParams<VersionOptions>,
 ) -> JsonResult<Vec<u32>> {
     let subject = normal_name(&subject);
-    Ok(RegistryJson(broker.schemas.delete(subject, None, options.deletion(), context.deadline).await?))
+    Ok(RegistryJson(
+        broker
+            .schemas
+            .delete(subject, None, options.deletion(), context.deadline)
+            .await?,
+    ))
 }
 
 pub(super) async fn delete_version(
@@ -256,7 +345,10 @@ pub(super) async fn delete_version(
     QueryParams(options): QueryParams<VersionOptions>,
 ) -> JsonResult<Option<u32>> {
     let (subject, which) = (normal_name(&subject), parse_version(&version)?);
-    let deleted = broker.schemas.delete(subject, Some(which), options.deletion(), context.deadline).await?;
+    let deleted = broker
+        .schemas
+        .delete(subject, Some(which), options.deletion(), context.deadline)
+        .await?;
     Ok(RegistryJson(deleted.first().copied()))
 }
 
@@ -289,12 +381,20 @@ async fn compare(
     sent: SchemaRequest,
 ) -> JsonResult<Value> {
     let subject = normal_name(subject);
-    let found =
-        match broker.schemas.check(subject, draft(&broker, &context, sent)?, which, context.deadline).await {
-            // In verbose mode, an invalid schema is reported as an incompatibility, with the reason.
-            Err(SchemaRefusal::InvalidSchema(why)) if options.verbose => vec![why],
-            found => found?,
-        };
+    let found = match broker
+        .schemas
+        .check(
+            subject,
+            draft(&broker, &context, sent)?,
+            which,
+            context.deadline,
+        )
+        .await
+    {
+        // In verbose mode, an invalid schema is reported as an incompatibility, with the reason.
+        Err(SchemaRefusal::InvalidSchema(why)) if options.verbose => vec![why],
+        found => found?,
+    };
     let mut answer = json!({ "is_compatible": found.is_empty() });
     if options.verbose {
         answer["messages"] = found.into();

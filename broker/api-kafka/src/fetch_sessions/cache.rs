@@ -42,7 +42,9 @@ impl Cache {
     /// Records that a session was used, and updates its size. Returns false, and evicts the session, if the cache is
     /// now too large.
     pub(super) fn mark_used(&mut self, now: Monotonic, id: i32) -> bool {
-        let Some(slot) = self.slots.get_mut(&id) else { return false };
+        let Some(slot) = self.slots.get_mut(&id) else {
+            return false;
+        };
         let bytes = slot.session.bytes();
         self.by_use.remove(&(slot.mark_used, id));
         self.displaceable.remove(&(slot.bytes, id));
@@ -75,7 +77,9 @@ impl Cache {
         if let Some(oldest) = own.filter(|own| own.len() >= KAFKA_SESSIONS_PER_CONNECTION_MAX) {
             self.remove(oldest[0]);
         }
-        while self.slots.len() >= KAFKA_SESSIONS_MAX || self.bytes + bytes > KAFKA_SESSIONS_BYTES_MAX {
+        while self.slots.len() >= KAFKA_SESSIONS_MAX
+            || self.bytes + bytes > KAFKA_SESSIONS_BYTES_MAX
+        {
             let goes = self.eviction_candidate(now, bytes)?;
             self.remove(goes);
         }
@@ -89,13 +93,22 @@ impl Cache {
         self.by_use.insert((now, id));
         self.by_connection.entry(connection).or_default().push(id);
         self.bytes += bytes;
-        self.slots.insert(id, CachedSession { session, mark_used: now, bytes });
+        self.slots.insert(
+            id,
+            CachedSession {
+                session,
+                mark_used: now,
+                bytes,
+            },
+        );
         Some(id)
     }
 
     /// Removes a session, if it exists.
     pub(super) fn remove(&mut self, id: i32) {
-        let Some(slot) = self.slots.remove(&id) else { return };
+        let Some(slot) = self.slots.remove(&id) else {
+            return;
+        };
         self.by_use.remove(&(slot.mark_used, id));
         self.displaceable.remove(&(slot.bytes, id));
         self.bytes -= slot.bytes;
@@ -116,7 +129,10 @@ impl Cache {
         {
             return Some(*id);
         }
-        self.displaceable.first().filter(|(smallest, _)| *smallest < bytes).map(|(_, id)| *id)
+        self.displaceable
+            .first()
+            .filter(|(smallest, _)| *smallest < bytes)
+            .map(|(_, id)| *id)
     }
 
     /// Checks the invariants, and returns the number of sessions.
@@ -125,9 +141,15 @@ impl Cache {
         let count = self.slots.len();
         assert_eq!(self.by_use.len(), count);
         assert!(self.displaceable.len() <= count);
-        assert_eq!(self.by_connection.values().map(Vec::len).sum::<usize>(), count);
+        assert_eq!(
+            self.by_connection.values().map(Vec::len).sum::<usize>(),
+            count
+        );
         assert!(self.by_connection.values().all(|own| !own.is_empty()));
-        assert_eq!(self.slots.values().map(|slot| slot.bytes).sum::<usize>(), self.bytes);
+        assert_eq!(
+            self.slots.values().map(|slot| slot.bytes).sum::<usize>(),
+            self.bytes
+        );
         count
     }
 }

@@ -53,7 +53,10 @@ impl Session {
     /// Creates a session at the given epoch.
     #[cfg(test)]
     pub(super) fn at_epoch(epoch: i32) -> Self {
-        Self { epoch, ..Self::new(ConnectionId(1), Naming::Names, Monotonic::ZERO) }
+        Self {
+            epoch,
+            ..Self::new(ConnectionId(1), Naming::Names, Monotonic::ZERO)
+        }
     }
 
     pub(super) const fn connection(&self) -> ConnectionId {
@@ -96,12 +99,20 @@ impl Session {
     /// Adds a partition to the session, or updates its fetch position and limits.
     pub(super) fn add_or_update(&mut self, topic: &TopicKey, partition: FetchPartition) {
         let key = (topic.clone(), partition.index);
-        if let Some(known) = self.positions.get(&key).and_then(|place| self.partitions.get_mut(place)) {
+        if let Some(known) = self
+            .positions
+            .get(&key)
+            .and_then(|place| self.partitions.get_mut(place))
+        {
             known.partition = partition;
             return;
         }
         self.bytes += PARTITION_BYTES + topic.bytes();
-        let remembered = SessionPartition { topic: topic.clone(), partition, sent_offsets: None };
+        let remembered = SessionPartition {
+            topic: topic.clone(),
+            partition,
+            sent_offsets: None,
+        };
         self.partitions.insert(self.next_position, remembered);
         self.positions.insert(key, self.next_position);
         self.next_position += 1;
@@ -118,8 +129,11 @@ impl Session {
     /// Returns all partitions of the session, in fetch order.
     pub(super) fn wanted(&self) -> Vec<RequestedPartition> {
         let each = self.partitions.values();
-        each.map(|known| RequestedPartition { topic: known.topic.clone(), partition: known.partition })
-            .collect()
+        each.map(|known| RequestedPartition {
+            topic: known.topic.clone(),
+            partition: known.partition,
+        })
+        .collect()
     }
 
     /// Returns true if the response must include this partition, and records its offsets as sent. A partition that
@@ -127,8 +141,12 @@ impl Session {
     /// are full.
     pub(super) fn record_result(&mut self, found: &FetchedPartition) -> bool {
         let key = (found.topic.clone(), found.answer.index);
-        let Some(place) = self.positions.get_mut(&key) else { return true };
-        let Some(known) = self.partitions.get_mut(place) else { return true };
+        let Some(place) = self.positions.get_mut(&key) else {
+            return true;
+        };
+        let Some(known) = self.partitions.get_mut(place) else {
+            return true;
+        };
         let answer = &found.answer;
         let offsets = Offsets {
             high_watermark: answer.high_watermark,
@@ -138,7 +156,8 @@ impl Session {
         let is_error = answer.error != ErrorCode::None;
         let has_records = answer.records.iter().any(|records| !records.is_empty());
         let is_sent_on = answer.preferred_read_replica.is_some();
-        let must_tell = is_error || is_sent_on || has_records || known.sent_offsets != Some(offsets);
+        let must_tell =
+            is_error || is_sent_on || has_records || known.sent_offsets != Some(offsets);
         // After an error, the next successful result must be sent.
         known.sent_offsets = (!is_error).then_some(offsets);
         if has_records && let Some(known) = self.partitions.remove(place) {
@@ -152,7 +171,11 @@ impl Session {
 
 /// Returns the next epoch. It wraps around to 1, because 0 would start a new session.
 const fn next_epoch(epoch: i32) -> i32 {
-    if epoch == i32::MAX { AFTER_FIRST } else { epoch + 1 }
+    if epoch == i32::MAX {
+        AFTER_FIRST
+    } else {
+        epoch + 1
+    }
 }
 
 /// The epoch of a session's second request.

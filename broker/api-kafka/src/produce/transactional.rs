@@ -29,7 +29,10 @@ pub(super) struct ValidBatch {
 
 impl ValidBatch {
     fn producer(&self) -> Option<Producer> {
-        self.append.info.producer.map(|stamp| Producer { id: stamp.id, epoch: stamp.epoch })
+        self.append.info.producer.map(|stamp| Producer {
+            id: stamp.id,
+            epoch: stamp.epoch,
+        })
     }
 }
 
@@ -42,7 +45,9 @@ pub(super) async fn admit(
 ) {
     let (mut producer, mut batches) = (None, Vec::new());
     for slot in waiting {
-        let PendingPartition::Unverified(batch) = slot else { continue };
+        let PendingPartition::Unverified(batch) = slot else {
+            continue;
+        };
         // This error remains in the slot only if the batch has another producer than the request's first one.
         let why = "all batches of a transactional request must have the same producer id and epoch";
         let mixed = PendingPartition::refused(batch.index, ErrorCode::InvalidRecord, why.into());
@@ -52,30 +57,64 @@ pub(super) async fn admit(
             batches.push((slot, batch));
         }
     }
-    let Some(producer) = producer.flatten() else { return };
-    let version =
-        if terms.version >= VERSION_TWO_FROM { TransactionVersion::Two } else { TransactionVersion::One };
+    let Some(producer) = producer.flatten() else {
+        return;
+    };
+    let version = if terms.version >= VERSION_TWO_FROM {
+        TransactionVersion::Two
+    } else {
+        TransactionVersion::One
+    };
     let participant = |batch: &ValidBatch| Participant {
         topic: batch.topic.name.clone(),
         partition: batch.index,
         group: batch.record.group,
     };
-    let participants: Vec<Participant> = batches.iter().map(|(_, batch)| participant(batch)).collect();
-    let sender = TransactionalSender { id, producer, version };
-    let admitted = listener.broker.transactions.admit_batches(sender, &participants).await;
+    let participants: Vec<Participant> = batches
+        .iter()
+        .map(|(_, batch)| participant(batch))
+        .collect();
+    let sender = TransactionalSender {
+        id,
+        producer,
+        version,
+    };
+    let admitted = listener
+        .broker
+        .transactions
+        .admit_batches(sender, &participants)
+        .await;
     for ((slot, batch), admitted) in batches.into_iter().zip(admitted) {
-        let ValidBatch { topic, index, record, append } = *batch;
+        let ValidBatch {
+            topic,
+            index,
+            record,
+            append,
+        } = *batch;
         *slot = match (admitted, Writable::of(&topic)) {
             (Ok(precondition), Ok(topic)) => {
-                send(listener, terms, (topic, index, &record), Append { precondition, ..append }).await
+                send(
+                    listener,
+                    terms,
+                    (topic, index, &record),
+                    Append {
+                        precondition,
+                        ..append
+                    },
+                )
+                .await
             }
-            (Ok(_), Err(why)) => PendingPartition::refused(index, ErrorCode::InvalidTopicException, why),
+            (Ok(_), Err(why)) => {
+                PendingPartition::refused(index, ErrorCode::InvalidTopicException, why)
+            }
             (Err(Refusal::Participant(error)), _) => {
                 PendingPartition::Decided(Box::new(failed(listener, index, &record, &error)))
             }
-            (Err(Refusal::Coordinator(error)), _) => {
-                PendingPartition::refused(index, error_code(error, terms.version), error.to_string())
-            }
+            (Err(Refusal::Coordinator(error)), _) => PendingPartition::refused(
+                index,
+                error_code(error, terms.version),
+                error.to_string(),
+            ),
         };
     }
 }
@@ -85,7 +124,9 @@ fn error_code(error: TransactionError, version: i16) -> ErrorCode {
     match error {
         _ if error.is_retriable() => ErrorCode::NotEnoughReplicas,
         TransactionError::Fenced => ErrorCode::InvalidProducerEpoch,
-        TransactionError::InvalidState if version >= ABORTABLE_FROM => ErrorCode::TransactionAbortable,
+        TransactionError::InvalidState if version >= ABORTABLE_FROM => {
+            ErrorCode::TransactionAbortable
+        }
         _ => ErrorCode::from_code(error.code()).unwrap_or(ErrorCode::InvalidTxnState),
     }
 }

@@ -41,7 +41,11 @@ static CONTROL: Mutex<Option<Control>> = Mutex::new(None);
 /// # Errors
 /// [`LogLevelError::Foreign`] if another program has set up the logging.
 pub fn level() -> Result<LogLevel, LogLevelError> {
-    CONTROL.lock().as_ref().map(|control| control.level.clone()).ok_or(LogLevelError::Foreign)
+    CONTROL
+        .lock()
+        .as_ref()
+        .map(|control| control.level.clone())
+        .ok_or(LogLevelError::Foreign)
 }
 
 /// Replaces the process's log filter, or restores the configured one if `text` is `None`. With `lifetime`, a task on the
@@ -49,7 +53,10 @@ pub fn level() -> Result<LogLevel, LogLevelError> {
 ///
 /// # Errors
 /// The filter is invalid, or another program has set up the logging.
-pub fn set_level(text: Option<&str>, lifetime: Option<Duration>) -> Result<LogLevel, LogLevelError> {
+pub fn set_level(
+    text: Option<&str>,
+    lifetime: Option<Duration>,
+) -> Result<LogLevel, LogLevelError> {
     let mut control = CONTROL.lock();
     let control = control.as_mut().ok_or(LogLevelError::Foreign)?;
     control.change(text)?;
@@ -58,15 +65,25 @@ pub fn set_level(text: Option<&str>, lifetime: Option<Duration>) -> Result<LogLe
 }
 
 pub(super) fn install(configured: &str, apply: impl Fn(Targets) + Send + 'static) {
-    let level = LogLevel { current: configured.to_owned(), configured: configured.to_owned() };
-    *CONTROL.lock() = Some(Control { level, apply: Box::new(apply), expiry: None });
+    let level = LogLevel {
+        current: configured.to_owned(),
+        configured: configured.to_owned(),
+    };
+    *CONTROL.lock() = Some(Control {
+        level,
+        apply: Box::new(apply),
+        expiry: None,
+    });
 }
 
 async fn expire(lifetime: Duration) {
     tokio::time::sleep(lifetime).await;
     // An abort cannot stop a task that is already waiting for the lock, so check that no later change replaced this one.
     if let Some(control) = CONTROL.lock().as_mut()
-        && control.expiry.as_ref().is_some_and(|expiry| expiry.id() == tokio::task::id())
+        && control
+            .expiry
+            .as_ref()
+            .is_some_and(|expiry| expiry.id() == tokio::task::id())
     {
         _ = control.change(None);
     }
@@ -78,7 +95,9 @@ impl Control {
         let is_malformed = |text: &str| {
             text.len() > FILTER_BYTES_MAX
                 || text.contains(char::is_control)
-                || text.split(',').any(|part| part.trim().is_empty() || part.trim().ends_with('='))
+                || text
+                    .split(',')
+                    .any(|part| part.trim().is_empty() || part.trim().ends_with('='))
         };
         if text.is_some_and(is_malformed) {
             return Err(LogLevelError::Invalid);
@@ -89,7 +108,11 @@ impl Control {
             expiry.abort();
         }
         // Logged first, because the new filter may hide the line.
-        tracing::warn!(from = self.level.current, to = text, "changing the log level");
+        tracing::warn!(
+            from = self.level.current,
+            to = text,
+            "changing the log level"
+        );
         (self.apply)(filter);
         self.level.current = text;
         Ok(())

@@ -20,8 +20,12 @@ use tracing_subscriber::registry::LookupSpan;
 pub(super) fn layer<S: Subscriber + for<'a> LookupSpan<'a>>(
     config: &Config,
 ) -> Option<impl Layer<S> + use<S>> {
-    let exporter = channel(config.otlp_endpoint.clone()?)
-        .and_then(|channel| Ok(SpanExporter::builder().with_tonic().with_channel(channel).build()?));
+    let exporter = channel(config.otlp_endpoint.clone()?).and_then(|channel| {
+        Ok(SpanExporter::builder()
+            .with_tonic()
+            .with_channel(channel)
+            .build()?)
+    });
     let exporter = exporter
         .inspect_err(|error| {
             eprintln!(
@@ -34,8 +38,14 @@ pub(super) fn layer<S: Subscriber + for<'a> LookupSpan<'a>>(
         KeyValue::new("service.namespace", config.cluster_name.clone()),
         KeyValue::new("service.instance.id", config.node.to_string()),
     ];
-    let resource = Resource::builder().with_service_name("raftlined").with_attributes(names).build();
-    let provider = SdkTracerProvider::builder().with_batch_exporter(exporter).with_resource(resource).build();
+    let resource = Resource::builder()
+        .with_service_name("raftlined")
+        .with_attributes(names)
+        .build();
+    let provider = SdkTracerProvider::builder()
+        .with_batch_exporter(exporter)
+        .with_resource(resource)
+        .build();
     let layer = tracing_opentelemetry::layer()
         .with_tracer(provider.tracer("raftline"))
         .with_tracked_inactivity(false);
@@ -51,10 +61,14 @@ fn channel(url: String) -> anyhow::Result<Channel> {
         let address = uri.authority().map(ToString::to_string).unwrap_or_default();
         tls::connect(&address, None).await.map(TokioIo::new)
     });
-    Ok(Endpoint::from_shared(url)?.timeout(EXPORT_TIMEOUT).connect_with_connector_lazy(connector))
+    Ok(Endpoint::from_shared(url)?
+        .timeout(EXPORT_TIMEOUT)
+        .connect_with_connector_lazy(connector))
 }
 
 pub(super) fn trace_id(span: &Span) -> Option<u128> {
-    Some(u128::from_be_bytes(span.context().span().span_context().trace_id().to_bytes()))
-        .filter(|id| *id != 0)
+    Some(u128::from_be_bytes(
+        span.context().span().span_context().trace_id().to_bytes(),
+    ))
+    .filter(|id| *id != 0)
 }

@@ -13,12 +13,21 @@ const MOVED: [(&str, &str); 19] = [
     ("doors::kafka", "raftline_api_kafka"),
     ("engine", "raftline_engine"),
     ("engine::executor", "raftline_executor"),
-    ("engine::freer", "raftline_engine::background::file_reclaimer"),
-    ("engine::preallocator", "raftline_engine::background::preallocator"),
+    (
+        "engine::freer",
+        "raftline_engine::background::file_reclaimer",
+    ),
+    (
+        "engine::preallocator",
+        "raftline_engine::background::preallocator",
+    ),
     ("engine::pulse", "raftline_engine::threads::heartbeat"),
     ("engine::readmission", "raftline_executor::readmission"),
     ("engine::scrubber", "raftline_engine::background::scrubber"),
-    ("engine::shard_thread", "raftline_engine::threads::shard_thread"),
+    (
+        "engine::shard_thread",
+        "raftline_engine::threads::shard_thread",
+    ),
     ("identity", "raftline_identity"),
     ("logging", "raftline_config::logging"),
     ("peer", "raftline_peer"),
@@ -34,7 +43,9 @@ pub(super) fn with_moved_modules(filter: &Targets) -> Targets {
     directives.sort_by_key(|(target, _)| target.len());
     let mut extended = filter.clone();
     for (target, level) in directives {
-        let Some(module) = target.strip_prefix("raftline_broker") else { continue };
+        let Some(module) = target.strip_prefix("raftline_broker") else {
+            continue;
+        };
         let module = module.trim_start_matches(':');
         for (old, new) in MOVED {
             if old.starts_with(module) {
@@ -45,7 +56,11 @@ pub(super) fn with_moved_modules(filter: &Targets) -> Targets {
         }
     }
     // Directives that name a crate directly take precedence.
-    extended.with_targets(filter.iter().map(|(target, level)| (target.to_owned(), level)))
+    extended.with_targets(
+        filter
+            .iter()
+            .map(|(target, level)| (target.to_owned(), level)),
+    )
 }
 
 #[cfg(test)]
@@ -53,7 +68,9 @@ mod tests {
     use tracing::Level;
 
     fn logs_debug(filter: &str, target: &str) -> bool {
-        crate::logging::filter(filter).expect("a filter").would_enable(target, &Level::DEBUG)
+        crate::logging::filter(filter)
+            .expect("a filter")
+            .would_enable(target, &Level::DEBUG)
     }
 
     #[test]
@@ -62,18 +79,36 @@ mod tests {
             ("raftline_broker", "raftline_api_kafka::produce"),
             ("raftline_broker", "raftline_broker::server"),
             ("raftline_broker::engine", "raftline_executor::repair"),
-            ("raftline_broker::engine::shard_thread", "raftline_engine::threads::shard_thread"),
+            (
+                "raftline_broker::engine::shard_thread",
+                "raftline_engine::threads::shard_thread",
+            ),
             ("raftline_broker::peer::dial", "raftline_peer::dial"),
         ] {
-            assert!(logs_debug(&format!("info,{module}=debug"), target), "{module} misses {target}");
+            assert!(
+                logs_debug(&format!("info,{module}=debug"), target),
+                "{module} misses {target}"
+            );
         }
-        assert!(!logs_debug("info,raftline_broker::peer::dial=debug", "raftline_peer::accept"));
-        assert!(!logs_debug("info,raftline_broker::peer=debug", "raftline_services"));
+        assert!(!logs_debug(
+            "info,raftline_broker::peer::dial=debug",
+            "raftline_peer::accept"
+        ));
+        assert!(!logs_debug(
+            "info,raftline_broker::peer=debug",
+            "raftline_services"
+        ));
     }
 
     #[test]
     fn the_most_specific_directive_wins() {
-        assert!(!logs_debug("raftline_broker::peer=warn,raftline_broker=debug", "raftline_peer"));
-        assert!(!logs_debug("raftline_peer=warn,raftline_broker=debug", "raftline_peer"));
+        assert!(!logs_debug(
+            "raftline_broker::peer=warn,raftline_broker=debug",
+            "raftline_peer"
+        ));
+        assert!(!logs_debug(
+            "raftline_peer=warn,raftline_broker=debug",
+            "raftline_peer"
+        ));
     }
 }

@@ -59,8 +59,13 @@ impl Certificates {
         node: NodeId,
     ) -> Result<Self, FileError> {
         let (peers, peer_name) = (config.peers, config.peer_name.clone());
-        let loaded =
-            ArcSwap::from_pointee(LoadedFiles::read(&files, peers, peer_name.as_ref(), cluster, node)?);
+        let loaded = ArcSwap::from_pointee(LoadedFiles::read(
+            &files,
+            peers,
+            peer_name.as_ref(),
+            cluster,
+            node,
+        )?);
         Ok(Self {
             files,
             peers,
@@ -73,7 +78,11 @@ impl Certificates {
     }
 
     /// Returns the TLS configuration for a client connection, with an optional ALPN protocol.
-    pub fn for_client(&self, wanted: ClientCertificate, protocol: Option<&[u8]>) -> Arc<ServerConfig> {
+    pub fn for_client(
+        &self,
+        wanted: ClientCertificate,
+        protocol: Option<&[u8]>,
+    ) -> Arc<ServerConfig> {
         let mut config = self.loaded.load().for_clients[wanted as usize].clone();
         config.alpn_protocols.extend(protocol.map(<[u8]>::to_vec));
         Arc::new(config)
@@ -90,7 +99,12 @@ impl Certificates {
 
     /// Returns the purpose and the earliest expiry time of each certificate file.
     pub fn expiries(&self) -> Vec<(&'static str, Timestamp)> {
-        self.loaded.load().expiries.iter().map(|(role, _, at)| (*role, *at)).collect()
+        self.loaded
+            .load()
+            .expiries
+            .iter()
+            .map(|(role, _, at)| (*role, *at))
+            .collect()
     }
 
     pub(super) fn warnings(&self, now: Timestamp) -> Vec<String> {
@@ -116,7 +130,9 @@ impl Certificates {
     /// how Kubernetes renews secrets.
     pub(super) async fn keep_current(self: Arc<Self>, mut hangup: Signal) {
         loop {
-            let is_asked = tokio::time::timeout(FILES_READ_EVERY, hangup.recv()).await.is_ok();
+            let is_asked = tokio::time::timeout(FILES_READ_EVERY, hangup.recv())
+                .await
+                .is_ok();
             let own = Arc::clone(&self);
             let look = move || {
                 let is_due = is_asked
@@ -132,10 +148,12 @@ impl Certificates {
 
     fn reload(&self) {
         let name = self.peer_name.as_ref();
-        let read = LoadedFiles::read(&self.files, self.peers, name, &self.cluster, self.node).map(|loaded| {
-            self.loaded.store(Arc::new(loaded));
-            tracing::info!("certificates reloaded");
-        });
+        let read = LoadedFiles::read(&self.files, self.peers, name, &self.cluster, self.node).map(
+            |loaded| {
+                self.loaded.store(Arc::new(loaded));
+                tracing::info!("certificates reloaded");
+            },
+        );
         self.reload_error.set(read.err().map(|error| {
             format!("failed to reload the certificates, so the former ones stay in use: {error}")
         }));
@@ -162,25 +180,46 @@ impl LoadedFiles {
             );
         }
         let for_clients = |wanted| server_config(&own, files.client_authorities.as_deref(), wanted);
-        let for_clients = [for_clients(NotAsked)?, for_clients(Asked)?, for_clients(Required)?];
-        let mut loaded = Self { digest, for_clients, for_peers: None, to_peers: None, expiries: Vec::new() };
-        if let Some(authorities) = files.authorities.as_deref().filter(|_| peers != PeerTls::Plaintext) {
+        let for_clients = [
+            for_clients(NotAsked)?,
+            for_clients(Asked)?,
+            for_clients(Required)?,
+        ];
+        let mut loaded = Self {
+            digest,
+            for_clients,
+            for_peers: None,
+            to_peers: None,
+            expiries: Vec::new(),
+        };
+        if let Some(authorities) = files
+            .authorities
+            .as_deref()
+            .filter(|_| peers != PeerTls::Plaintext)
+        {
             let own = Arc::new(files::read_key_pair(&files.peer.0, &files.peer.1)?);
-            let certified =
-                Holder::of(&own.cert[0]).and_then(|holder| CertifiedPeer::of(&holder, cluster, name));
+            let certified = Holder::of(&own.cert[0])
+                .and_then(|holder| CertifiedPeer::of(&holder, cluster, name));
             if !certified.is_some_and(|certified| certified.may_be(node)) {
-                return Err(FileError::new(&files.peer.0, unidentified_reason(name, cluster, node)));
+                return Err(FileError::new(
+                    &files.peer.0,
+                    unidentified_reason(name, cluster, node),
+                ));
             }
             loaded.for_peers = Some(server_config(&own, Some(authorities), Asked)?);
-            loaded.to_peers =
-                Some(PeerCredentials { own, trusted: Arc::new(TrustStore::read(authorities)?) });
+            loaded.to_peers = Some(PeerCredentials {
+                own,
+                trusted: Arc::new(TrustStore::read(authorities)?),
+            });
         }
         for (role, path) in certificate_files(files) {
             let first = files::read_certificates(path)?
                 .iter()
                 .filter_map(|der| Some(Holder::of(der)?.not_after))
                 .min();
-            loaded.expiries.extend(first.map(|at| (role, path.clone(), at)));
+            loaded
+                .expiries
+                .extend(first.map(|at| (role, path.clone(), at)));
         }
         Ok(loaded)
     }
@@ -214,8 +253,11 @@ fn server_config(
     let verifier = match authorities.filter(|_| wanted != ClientCertificate::NotAsked) {
         None => WebPkiClientVerifier::no_client_auth(),
         Some(path) => {
-            let auth =
-                if wanted == ClientCertificate::Asked { ClientAuth::Optional } else { ClientAuth::Required };
+            let auth = if wanted == ClientCertificate::Asked {
+                ClientAuth::Optional
+            } else {
+                ClientAuth::Required
+            };
             TrustStore::read(path)?.into_client_verifier(auth)
         }
     };
@@ -232,17 +274,25 @@ fn server_config(
 }
 
 fn certificate_files(files: &TlsFiles) -> impl Iterator<Item = (&'static str, &PathBuf)> {
-    let TlsFiles { server, peer, authorities, client_authorities } = files;
+    let TlsFiles {
+        server,
+        peer,
+        authorities,
+        client_authorities,
+    } = files;
     let all = [
         ("server", Some(&server.0)),
         ("peer", Some(&peer.0)),
         ("ca", authorities.as_ref()),
         ("client-ca", client_authorities.as_ref()),
     ];
-    all.into_iter().filter_map(|(role, path)| Some((role, path?)))
+    all.into_iter()
+        .filter_map(|(role, path)| Some((role, path?)))
 }
 
 fn digest(files: &TlsFiles) -> [u8; 32] {
-    let paths = certificate_files(files).map(|(_, path)| path).chain([&files.server.1, &files.peer.1]);
+    let paths = certificate_files(files)
+        .map(|(_, path)| path)
+        .chain([&files.server.1, &files.peer.1]);
     sha256(paths.map(|path| files::read(path).unwrap_or_default()))
 }

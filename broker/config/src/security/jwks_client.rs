@@ -29,7 +29,9 @@ impl Proxy {
     pub(super) fn from_environment(variable: impl Fn(&str) -> Option<String>) -> Option<Self> {
         let either = |name: &str| variable(name).or_else(|| variable(&name.to_ascii_uppercase()));
         let url = either("https_proxy")?;
-        let ("http", rest) = url.split_once("://").unwrap_or(("http", &url)) else { return None };
+        let ("http", rest) = url.split_once("://").unwrap_or(("http", &url)) else {
+            return None;
+        };
         let (login, server) = rest.rsplit_once('@').unwrap_or(("", rest));
         let server: Uri = format!("http://{server}").parse().ok()?;
         let exceptions = either("no_proxy").unwrap_or_default().to_ascii_lowercase();
@@ -37,7 +39,10 @@ impl Proxy {
             address: host_and_port(&server, 80)?,
             authorization: (!login.is_empty())
                 .then(|| format!("Basic {}", BASE64_STANDARD.encode(percent_decode(login)))),
-            exceptions: exceptions.split(',').map(|host| host.trim().to_owned()).collect(),
+            exceptions: exceptions
+                .split(',')
+                .map(|host| host.trim().to_owned())
+                .collect(),
         })
     }
 
@@ -52,10 +57,15 @@ impl Proxy {
         !is_loopback(url) && !self.exceptions.iter().any(is_exception)
     }
 
-    async fn connect(&self, address: &str, tls: Arc<ClientConfig>) -> anyhow::Result<Box<dyn Duplex>> {
+    async fn connect(
+        &self,
+        address: &str,
+        tls: Arc<ClientConfig>,
+    ) -> anyhow::Result<Box<dyn Duplex>> {
         let addresses = Resolver::system().resolve(&self.address).await?;
         let stream = TcpStream::connect(addresses.as_slice()).await?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+        let (mut sender, connection) =
+            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         let mut request = Request::connect(address).header(header::HOST, address);
         if let Some(authorization) = &self.authorization {
             request = request.header(header::PROXY_AUTHORIZATION, authorization);
@@ -72,7 +82,10 @@ impl Proxy {
         };
         let tunnel = tokio::join!(opening, connection.with_upgrades()).0?;
         // In TLS the client speaks first, so nothing has been read beyond the proxy's answer.
-        let tunnel = tunnel.downcast::<TokioIo<TcpStream>>().ok().context("the connection was lost")?;
+        let tunnel = tunnel
+            .downcast::<TokioIo<TcpStream>>()
+            .ok()
+            .context("the connection was lost")?;
         Ok(tls::handshake(tunnel.io.into_inner(), address, tls).await?)
     }
 }
@@ -104,11 +117,16 @@ async fn connect(
     proxy: Option<&Proxy>,
 ) -> anyhow::Result<Box<dyn Duplex>> {
     let is_plain = url.scheme_str() == Some("http");
-    let address = host_and_port(url, if is_plain { 80 } else { 443 }).context("the URL has no host")?;
+    let address =
+        host_and_port(url, if is_plain { 80 } else { 443 }).context("the URL has no host")?;
     let Some(proxy) = proxy.filter(|proxy| proxy.serves(url)) else {
         return Ok(tls::connect(&address, (!is_plain).then_some(tls)).await?);
     };
-    let tunnel = timeout(JWKS_FETCH_TIMEOUT / 2, proxy.connect(&address, Arc::clone(&tls))).await;
+    let tunnel = timeout(
+        JWKS_FETCH_TIMEOUT / 2,
+        proxy.connect(&address, Arc::clone(&tls)),
+    )
+    .await;
     match tunnel.ok().context("timed out").flatten() {
         Ok(stream) => Ok(stream),
         // The variable is often set for a whole machine, while the issuer is on the internal network.
@@ -121,10 +139,15 @@ async fn connect(
     }
 }
 
-async fn get(url: &Uri, tls: Arc<ClientConfig>, proxy: Option<&Proxy>) -> anyhow::Result<JwksResponse> {
+async fn get(
+    url: &Uri,
+    tls: Arc<ClientConfig>,
+    proxy: Option<&Proxy>,
+) -> anyhow::Result<JwksResponse> {
     let server = url.authority().context("the URL has no host")?.to_string();
     let stream = connect(url, tls, proxy).await?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let request = Request::get(url.path_and_query().map_or("/", |path| path.as_str()))
         .header(header::HOST, server.as_str())
         .header(header::USER_AGENT, "raftlined")
@@ -136,8 +159,14 @@ async fn get(url: &Uri, tls: Arc<ClientConfig>, proxy: Option<&Proxy>) -> anyhow
         {
             return Ok(JwksResponse::Redirect(location.to_str()?.to_owned()));
         }
-        ensure!(response.status().is_success(), "{server} responded with HTTP status {}", response.status());
-        Ok(JwksResponse::Body(axum::body::to_bytes(Body::new(response.into_body()), JWKS_BYTES_MAX).await?))
+        ensure!(
+            response.status().is_success(),
+            "{server} responded with HTTP status {}",
+            response.status()
+        );
+        Ok(JwksResponse::Body(
+            axum::body::to_bytes(Body::new(response.into_body()), JWKS_BYTES_MAX).await?,
+        ))
     };
     tokio::join!(exchange, connection).0
 }
@@ -147,8 +176,13 @@ async fn get(url: &Uri, tls: Arc<ClientConfig>, proxy: Option<&Proxy>) -> anyhow
 fn redirect(from: &Uri, location: &str) -> anyhow::Result<Uri> {
     let scheme = from.scheme_str().unwrap_or("https");
     let server = from.authority().context("the URL has no host")?;
-    let directory = from.path().rsplit_once('/').map_or("", |(directory, _)| directory);
-    let is_absolute = location.split_once("://").is_some_and(|(before, _)| !before.contains(['/', '?']));
+    let directory = from
+        .path()
+        .rsplit_once('/')
+        .map_or("", |(directory, _)| directory);
+    let is_absolute = location
+        .split_once("://")
+        .is_some_and(|(before, _)| !before.contains(['/', '?']));
     let target = match location {
         _ if is_absolute => location.to_owned(),
         _ if location.starts_with("//") => format!("{scheme}:{location}"),
@@ -156,8 +190,12 @@ fn redirect(from: &Uri, location: &str) -> anyhow::Result<Uri> {
         _ if location.starts_with('?') => format!("{scheme}://{server}{}{location}", from.path()),
         _ => format!("{scheme}://{server}{directory}/{location}"),
     };
-    let target: Uri = target.parse().ok().with_context(|| format!("{server} redirects to an invalid URL"))?;
-    let stays_local = scheme == "http" && target.scheme_str() == Some("http") && is_loopback(&target);
+    let target: Uri = target
+        .parse()
+        .ok()
+        .with_context(|| format!("{server} redirects to an invalid URL"))?;
+    let stays_local =
+        scheme == "http" && target.scheme_str() == Some("http") && is_loopback(&target);
     ensure!(
         target.scheme_str() == Some("https") || stays_local,
         "{server} redirects to a URL without https://"
@@ -166,7 +204,11 @@ fn redirect(from: &Uri, location: &str) -> anyhow::Result<Uri> {
 }
 
 fn host_and_port(url: &Uri, default_port: u16) -> Option<String> {
-    Some(format!("{}:{}", url.host()?, url.port_u16().unwrap_or(default_port)))
+    Some(format!(
+        "{}:{}",
+        url.host()?,
+        url.port_u16().unwrap_or(default_port)
+    ))
 }
 
 fn bare_host(url: &Uri) -> &str {
@@ -175,14 +217,20 @@ fn bare_host(url: &Uri) -> &str {
 
 /// Returns true if the host is `localhost` or a loopback address. Resolves no name.
 pub fn is_loopback(url: &Uri) -> bool {
-    bare_host(url) == "localhost" || bare_host(url).parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    bare_host(url) == "localhost"
+        || bare_host(url)
+            .parse()
+            .is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
 fn percent_decode(text: &str) -> Vec<u8> {
     let mut parts = text.split('%');
     let mut bytes = Vec::from(parts.next().unwrap_or_default());
     for part in parts {
-        match part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok()) {
+        match part
+            .get(..2)
+            .and_then(|digits| u8::from_str_radix(digits, 16).ok())
+        {
             Some(byte) => bytes.extend([byte].into_iter().chain(part[2..].bytes())),
             None => bytes.extend([b'%'].into_iter().chain(part.bytes())),
         }
@@ -213,7 +261,9 @@ mod tests {
 
     fn proxy(url: &str, exceptions: &str) -> Option<Proxy> {
         let variables = [("HTTPS_PROXY", url), ("no_proxy", exceptions)];
-        Proxy::from_environment(|name| Some(variables.iter().find(|(set, _)| *set == name)?.1.to_owned()))
+        Proxy::from_environment(|name| {
+            Some(variables.iter().find(|(set, _)| *set == name)?.1.to_owned())
+        })
     }
 
     #[test]
@@ -221,14 +271,24 @@ mod tests {
         for (from, location, expected) in [
             ("https://a/b/c", "https://d/e", Some("https://d/e")),
             ("https://a/b/c", "//d/e", Some("https://d/e")),
-            ("https://a:1/b/c", "/e?u=http://x", Some("https://a:1/e?u=http://x")),
+            (
+                "https://a:1/b/c",
+                "/e?u=http://x",
+                Some("https://a:1/e?u=http://x"),
+            ),
             ("https://a/b/c", "e", Some("https://a/b/e")),
-            ("http://localhost/c", "http://127.0.0.1:2/e", Some("http://127.0.0.1:2/e")),
+            (
+                "http://localhost/c",
+                "http://127.0.0.1:2/e",
+                Some("http://127.0.0.1:2/e"),
+            ),
             ("https://a/b", "http://a/b", None),
             ("https://a/b", "http://localhost/b", None),
             ("http://localhost/c", "http://a/b", None),
         ] {
-            let target = redirect(&from.parse().unwrap(), location).ok().map(|url| url.to_string());
+            let target = redirect(&from.parse().unwrap(), location)
+                .ok()
+                .map(|url| url.to_string());
             assert_eq!(target.as_deref(), expected, "{from} to {location}");
         }
     }
@@ -244,7 +304,11 @@ mod tests {
             ("a.corp.test", false),
             ("[::1]", false),
         ] {
-            assert_eq!(proxy.serves(&format!("https://{host}/").parse().unwrap()), expected, "{host}");
+            assert_eq!(
+                proxy.serves(&format!("https://{host}/").parse().unwrap()),
+                expected,
+                "{host}"
+            );
         }
     }
 
@@ -259,7 +323,9 @@ mod tests {
             }
         };
         let tls = tls::client_config(None, None).unwrap().into();
-        let error = tokio::join!(download(&url, tls, None), server).0.unwrap_err();
+        let error = tokio::join!(download(&url, tls, None), server)
+            .0
+            .unwrap_err();
         assert!(error.to_string().contains("redirects more than"), "{error}");
     }
 
@@ -269,16 +335,23 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = |name| directory.path().join(name);
         let authority = Authority::create(directory.path(), Clock::start().now().wall, 1).unwrap();
-        authority.issue_node("c", NodeId(1), &["idp.invalid".into()]).unwrap();
+        authority
+            .issue_node("c", NodeId(1), &["idp.invalid".into()])
+            .unwrap();
         let key = files::read_key_pair(&path("node-1.pem"), &path("node-1.key")).unwrap();
         let issuer = ServerConfig::builder_with_provider(tls::provider())
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
-        let (issuer, listener) =
-            (TlsAcceptor::from(Arc::new(issuer)), TcpListener::bind("127.0.0.1:0").await.unwrap());
-        let proxy = proxy(&format!("http://ann:p%40ss@{}/", listener.local_addr().unwrap()), "");
+        let (issuer, listener) = (
+            TlsAcceptor::from(Arc::new(issuer)),
+            TcpListener::bind("127.0.0.1:0").await.unwrap(),
+        );
+        let proxy = proxy(
+            &format!("http://ann:p%40ss@{}/", listener.local_addr().unwrap()),
+            "",
+        );
         let mock = async {
             let mut heads = String::new();
             for response in [
@@ -291,10 +364,20 @@ mod tests {
             }
             heads
         };
-        let tls = tls::client_config(Some(&path("ca.pem")), None).unwrap().into();
-        let (body, heads) = tokio::join!(download("https://idp.invalid/old", tls, proxy.as_ref()), mock);
+        let tls = tls::client_config(Some(&path("ca.pem")), None)
+            .unwrap()
+            .into();
+        let (body, heads) = tokio::join!(
+            download("https://idp.invalid/old", tls, proxy.as_ref()),
+            mock
+        );
         assert_eq!(body.unwrap(), "keys");
-        for expected in ["CONNECT idp.invalid:443 ", "Basic YW5uOnBAc3M=", "GET /old ", "GET /new "] {
+        for expected in [
+            "CONNECT idp.invalid:443 ",
+            "Basic YW5uOnBAc3M=",
+            "GET /old ",
+            "GET /new ",
+        ] {
             assert!(heads.contains(expected), "{expected}: {heads}");
         }
     }

@@ -37,7 +37,9 @@ pub(super) struct PeerCredentials {
 
 impl PeerProtocol {
     pub fn named(name: &[u8]) -> Option<Self> {
-        [Self::Frames, Self::Grpc].into_iter().find(|protocol| protocol.name() == name)
+        [Self::Frames, Self::Grpc]
+            .into_iter()
+            .find(|protocol| protocol.name() == name)
     }
 
     pub(super) const fn name(self) -> &'static [u8] {
@@ -56,10 +58,16 @@ impl PeerConnector {
         node: Option<NodeId>,
         protocol: PeerProtocol,
     ) -> io::Result<Box<dyn Duplex>> {
-        let Some(certificates) = &self.0 else { return tls::connect(address, None).await };
-        let secured = tls::connect(address, Some(client_config(certificates, node, protocol))).await;
+        let Some(certificates) = &self.0 else {
+            return tls::connect(address, None).await;
+        };
+        let secured =
+            tls::connect(address, Some(client_config(certificates, node, protocol))).await;
         // Fall back to plaintext only if the peer does not speak TLS, never after a rejected certificate.
-        match (secured.as_ref().is_err_and(tls::is_plaintext_listener), certificates.peers) {
+        match (
+            secured.as_ref().is_err_and(tls::is_plaintext_listener),
+            certificates.peers,
+        ) {
             (false, _) => secured,
             (true, PeerTls::Optional) => tls::connect(address, None).await,
             (true, _) => Err(io::Error::new(
@@ -78,9 +86,16 @@ impl PeerConnector {
     ) -> Result<Channel, tonic::transport::Error> {
         let connector = self.clone();
         let dial = tower::service_fn(move |uri: Uri| {
-            let (connector, address) =
-                (connector.clone(), uri.authority().map(ToString::to_string).unwrap_or_default());
-            async move { connector.connect(&address, node, PeerProtocol::Grpc).await.map(TokioIo::new) }
+            let (connector, address) = (
+                connector.clone(),
+                uri.authority().map(ToString::to_string).unwrap_or_default(),
+            );
+            async move {
+                connector
+                    .connect(&address, node, PeerProtocol::Grpc)
+                    .await
+                    .map(TokioIo::new)
+            }
         });
         endpoint.connect_with_connector(dial).await
     }
@@ -92,10 +107,18 @@ fn client_config(
     protocol: PeerProtocol,
 ) -> Arc<ClientConfig> {
     let credentials = certificates.loaded.load().to_peers.clone();
-    let PeerCredentials { own, trusted } = credentials.expect("peer-tls is not taken without tls-ca");
+    let PeerCredentials { own, trusted } =
+        credentials.expect("peer-tls is not taken without tls-ca");
     let (cluster, name) = (certificates.cluster.clone(), certificates.peer_name.clone());
-    let verifier = NodeVerifier { trusted, cluster, name, node };
-    let builder = tls::client_builder().dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    let verifier = NodeVerifier {
+        trusted,
+        cluster,
+        name,
+        node,
+    };
+    let builder = tls::client_builder()
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
     let mut config = builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
     config.alpn_protocols.push(protocol.name().to_vec());
     Arc::new(config)

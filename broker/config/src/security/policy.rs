@@ -125,7 +125,9 @@ impl SecurityConfig {
     /// so a client could otherwise bypass those checks by posing as a broker.
     #[must_use]
     pub fn accepts_uncertified_peers(&self) -> bool {
-        self.peers != PeerTls::Required && self.acls != AclMode::Enforce && !self.grpc.authenticates()
+        self.peers != PeerTls::Required
+            && self.acls != AclMode::Enforce
+            && !self.grpc.authenticates()
     }
 }
 
@@ -144,7 +146,11 @@ impl ListenerSecurity {
             "sasl+mtls" => (TlsMode::Mutual, true),
             _ => return None,
         };
-        Some(Self { tls, sasl, is_optional: optional.is_some() })
+        Some(Self {
+            tls,
+            sasl,
+            is_optional: optional.is_some(),
+        })
     }
 
     /// Returns whether every client must authenticate.
@@ -168,8 +174,15 @@ impl fmt::Display for ListenerSecurity {
             (self.tls == TlsMode::Server, "tls"),
             (self.tls == TlsMode::Mutual, "mtls"),
         ];
-        let scheme =
-            parts.into_iter().filter_map(|(has, part)| has.then_some(part)).collect::<Vec<_>>().join("+");
-        formatter.write_str(if scheme.is_empty() { "plaintext" } else { &scheme })
+        let scheme = parts
+            .into_iter()
+            .filter_map(|(has, part)| has.then_some(part))
+            .collect::<Vec<_>>()
+            .join("+");
+        formatter.write_str(if scheme.is_empty() {
+            "plaintext"
+        } else {
+            &scheme
+        })
     }
 }

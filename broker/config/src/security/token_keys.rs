@@ -28,8 +28,15 @@ pub struct TokenKeys {
 
 impl TokenKeys {
     pub(super) fn load(config: OAuthConfig) -> Result<Self, FileError> {
-        config.jwks_authorities.as_deref().map(TrustStore::read).transpose()?;
-        let keys = (!is_url(&config)).then(|| read(config.jwks.as_ref())).transpose()?.map(Arc::new);
+        config
+            .jwks_authorities
+            .as_deref()
+            .map(TrustStore::read)
+            .transpose()?;
+        let keys = (!is_url(&config))
+            .then(|| read(config.jwks.as_ref()))
+            .transpose()?
+            .map(Arc::new);
         if keys.as_ref().is_some_and(|keys| keys.is_empty()) {
             return Err(FileError::new(config.jwks.as_ref(), NO_KEYS));
         }
@@ -57,7 +64,9 @@ impl TokenKeys {
             let trouble = match self.find().await {
                 Ok(keys) => {
                     let trouble = keys.is_empty().then(|| {
-                        format!("all bearer tokens are rejected, because {NO_KEYS}: check --oauth-jwks")
+                        format!(
+                            "all bearer tokens are rejected, because {NO_KEYS}: check --oauth-jwks"
+                        )
                     });
                     self.keys.send_replace(Some(Arc::new(keys)));
                     trouble
@@ -73,8 +82,11 @@ impl TokenKeys {
                     ))
                 }
             };
-            let every =
-                if trouble.is_none() && is_url(&self.config) { JWKS_FETCH_EVERY } else { FILES_READ_EVERY };
+            let every = if trouble.is_none() && is_url(&self.config) {
+                JWKS_FETCH_EVERY
+            } else {
+                FILES_READ_EVERY
+            };
             self.reload_error.set(trouble);
             sleep(JWKS_FETCH_PAUSE).await;
             tokio::select! {
@@ -88,9 +100,15 @@ impl TokenKeys {
     async fn find(&self) -> anyhow::Result<KeySet> {
         let config = self.config.clone();
         if is_url(&config) {
-            return timeout(JWKS_FETCH_TIMEOUT, Box::pin(fetch(config))).await.ok().with_context(|| {
-                format!("the download timed out after {} s", JWKS_FETCH_TIMEOUT.as_secs())
-            })?;
+            return timeout(JWKS_FETCH_TIMEOUT, Box::pin(fetch(config)))
+                .await
+                .ok()
+                .with_context(|| {
+                    format!(
+                        "the download timed out after {} s",
+                        JWKS_FETCH_TIMEOUT.as_secs()
+                    )
+                })?;
         }
         Ok(spawn_blocking(move || read(config.jwks.as_ref())).await??)
     }
@@ -110,8 +128,15 @@ fn read(path: &Path) -> Result<KeySet, FileError> {
     KeySet::parse(&json).map_err(|why| FileError::new(path, why))
 }
 
-async fn fetch(OAuthConfig { jwks, jwks_authorities, .. }: OAuthConfig) -> anyhow::Result<KeySet> {
-    let tls = spawn_blocking(move || tls::client_config(jwks_authorities.as_deref(), None)).await??;
+async fn fetch(
+    OAuthConfig {
+        jwks,
+        jwks_authorities,
+        ..
+    }: OAuthConfig,
+) -> anyhow::Result<KeySet> {
+    let tls =
+        spawn_blocking(move || tls::client_config(jwks_authorities.as_deref(), None)).await??;
     let proxy = Proxy::from_environment(|name| std::env::var(name).ok());
     let json = jwks_client::download(&jwks, tls.into(), proxy.as_ref()).await?;
     KeySet::parse(&json).map_err(anyhow::Error::msg)

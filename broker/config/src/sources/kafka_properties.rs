@@ -36,7 +36,10 @@ const REPLACEMENTS: [(&str, &str); 24] = [
     ("log.segment.bytes", "default-segment-bytes"),
     ("log.retention.check.interval.ms", "cleanup-interval-ms"),
     ("auto.create.topics.enable", "auto-create-topics"),
-    ("group.initial.rebalance.delay.ms", "group-initial-rebalance-delay-ms"),
+    (
+        "group.initial.rebalance.delay.ms",
+        "group-initial-rebalance-delay-ms",
+    ),
     ("transaction.max.timeout.ms", "transaction-timeout-max-ms"),
     ("max.connections", "max-connections"),
     ("ssl.keystore.location", "tls-cert"),
@@ -55,7 +58,10 @@ mod tests {
     #[test]
     fn every_replacement_is_a_key() {
         for (property, key) in REPLACEMENTS {
-            assert!(Key::find(key).is_some() && Key::find(property).is_none(), "{property}");
+            assert!(
+                Key::find(key).is_some() && Key::find(property).is_none(),
+                "{property}"
+            );
         }
     }
 }

@@ -1,7 +1,9 @@
 //! Admin requests that describe, list and delete groups.
 
 use super::leader::{LeaderContext, ProtocolState};
-use super::types::{ClassicDescription, GroupError, GroupListing, GroupResponse, GroupType, ListGroups};
+use super::types::{
+    ClassicDescription, GroupError, GroupListing, GroupResponse, GroupType, ListGroups,
+};
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -22,7 +24,8 @@ impl LeaderContext<'_> {
             }),
             None => Err(GroupError::GroupIdNotFound),
         };
-        self.turn.respond(request, described.map(GroupResponse::Described));
+        self.turn
+            .respond(request, described.map(GroupResponse::Described));
     }
 
     /// Describes a KIP-848 group. The response waits until the described state is committed.
@@ -32,16 +35,28 @@ impl LeaderContext<'_> {
                 let response = GroupResponse::ConsumerDescribed(described.describe());
                 self.turn.respond_committed(request, group, response);
             }
-            Some(ProtocolState::Classic(_)) | None => self.turn.refuse(request, GroupError::GroupIdNotFound),
+            Some(ProtocolState::Classic(_)) | None => {
+                self.turn.refuse(request, GroupError::GroupIdNotFound)
+            }
         }
     }
 
     pub(super) fn list(&mut self, list: &ListGroups, request: RequestId) {
         let mut listings: BTreeMap<String, GroupListing> = BTreeMap::new();
         for id in self.store.offsets.keys() {
-            let (protocol_type, state, group_type) = (String::new(), "Empty".to_owned(), GroupType::Classic);
+            let (protocol_type, state, group_type) =
+                (String::new(), "Empty".to_owned(), GroupType::Classic);
             let (group, members) = (id.clone(), 0);
-            listings.insert(id.clone(), GroupListing { group, protocol_type, state, group_type, members });
+            listings.insert(
+                id.clone(),
+                GroupListing {
+                    group,
+                    protocol_type,
+                    state,
+                    group_type,
+                    members,
+                },
+            );
         }
         let members = |count| u32::try_from(count).unwrap_or(u32::MAX);
         for (id, body) in self.groups.iter() {
@@ -70,15 +85,17 @@ impl LeaderContext<'_> {
             among(&list.states, &listing.state) && among(&list.types, listing.group_type.name())
         });
         let listed = listed.collect();
-        self.turn.respond(request, Ok(GroupResponse::Listed(listed)));
+        self.turn
+            .respond(request, Ok(GroupResponse::Listed(listed)));
     }
 
     /// Deletes an empty group and its offsets.
     pub(super) fn delete_group(&mut self, group: &str, request: RequestId) {
         let (deletable, tombstones) = match self.groups.get(group) {
-            Some(ProtocolState::Classic(classic)) => {
-                (classic.is_deletable(), classic.tombstone().into_iter().collect())
-            }
+            Some(ProtocolState::Classic(classic)) => (
+                classic.is_deletable(),
+                classic.tombstone().into_iter().collect(),
+            ),
             Some(ProtocolState::Consumer(consumer)) => (consumer.is_empty(), consumer.tombstones()),
             None => (true, Vec::new()),
         };
@@ -91,7 +108,8 @@ impl LeaderContext<'_> {
             self.turn.append_each(offsets);
             self.turn.append(tombstones);
             self.groups.remove(group);
-            self.turn.respond_committed(request, group, GroupResponse::Done);
+            self.turn
+                .respond_committed(request, group, GroupResponse::Done);
         }
     }
 }

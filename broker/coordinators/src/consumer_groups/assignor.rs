@@ -29,15 +29,26 @@ impl Assignor {
 
     /// Returns the assignor with this name, if there is one.
     pub fn find(name: &str) -> Option<Self> {
-        [Self::Uniform, Self::Range].into_iter().find(|assignor| assignor.name() == name)
+        [Self::Uniform, Self::Range]
+            .into_iter()
+            .find(|assignor| assignor.name() == name)
     }
 }
 
 /// Returns the assignor that most members request. A tie selects the uniform assignor.
 pub(super) fn preferred(members: &BTreeMap<String, ConsumerMemberValue>) -> Assignor {
-    let asked = members.values().filter_map(|member| Assignor::find(member.server_assignor.as_deref()?));
-    let range = asked.clone().filter(|assignor| *assignor == Assignor::Range).count();
-    if range > asked.count() - range { Assignor::Range } else { Assignor::Uniform }
+    let asked = members
+        .values()
+        .filter_map(|member| Assignor::find(member.server_assignor.as_deref()?));
+    let range = asked
+        .clone()
+        .filter(|assignor| *assignor == Assignor::Range)
+        .count();
+    if range > asked.count() - range {
+        Assignor::Range
+    } else {
+        Assignor::Uniform
+    }
 }
 
 /// Assigns all partitions of the subscribed topics. `matches` holds each member's regex matches, and `earlier` is the
@@ -75,15 +86,23 @@ impl<'a> AssignmentBuilder<'a> {
         images: &'a Topics,
     ) -> Self {
         let ids: Vec<&String> = members.keys().collect();
-        let ranks = members.iter().map(|(id, member)| member.instance_id.as_ref().unwrap_or(id)).collect();
+        let ranks = members
+            .iter()
+            .map(|(id, member)| member.instance_id.as_ref().unwrap_or(id))
+            .collect();
         let mut topics: BTreeMap<&String, (i32, Vec<usize>)> = BTreeMap::new();
         for (number, (id, member)) in members.iter().enumerate() {
             let matched = matches.get(id);
-            for name in
-                member.subscribed_topics.iter().chain(matched.into_iter().flat_map(|names| names.iter()))
+            for name in member
+                .subscribed_topics
+                .iter()
+                .chain(matched.into_iter().flat_map(|names| names.iter()))
             {
                 if let Some((name, image)) = images.get_key_value(name) {
-                    let subscribers = &mut topics.entry(name).or_insert((image.partitions, Vec::new())).1;
+                    let subscribers = &mut topics
+                        .entry(name)
+                        .or_insert((image.partitions, Vec::new()))
+                        .1;
                     // A member may subscribe to a topic both by name and by regex.
                     if subscribers.last() != Some(&number) {
                         subscribers.push(number);
@@ -92,7 +111,12 @@ impl<'a> AssignmentBuilder<'a> {
             }
         }
         let loads = vec![0; ids.len()];
-        Self { ids, ranks, topics, loads }
+        Self {
+            ids,
+            ranks,
+            topics,
+            loads,
+        }
     }
 
     fn range(mut self) -> BTreeMap<String, Assignment> {
@@ -100,14 +124,20 @@ impl<'a> AssignmentBuilder<'a> {
         let topics = core::mem::take(&mut self.topics);
         for (topic, (count, mut subscribers)) in topics {
             subscribers.sort_by_key(|number| self.ranks[*number]);
-            let (Ok(count), members) = (usize::try_from(count), subscribers.len()) else { continue };
+            let (Ok(count), members) = (usize::try_from(count), subscribers.len()) else {
+                continue;
+            };
             let (each, more) = (count / members, count % members);
             let mut partitions = 0_i32..;
             for (place, number) in subscribers.into_iter().enumerate() {
                 let share = each + usize::from(place < more);
-                let taken: alloc::collections::BTreeSet<i32> = partitions.by_ref().take(share).collect();
+                let taken: alloc::collections::BTreeSet<i32> =
+                    partitions.by_ref().take(share).collect();
                 if !taken.is_empty() {
-                    target.entry(self.ids[number].clone()).or_default().insert(topic.clone(), taken);
+                    target
+                        .entry(self.ids[number].clone())
+                        .or_default()
+                        .insert(topic.clone(), taken);
                 }
             }
         }
@@ -122,7 +152,9 @@ impl<'a> AssignmentBuilder<'a> {
         let mut owners = self.previous_owners(&topics, earlier);
         for ((topic, _), owner) in &mut owners {
             if owner.is_none() {
-                *owner = topics.get(topic).and_then(|(_, subscribers)| self.least_loaded(subscribers));
+                *owner = topics
+                    .get(topic)
+                    .and_then(|(_, subscribers)| self.least_loaded(subscribers));
                 if let Some(number) = *owner {
                     self.loads[number] += 1;
                 }
@@ -131,8 +163,11 @@ impl<'a> AssignmentBuilder<'a> {
         for _ in 0..BALANCE_ROUNDS_MAX {
             let mut moved = false;
             for ((topic, _), owner) in owners.iter_mut().rev() {
-                let subscribers = topics.get(topic).map(|(_, subscribers)| subscribers.as_slice());
-                let (Some(from), Some(to)) = (*owner, subscribers.and_then(|all| self.least_loaded(all)))
+                let subscribers = topics
+                    .get(topic)
+                    .map(|(_, subscribers)| subscribers.as_slice());
+                let (Some(from), Some(to)) =
+                    (*owner, subscribers.and_then(|all| self.least_loaded(all)))
                 else {
                     continue;
                 };
@@ -151,7 +186,10 @@ impl<'a> AssignmentBuilder<'a> {
         for ((topic, partition), owner) in owners {
             if let Some(owner) = owner {
                 let assignment = target.entry(self.ids[owner].clone()).or_default();
-                assignment.entry(topic.clone()).or_default().insert(partition);
+                assignment
+                    .entry(topic.clone())
+                    .or_default()
+                    .insert(partition);
             }
         }
         target
@@ -169,7 +207,9 @@ impl<'a> AssignmentBuilder<'a> {
         }
         for number in 0..self.ids.len() {
             for (topic, partitions) in earlier.get(self.ids[number]).into_iter().flatten() {
-                let Some((name, (_, subscribers))) = topics.get_key_value(topic) else { continue };
+                let Some((name, (_, subscribers))) = topics.get_key_value(topic) else {
+                    continue;
+                };
                 if subscribers.binary_search(&number).is_err() {
                     continue;
                 }
@@ -185,11 +225,17 @@ impl<'a> AssignmentBuilder<'a> {
     }
 
     fn least_loaded(&self, subscribers: &[usize]) -> Option<usize> {
-        subscribers.iter().copied().min_by_key(|number| self.loads[*number])
+        subscribers
+            .iter()
+            .copied()
+            .min_by_key(|number| self.loads[*number])
     }
 
     fn empty_target(&self) -> BTreeMap<String, Assignment> {
-        self.ids.iter().map(|id| ((*id).clone(), Assignment::new())).collect()
+        self.ids
+            .iter()
+            .map(|id| ((*id).clone(), Assignment::new()))
+            .collect()
     }
 }
 
@@ -206,14 +252,27 @@ mod tests {
     use raftline_machines::machine::TopicSummary;
 
     fn members(names: &[&str], subscribed: &[&str]) -> BTreeMap<String, ConsumerMemberValue> {
-        let subscribed_topics: BTreeSet<String> = subscribed.iter().map(|name| String::from(*name)).collect();
-        let member = ConsumerMemberValue { subscribed_topics, ..ConsumerMemberValue::default() };
-        names.iter().map(|name| (String::from(*name), member.clone())).collect()
+        let subscribed_topics: BTreeSet<String> =
+            subscribed.iter().map(|name| String::from(*name)).collect();
+        let member = ConsumerMemberValue {
+            subscribed_topics,
+            ..ConsumerMemberValue::default()
+        };
+        names
+            .iter()
+            .map(|name| (String::from(*name), member.clone()))
+            .collect()
     }
 
     fn topics(counts: &[(&str, i32)]) -> Topics {
         let image = |(name, partitions): &(&str, i32)| {
-            (String::from(*name), TopicSummary { partitions: *partitions, id: 1 })
+            (
+                String::from(*name),
+                TopicSummary {
+                    partitions: *partitions,
+                    id: 1,
+                },
+            )
         };
         counts.iter().map(image).collect()
     }
@@ -235,15 +294,33 @@ mod tests {
 
     #[test]
     fn range_assigns_contiguous_partitions_per_topic() {
-        let (members, topics) = (members(&["a", "b"], &["t", "u"]), topics(&[("t", 3), ("u", 3)]));
-        let target = assign(Assignor::Range, &members, &Matches::new(), &BTreeMap::new(), &topics);
+        let (members, topics) = (
+            members(&["a", "b"], &["t", "u"]),
+            topics(&[("t", 3), ("u", 3)]),
+        );
+        let target = assign(
+            Assignor::Range,
+            &members,
+            &Matches::new(),
+            &BTreeMap::new(),
+            &topics,
+        );
         assert_eq!(shown(&target), "a: t0 t1 u0 u1\nb: t2 u2\n");
     }
 
     #[test]
     fn uniform_balances_across_topics() {
-        let (members, topics) = (members(&["a", "b"], &["t", "u"]), topics(&[("t", 3), ("u", 3)]));
-        let target = assign(Assignor::Uniform, &members, &Matches::new(), &BTreeMap::new(), &topics);
+        let (members, topics) = (
+            members(&["a", "b"], &["t", "u"]),
+            topics(&[("t", 3), ("u", 3)]),
+        );
+        let target = assign(
+            Assignor::Uniform,
+            &members,
+            &Matches::new(),
+            &BTreeMap::new(),
+            &topics,
+        );
         assert_eq!(shown(&target), "a: t0 t2 u1\nb: t1 u0 u2\n");
     }
 
@@ -257,15 +334,25 @@ mod tests {
             &BTreeMap::new(),
             &topics,
         );
-        let three =
-            assign(Assignor::Uniform, &members(&["a", "b", "c"], &["t"]), &Matches::new(), &two, &topics);
+        let three = assign(
+            Assignor::Uniform,
+            &members(&["a", "b", "c"], &["t"]),
+            &Matches::new(),
+            &two,
+            &topics,
+        );
         let moved = three["c"]["t"].len();
         assert_eq!(moved, 3, "{}", shown(&three));
         for id in ["a", "b"] {
             assert!(three[id]["t"].is_subset(&two[id]["t"]), "{}", shown(&three));
         }
-        let again =
-            assign(Assignor::Uniform, &members(&["a", "b", "c"], &["t"]), &Matches::new(), &three, &topics);
+        let again = assign(
+            Assignor::Uniform,
+            &members(&["a", "b", "c"], &["t"]),
+            &Matches::new(),
+            &three,
+            &topics,
+        );
         assert_eq!(again, three, "a balanced assignment is unchanged");
     }
 
@@ -276,7 +363,13 @@ mod tests {
         let mut target = BTreeMap::new();
         let mut seen = String::new();
         for names in [&["a"][..], &["a", "b"], &["a", "b", "c"]] {
-            target = assign(Assignor::Uniform, &members(names, &["t"]), &Matches::new(), &target, &topics);
+            target = assign(
+                Assignor::Uniform,
+                &members(names, &["t"]),
+                &Matches::new(),
+                &target,
+                &topics,
+            );
             seen += &shown(&target);
         }
         let expected = "a: t0 t1 t2 t3 t4 t5\n\
@@ -302,15 +395,27 @@ mod tests {
             let mut earlier = BTreeMap::new();
             for number in 0..=rng.below(5) {
                 let some = |rng: &mut Random| -> BTreeSet<String> {
-                    names.iter().filter(|_| rng.below(2) == 0).map(|name| String::from(*name)).collect()
+                    names
+                        .iter()
+                        .filter(|_| rng.below(2) == 0)
+                        .map(|name| String::from(*name))
+                        .collect()
                 };
                 let subscribed_topics = some(rng);
                 let had = some(rng);
                 let had = had.into_iter().map(|topic| {
-                    (topic, (0..rng.below(9)).map(|at| i32::try_from(at).expect("small")).collect())
+                    (
+                        topic,
+                        (0..rng.below(9))
+                            .map(|at| i32::try_from(at).expect("small"))
+                            .collect(),
+                    )
                 });
                 earlier.insert(format!("m{number}"), had.collect());
-                let member = ConsumerMemberValue { subscribed_topics, ..ConsumerMemberValue::default() };
+                let member = ConsumerMemberValue {
+                    subscribed_topics,
+                    ..ConsumerMemberValue::default()
+                };
                 members.insert(format!("m{number}"), member);
             }
             for assignor in [Assignor::Uniform, Assignor::Range] {
@@ -336,14 +441,22 @@ mod tests {
                 assert!(!partitions.is_empty(), "seed {seed}");
                 assert!(members[id].subscribed_topics.contains(topic), "seed {seed}");
                 for partition in partitions {
-                    assert!(given.insert((topic, *partition)), "seed {seed}: {topic}{partition} twice");
+                    assert!(
+                        given.insert((topic, *partition)),
+                        "seed {seed}: {topic}{partition} twice"
+                    );
                 }
             }
         }
-        let read = |topic: &String| members.values().any(|member| member.subscribed_topics.contains(topic));
+        let read = |topic: &String| {
+            members
+                .values()
+                .any(|member| member.subscribed_topics.contains(topic))
+        };
         let all = topics.iter().filter(|(topic, _)| read(topic));
-        let all =
-            all.flat_map(|(topic, image)| (0..image.partitions).map(move |partition| (topic, partition)));
+        let all = all.flat_map(|(topic, image)| {
+            (0..image.partitions).map(move |partition| (topic, partition))
+        });
         assert_eq!(given, all.collect(), "seed {seed}");
     }
 
@@ -359,7 +472,11 @@ mod tests {
             for topic in assignment.keys() {
                 for (to, member) in members {
                     let could = member.subscribed_topics.contains(topic);
-                    assert!(!could || load(from) < load(to) + 2, "seed {seed}: {}", shown(target));
+                    assert!(
+                        !could || load(from) < load(to) + 2,
+                        "seed {seed}: {}",
+                        shown(target)
+                    );
                 }
             }
         }

@@ -140,10 +140,14 @@ impl ClassicGroup {
         let protocol = value.protocol.clone().unwrap_or_default();
         for member in &value.members {
             let session_timeout = Duration::from_millis(u64::from(member.session_timeout_ms));
-            let subscription =
-                GroupProtocol { name: protocol.clone(), metadata: member.subscription.clone() };
+            let subscription = GroupProtocol {
+                name: protocol.clone(),
+                metadata: member.subscription.clone(),
+            };
             if let Some(instance_id) = &member.instance_id {
-                group.instances.insert(instance_id.clone(), member.member_id.clone());
+                group
+                    .instances
+                    .insert(instance_id.clone(), member.member_id.clone());
             }
             let loaded = Member {
                 instance_id: member.instance_id.clone(),
@@ -185,7 +189,10 @@ impl ClassicGroup {
 
     /// Returns the tombstone that deletes the group's record, if it has one.
     pub fn tombstone(&self) -> Option<GroupRecord> {
-        self.recorded.then(|| GroupRecord::Classic { group: self.id.clone(), value: None })
+        self.recorded.then(|| GroupRecord::Classic {
+            group: self.id.clone(),
+            value: None,
+        })
     }
 
     /// Returns the time of the last state change, for offset retention. `None` if the group never had members.
@@ -197,16 +204,26 @@ impl ClassicGroup {
     pub fn deadline(&self) -> Option<Monotonic> {
         let joining = match self.state {
             ClassicState::PreparingRebalance(joining) => Some(joining.deadline),
-            ClassicState::Empty | ClassicState::CompletingRebalance(_) | ClassicState::Stable => None,
+            ClassicState::Empty | ClassicState::CompletingRebalance(_) | ClassicState::Stable => {
+                None
+            }
         };
         let sessions = self.members.values().filter_map(|member| member.session);
-        sessions.chain(self.pending.values().copied()).chain(joining).chain(self.sync_deadline).min()
+        sessions
+            .chain(self.pending.values().copied())
+            .chain(joining)
+            .chain(self.sync_deadline)
+            .min()
     }
 
     /// Removes and returns all waiting JoinGroup and SyncGroup requests. The caller must respond to them.
     pub fn take_waiting(&mut self) -> Vec<RequestId> {
         let waiting = |member: &mut Member| [member.joining.take(), member.syncing.take()];
-        self.members.values_mut().flat_map(waiting).flatten().collect()
+        self.members
+            .values_mut()
+            .flat_map(waiting)
+            .flatten()
+            .collect()
     }
 
     /// Builds the group's record with the current assignments.
@@ -230,20 +247,30 @@ impl ClassicGroup {
             state_timestamp: self.state_timestamp,
             members: self.members.iter().map(member).collect(),
         };
-        GroupRecord::Classic { group: self.id.clone(), value: Some(value) }
+        GroupRecord::Classic {
+            group: self.id.clone(),
+            value: Some(value),
+        }
     }
 }
 
 impl Member {
     /// Returns the member's metadata for `protocol`, or an empty slice if it does not offer that protocol.
     fn subscription(&self, protocol: &str) -> &[u8] {
-        let found = self.protocols.iter().find(|offered| offered.name == protocol);
+        let found = self
+            .protocols
+            .iter()
+            .find(|offered| offered.name == protocol);
         found.map_or(&[], |offered| offered.metadata.as_slice())
     }
 
     /// Returns an upper bound on the member's size in the group's record, excluding its assignment.
     fn bytes(&self) -> usize {
-        let names = [Some(&self.client_id), Some(&self.client_host), self.instance_id.as_ref()];
+        let names = [
+            Some(&self.client_id),
+            Some(&self.client_host),
+            self.instance_id.as_ref(),
+        ];
         member_bytes(names, &self.protocols)
     }
 
@@ -259,7 +286,10 @@ impl Member {
 /// Their lengths count twice, because the member id repeats the client id or the instance id.
 fn member_bytes(names: [Option<&String>; 3], protocols: &[GroupProtocol]) -> usize {
     let names: usize = names.into_iter().flatten().map(String::len).sum();
-    let said: usize = protocols.iter().map(|protocol| protocol.name.len() + protocol.metadata.len()).sum();
+    let said: usize = protocols
+        .iter()
+        .map(|protocol| protocol.name.len() + protocol.metadata.len())
+        .sum();
     2 * names + said + MEMBER_BYTES_MIN
 }
 

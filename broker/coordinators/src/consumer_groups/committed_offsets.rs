@@ -32,7 +32,11 @@ impl CommittedOffsets {
     pub fn insert(&mut self, topic: &str, partition: i32, value: OffsetValue) {
         let before = match self.topics.get_mut(topic) {
             Some(partitions) => partitions.insert(partition, value),
-            None => self.topics.entry(topic.into()).or_default().insert(partition, value),
+            None => self
+                .topics
+                .entry(topic.into())
+                .or_default()
+                .insert(partition, value),
         };
         self.len += usize::from(before.is_none());
     }
@@ -40,7 +44,9 @@ impl CommittedOffsets {
     /// Inserts many offsets of one topic. This is fastest if the topic is new and the offsets are sorted by partition.
     pub fn insert_all(&mut self, topic: String, offsets: Vec<(i32, OffsetValue)>) {
         if self.topics.contains_key(&topic) {
-            offsets.into_iter().for_each(|(partition, value)| self.insert(&topic, partition, value));
+            offsets
+                .into_iter()
+                .for_each(|(partition, value)| self.insert(&topic, partition, value));
         } else {
             let partitions: BTreeMap<i32, OffsetValue> = offsets.into_iter().collect();
             self.len += partitions.len();
@@ -49,7 +55,9 @@ impl CommittedOffsets {
     }
 
     pub fn remove(&mut self, topic: &str, partition: i32) {
-        let Some(partitions) = self.topics.get_mut(topic) else { return };
+        let Some(partitions) = self.topics.get_mut(topic) else {
+            return;
+        };
         self.len -= usize::from(partitions.remove(&partition).is_some());
         if partitions.is_empty() {
             self.topics.remove(topic);
@@ -67,16 +75,25 @@ impl CommittedOffsets {
         place: Option<(&'a str, i32)>,
     ) -> impl Iterator<Item = (&'a String, Range<'a, i32, OffsetValue>)> {
         let topic = place.map_or("", |(topic, _)| topic);
-        self.topics.range::<str, _>((Included(topic), Unbounded)).map(move |(name, partitions)| {
-            let done = place.filter(|(topic, _)| topic == name).map(|(_, partition)| partition);
-            (name, partitions.range((done.map_or(Unbounded, Excluded), Unbounded)))
-        })
+        self.topics
+            .range::<str, _>((Included(topic), Unbounded))
+            .map(move |(name, partitions)| {
+                let done = place
+                    .filter(|(topic, _)| topic == name)
+                    .map(|(_, partition)| partition);
+                (
+                    name,
+                    partitions.range((done.map_or(Unbounded, Excluded), Unbounded)),
+                )
+            })
     }
 
     /// Returns all offsets, ordered by topic and partition.
     pub fn iter(&self) -> impl Iterator<Item = (OffsetKey, &OffsetValue)> {
         self.topics.iter().flat_map(|(topic, partitions)| {
-            partitions.iter().map(|(partition, value)| ((topic.clone(), *partition), value))
+            partitions
+                .iter()
+                .map(|(partition, value)| ((topic.clone(), *partition), value))
         })
     }
 }

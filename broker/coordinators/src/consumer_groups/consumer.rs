@@ -62,20 +62,36 @@ struct Session {
 impl ConsumerGroup {
     /// Creates a group with no members and no records.
     pub fn new(id: String) -> Self {
-        let (state, sessions, following) =
-            (ConsumerState::default(), BTreeMap::new(), TopicTracker::default());
-        Self { id, state, sessions, tracker: following }
+        let (state, sessions, following) = (
+            ConsumerState::default(),
+            BTreeMap::new(),
+            TopicTracker::default(),
+        );
+        Self {
+            id,
+            state,
+            sessions,
+            tracker: following,
+        }
     }
 
     /// Restores a group from its committed state. All sessions restart at `now`.
     pub fn load(id: &str, state: &ConsumerState, config: &GroupsConfig, now: Monotonic) -> Self {
         let session = |(member_id, member): (&String, &super::record::ConsumerMemberValue)| {
             let current = state.currents.get(member_id);
-            let revoking = current.is_some_and(|current| current.state == MemberState::UnrevokedPartitions);
+            let revoking =
+                current.is_some_and(|current| current.state == MemberState::UnrevokedPartitions);
             let span = Duration::from_millis(u64::from(member.rebalance_timeout_ms));
             let ends = convert::session_ends(Some(member), config.consumer_session_timeout, now);
             let revoke_by = revoking.then(|| now + span);
-            (member_id.clone(), Session { ends, revoke_by, rejoin_by: None })
+            (
+                member_id.clone(),
+                Session {
+                    ends,
+                    revoke_by,
+                    rejoin_by: None,
+                },
+            )
         };
         let sessions = state.members.iter().map(session).collect();
         let following = if config.filters_topics {
@@ -83,7 +99,12 @@ impl ConsumerGroup {
         } else {
             TopicTracker::default()
         };
-        Self { id: id.to_owned(), state: state.clone(), sessions, tracker: following }
+        Self {
+            id: id.to_owned(),
+            state: state.clone(),
+            sessions,
+            tracker: following,
+        }
     }
 
     /// Reverts the group to its `committed` state after the log rejected an append. The remaining members keep their
@@ -99,7 +120,9 @@ impl ConsumerGroup {
             };
             session.ends = earlier.ends.max(again);
             // The revocation deadline applies only if the committed state requires a revocation.
-            session.revoke_by = session.revoke_by.map(|by| earlier.revoke_by.map_or(by, |by| by.max(again)));
+            session.revoke_by = session
+                .revoke_by
+                .map(|by| earlier.revoke_by.map_or(by, |by| by.max(again)));
             session.rejoin_by = earlier.rejoin_by.map(|by| by.max(again));
         }
         committed.tracker = self.tracker;
@@ -139,13 +162,21 @@ impl ConsumerGroup {
         let mut ids: BTreeSet<&String> = self.state.members.keys().collect();
         ids.extend(self.state.targets.keys());
         ids.extend(self.state.currents.keys());
-        let mut tombstones: Vec<GroupRecord> =
-            ids.into_iter().flat_map(|member_id| self.member_tombstones(member_id)).collect();
+        let mut tombstones: Vec<GroupRecord> = ids
+            .into_iter()
+            .flat_map(|member_id| self.member_tombstones(member_id))
+            .collect();
         if self.state.group.is_some() {
-            tombstones.push(GroupRecord::Consumer { group: self.id.clone(), value: None });
+            tombstones.push(GroupRecord::Consumer {
+                group: self.id.clone(),
+                value: None,
+            });
         }
         if self.state.target_epoch.is_some() {
-            tombstones.push(GroupRecord::ConsumerTargetEpoch { group: self.id.clone(), value: None });
+            tombstones.push(GroupRecord::ConsumerTargetEpoch {
+                group: self.id.clone(),
+                value: None,
+            });
         }
         tombstones
     }
@@ -158,7 +189,11 @@ impl ConsumerGroup {
     }
 
     fn group_value(&self) -> ConsumerValue {
-        let none = ConsumerValue { epoch: 0, topics_digest: 0, epoch_timestamp: Timestamp::default() };
+        let none = ConsumerValue {
+            epoch: 0,
+            topics_digest: 0,
+            epoch_timestamp: Timestamp::default(),
+        };
         self.state.group.clone().unwrap_or(none)
     }
 
@@ -168,21 +203,44 @@ impl ConsumerGroup {
     }
 
     /// Bumps the group epoch, which makes the target assignment stale.
-    fn bump_epoch(&mut self, catalog: &mut Catalog<'_>, now: Timestamp, plan: &mut Vec<GroupRecord>) {
+    fn bump_epoch(
+        &mut self,
+        catalog: &mut Catalog<'_>,
+        now: Timestamp,
+        plan: &mut Vec<GroupRecord>,
+    ) {
         let value = ConsumerValue {
             epoch: self.group_value().epoch.saturating_add(1),
             topics_digest: self.topics_digest(catalog),
             epoch_timestamp: now,
         };
-        self.plan(GroupRecord::Consumer { group: self.id.clone(), value: Some(value) }, plan);
+        self.plan(
+            GroupRecord::Consumer {
+                group: self.id.clone(),
+                value: Some(value),
+            },
+            plan,
+        );
     }
 
     fn member_tombstones(&self, member_id: &str) -> [GroupRecord; 3] {
         let (group, member_id) = (self.id.clone(), member_id.to_owned());
         [
-            GroupRecord::ConsumerCurrent { group: group.clone(), member_id: member_id.clone(), value: None },
-            GroupRecord::ConsumerTarget { group: group.clone(), member_id: member_id.clone(), value: None },
-            GroupRecord::ConsumerMember { group, member_id, value: None },
+            GroupRecord::ConsumerCurrent {
+                group: group.clone(),
+                member_id: member_id.clone(),
+                value: None,
+            },
+            GroupRecord::ConsumerTarget {
+                group: group.clone(),
+                member_id: member_id.clone(),
+                value: None,
+            },
+            GroupRecord::ConsumerMember {
+                group,
+                member_id,
+                value: None,
+            },
         ]
     }
 }

@@ -18,12 +18,18 @@ impl LeaderContext<'_> {
                 break;
             }
             // A group is deleted in a later pass than its offsets.
-            if self.turn.log.has_planned_offsets(self.store, id) || self.store.offsets.contains_key(id) {
+            if self.turn.log.has_planned_offsets(self.store, id)
+                || self.store.offsets.contains_key(id)
+            {
                 continue;
             }
             match body {
-                ProtocolState::Classic(group) if group.is_empty() => tombstones.extend(group.tombstone()),
-                ProtocolState::Consumer(group) if group.is_empty() => tombstones.extend(group.tombstones()),
+                ProtocolState::Classic(group) if group.is_empty() => {
+                    tombstones.extend(group.tombstone())
+                }
+                ProtocolState::Consumer(group) if group.is_empty() => {
+                    tombstones.extend(group.tombstones())
+                }
                 ProtocolState::Classic(_) | ProtocolState::Consumer(_) => continue,
             }
             gone.push(id.clone());
@@ -50,8 +56,13 @@ impl LeaderContext<'_> {
                     return tombstones;
                 }
                 // Retention counts from the commit or from the time the group became empty, whichever is later.
-                let since = since.map_or(value.commit_timestamp, |since| since.max(value.commit_timestamp));
-                if self.is_old(since) && !self.turn.log.is_pending(id, &key) && !self.is_unstable(id, &key) {
+                let since = since.map_or(value.commit_timestamp, |since| {
+                    since.max(value.commit_timestamp)
+                });
+                if self.is_old(since)
+                    && !self.turn.log.is_pending(id, &key)
+                    && !self.is_unstable(id, &key)
+                {
                     tombstones.push(offset_record(id, key, None));
                 }
             }
@@ -61,7 +72,8 @@ impl LeaderContext<'_> {
 
     fn is_old(&self, since: Timestamp) -> bool {
         let age = self.turn.now.wall.get().saturating_sub(since.get());
-        let retention = i64::try_from(self.turn.config.offsets_retention.as_millis()).unwrap_or(i64::MAX);
+        let retention =
+            i64::try_from(self.turn.config.offsets_retention.as_millis()).unwrap_or(i64::MAX);
         age >= retention
     }
 }

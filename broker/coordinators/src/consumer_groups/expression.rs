@@ -43,7 +43,9 @@ impl Expression {
             .utf8(false)
             .which_captures(WhichCaptures::None)
             .nfa_size_limit(Some(EXPRESSION_AUTOMATON_BYTES_MAX / STATES_SHARE));
-        let states = thompson::Compiler::new().configure(states).build_from_hir(&expression);
+        let states = thompson::Compiler::new()
+            .configure(states)
+            .build_from_hir(&expression);
         let states = states.map_err(|_| too_large())?;
         // `MatchKind::All` lets any alternative match the whole name, not only the first one that matches a prefix.
         let table = dense::Config::new()
@@ -51,7 +53,9 @@ impl Expression {
             .match_kind(MatchKind::All)
             .dfa_size_limit(Some(EXPRESSION_AUTOMATON_BYTES_MAX))
             .determinize_size_limit(Some(EXPRESSION_AUTOMATON_BYTES_MAX / BUILDING_SHARE));
-        let table = dense::Builder::new().configure(table).build_from_nfa(&states);
+        let table = dense::Builder::new()
+            .configure(table)
+            .build_from_nfa(&states);
         let automaton = table.map_err(|_| too_large())?;
         Ok(Self { automaton })
     }
@@ -59,14 +63,17 @@ impl Expression {
     /// Returns whether the expression matches the whole name.
     pub fn matches(&self, name: &str) -> bool {
         let anchored = start::Config::new().anchored(Anchored::Yes);
-        let Ok(mut state) = self.automaton.start_state(&anchored) else { return false };
+        let Ok(mut state) = self.automaton.start_state(&anchored) else {
+            return false;
+        };
         for byte in name.bytes() {
             state = self.automaton.next_state(state, byte);
             if self.automaton.is_dead_state(state) {
                 return false;
             }
         }
-        self.automaton.is_match_state(self.automaton.next_eoi_state(state))
+        self.automaton
+            .is_match_state(self.automaton.next_eoi_state(state))
     }
 
     /// Returns the automaton's memory usage.
@@ -76,8 +83,11 @@ impl Expression {
 }
 
 fn parse(text: &str) -> Result<Hir, String> {
-    let mut parser =
-        ParserBuilder::new().unicode(false).utf8(false).nest_limit(EXPRESSION_NESTING_MAX).build();
+    let mut parser = ParserBuilder::new()
+        .unicode(false)
+        .utf8(false)
+        .nest_limit(EXPRESSION_NESTING_MAX)
+        .build();
     parser.parse(text).map_err(|error| match error {
         regex_syntax::Error::Parse(error) => error.kind().to_string(),
         regex_syntax::Error::Translate(error) => error.kind().to_string(),
@@ -128,24 +138,51 @@ mod tests {
     }
 
     fn matching<'a>(text: &str, names: &[&'a str]) -> Vec<&'a str> {
-        let expression = Expression::compile(text).unwrap_or_else(|reason| panic!("`{text}`: {reason}"));
-        names.iter().copied().filter(|name| expression.matches(name)).collect()
+        let expression =
+            Expression::compile(text).unwrap_or_else(|reason| panic!("`{text}`: {reason}"));
+        names
+            .iter()
+            .copied()
+            .filter(|name| expression.matches(name))
+            .collect()
     }
 
     #[test]
     fn expression_must_match_the_whole_name() {
-        let names = ["orders", "orders-v2", "reorders", "Orders", "__consumer_offsets", "a.b", "axb"];
+        let names = [
+            "orders",
+            "orders-v2",
+            "reorders",
+            "Orders",
+            "__consumer_offsets",
+            "a.b",
+            "axb",
+        ];
         assert_eq!(matching("orders", &names), ["orders"]);
         assert_eq!(matching("^orders", &names), ["orders"]);
         assert_eq!(matching("orders.*", &names), ["orders", "orders-v2"]);
-        assert_eq!(matching("order|orders|ord", &names), ["orders"], "no alternative hides a longer one");
+        assert_eq!(
+            matching("order|orders|ord", &names),
+            ["orders"],
+            "no alternative hides a longer one"
+        );
         assert_eq!(matching("(?i)ORDERS", &names), ["orders", "Orders"]);
-        assert_eq!(matching(r"\w+", &names), ["orders", "reorders", "Orders", "__consumer_offsets", "axb"]);
+        assert_eq!(
+            matching(r"\w+", &names),
+            ["orders", "reorders", "Orders", "__consumer_offsets", "axb"]
+        );
         assert_eq!(matching(r"a\.b", &names), ["a.b"]);
         assert_eq!(matching(r"\Qa.b\E", &names), ["a.b"], "RE2's quotes");
         assert_eq!(matching(r"\Qa.\E[a-b]", &names), ["a.b"]);
-        assert_eq!(matching(r"\\Qa", &names), [""; 0], "an escaped backslash quotes nothing");
-        assert_eq!(matching("[[:alpha:]]+", &names), ["orders", "reorders", "Orders", "axb"]);
+        assert_eq!(
+            matching(r"\\Qa", &names),
+            [""; 0],
+            "an escaped backslash quotes nothing"
+        );
+        assert_eq!(
+            matching("[[:alpha:]]+", &names),
+            ["orders", "reorders", "Orders", "axb"]
+        );
         assert_eq!(
             matching("(?:^.*rders$)|(?:^a.b$)", &names),
             ["orders", "reorders", "Orders", "a.b", "axb"]
@@ -161,8 +198,14 @@ mod tests {
         assert_eq!(reason("(a"), "unclosed group");
         assert_eq!(reason("a)"), "unopened group");
         assert_eq!(reason("*"), "repetition operator missing expression");
-        assert_eq!(reason("\\"), "incomplete escape sequence, reached end of pattern prematurely");
-        assert_eq!(reason("(?=a)"), "look-around, including look-ahead and look-behind, is not supported");
+        assert_eq!(
+            reason("\\"),
+            "incomplete escape sequence, reached end of pattern prematurely"
+        );
+        assert_eq!(
+            reason("(?=a)"),
+            "look-around, including look-ahead and look-behind, is not supported"
+        );
         assert_eq!(reason(r"(a)\1"), "backreferences are not supported");
         assert_eq!(reason(r"\p{Greek}"), "Unicode not allowed here");
     }
@@ -190,8 +233,9 @@ mod tests {
         );
         assert!(Expression::compile(&"a".repeat(EXPRESSION_BYTES_MAX)).is_ok());
         // Clients join a list of patterns like this: 60 names of 30 bytes, each with any prefix.
-        let names: Vec<String> =
-            (0..60).map(|number| format!("^.*some-topic-of-a-long-name{number:03}")).collect();
+        let names: Vec<String> = (0..60)
+            .map(|number| format!("^.*some-topic-of-a-long-name{number:03}"))
+            .collect();
         assert!(Expression::compile(&names.join("|")).is_ok());
     }
 
@@ -228,12 +272,16 @@ mod tests {
                 Self::Letter(letter) => regex_syntax::escape(&letter.to_string()),
                 Self::Any => ".".to_string(),
                 Self::Class(letters) => {
-                    let letters = letters.iter().map(|letter| regex_syntax::escape(&letter.to_string()));
+                    let letters = letters
+                        .iter()
+                        .map(|letter| regex_syntax::escape(&letter.to_string()));
                     format!("[{}]", letters.collect::<String>())
                 }
                 Self::Both(one, other) => format!("(?:{})(?:{})", one.text(), other.text()),
                 Self::Either(one, other) => format!("(?:{}|{})", one.text(), other.text()),
-                Self::Repeated(inner, least, Some(most)) => format!("(?:{}){{{least},{most}}}", inner.text()),
+                Self::Repeated(inner, least, Some(most)) => {
+                    format!("(?:{}){{{least},{most}}}", inner.text())
+                }
                 Self::Repeated(inner, least, None) => format!("(?:{}){{{least},}}", inner.text()),
             }
         }
@@ -274,12 +322,20 @@ mod tests {
             let rng = &mut Random::new(seed);
             let tree = Tree::new(rng, 4);
             let text = tree.text();
-            let Ok(expression) = Expression::compile(&text) else { continue };
+            let Ok(expression) = Expression::compile(&text) else {
+                continue;
+            };
             for _ in 0..20 {
-                let name: Vec<char> = (0..rng.below(7)).map(|_| ['a', 'b', '-', '.'][rng.index(4)]).collect();
+                let name: Vec<char> = (0..rng.below(7))
+                    .map(|_| ['a', 'b', '-', '.'][rng.index(4)])
+                    .collect();
                 let expected = tree.ends(&name, &[0].into()).contains(&name.len());
                 let name: String = name.into_iter().collect();
-                assert_eq!(expression.matches(&name), expected, "seed {seed}: `{text}`, `{name}`");
+                assert_eq!(
+                    expression.matches(&name),
+                    expected,
+                    "seed {seed}: `{text}`, `{name}`"
+                );
             }
         }
     }
@@ -330,14 +386,22 @@ mod tests {
         let mut compiled = 0;
         for seed in 0..5_000 {
             let rng = &mut Random::new(seed);
-            let text: String = (0..rng.below(12)).map(|_| pieces[rng.index(pieces.len())]).collect();
+            let text: String = (0..rng.below(12))
+                .map(|_| pieces[rng.index(pieces.len())])
+                .collect();
             match Expression::compile(&text) {
                 Ok(expression) => {
                     compiled += 1;
-                    assert!(expression.bytes() <= EXPRESSION_AUTOMATON_BYTES_MAX, "seed {seed}: `{text}`");
+                    assert!(
+                        expression.bytes() <= EXPRESSION_AUTOMATON_BYTES_MAX,
+                        "seed {seed}: `{text}`"
+                    );
                     expression.matches("ab-");
                 }
-                Err(reason) => assert!(!reason.is_empty() && !reason.contains('\n'), "seed {seed}: {reason}"),
+                Err(reason) => assert!(
+                    !reason.is_empty() && !reason.contains('\n'),
+                    "seed {seed}: {reason}"
+                ),
             }
         }
         assert!(compiled > 500, "{compiled}");

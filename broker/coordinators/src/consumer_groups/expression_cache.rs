@@ -6,7 +6,9 @@
 
 use super::consumer::Topics;
 use super::expression::Expression;
-use super::limits::{CACHED_FILTERS_MAX, EXPRESSIONS_BYTES_MAX, EXPRESSIONS_MAX, MATCHED_TOPICS_MAX};
+use super::limits::{
+    CACHED_FILTERS_MAX, EXPRESSIONS_BYTES_MAX, EXPRESSIONS_MAX, MATCHED_TOPICS_MAX,
+};
 use super::types::{GroupError, TopicFilter};
 use alloc::borrow::ToOwned;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -49,13 +51,20 @@ impl ExpressionCache {
     ///
     /// # Errors
     /// Fails if the expression is invalid, or the cache is still full.
-    pub fn admit(&mut self, text: &str, in_use: impl FnOnce() -> BTreeSet<String>) -> Result<(), GroupError> {
+    pub fn admit(
+        &mut self,
+        text: &str,
+        in_use: impl FnOnce() -> BTreeSet<String>,
+    ) -> Result<(), GroupError> {
         if self.entries.contains_key(text) {
             return Ok(());
         }
         let expression =
             Expression::compile(text).map_err(|reason| GroupError::InvalidRegularExpression {
-                reason: format!("the regular expression `{}` is not valid: {reason}", truncated(text)),
+                reason: format!(
+                    "the regular expression `{}` is not valid: {reason}",
+                    truncated(text)
+                ),
             })?;
         let bytes = expression_bytes(text, &expression);
         if !self.has_capacity(bytes) {
@@ -84,7 +93,11 @@ impl ExpressionCache {
 
     /// Returns the topics that an expression matches, limited to the first [`MATCHED_TOPICS_MAX`] by name.
     fn matched(&mut self, text: &str, topics: &Topics) -> Arc<TopicNames> {
-        if let Some(CachedExpression { matched: Some(matched), .. }) = self.entries.get(text) {
+        if let Some(CachedExpression {
+            matched: Some(matched),
+            ..
+        }) = self.entries.get(text)
+        {
             return matched.clone();
         }
         if let Some(kept) = self.entries.get_mut(text) {
@@ -97,7 +110,9 @@ impl ExpressionCache {
             return matched;
         }
         // The expression already compiled when it was admitted, possibly on a previous leader.
-        let Ok(expression) = Expression::compile(text) else { return Arc::default() };
+        let Ok(expression) = Expression::compile(text) else {
+            return Arc::default();
+        };
         if self.has_capacity(expression_bytes(text, &expression)) {
             self.keep(text, expression);
             return self.matched(text, topics);
@@ -107,14 +122,21 @@ impl ExpressionCache {
 
     /// Returns the matching topics that `filter` allows.
     fn filtered(&mut self, text: &str, topics: &Topics, filter: &TopicFilter) -> Arc<TopicNames> {
-        let cached =
-            self.entries.get(text).and_then(|kept| kept.filtered.iter().find(|(known, _)| known == filter));
+        let cached = self
+            .entries
+            .get(text)
+            .and_then(|kept| kept.filtered.iter().find(|(known, _)| known == filter));
         if let Some((_, names)) = cached {
             return names.clone();
         }
         let matched = self.matched(text, topics);
-        let names: Arc<TopicNames> =
-            Arc::new(matched.iter().filter(|name| (filter.allows)(name)).cloned().collect());
+        let names: Arc<TopicNames> = Arc::new(
+            matched
+                .iter()
+                .filter(|name| (filter.allows)(name))
+                .cloned()
+                .collect(),
+        );
         if let Some(kept) = self.entries.get_mut(text) {
             if kept.filtered.len() == CACHED_FILTERS_MAX {
                 self.bytes -= names_bytes(&kept.filtered.remove(0).1);
@@ -134,19 +156,33 @@ impl ExpressionCache {
 
     fn keep(&mut self, text: &str, expression: Expression) {
         self.bytes += expression_bytes(text, &expression);
-        self.entries
-            .insert(text.to_owned(), CachedExpression { expression, matched: None, filtered: Vec::new() });
+        self.entries.insert(
+            text.to_owned(),
+            CachedExpression {
+                expression,
+                matched: None,
+                filtered: Vec::new(),
+            },
+        );
     }
 
     fn count(&mut self) {
-        self.bytes = self.entries.iter().map(|(text, kept)| kept.bytes(text)).sum();
+        self.bytes = self
+            .entries
+            .iter()
+            .map(|(text, kept)| kept.bytes(text))
+            .sum();
     }
 }
 
 impl CachedExpression {
     fn bytes(&self, text: &str) -> usize {
-        let cached = self.matched.iter().chain(self.filtered.iter().map(|(_, names)| names));
-        expression_bytes(text, &self.expression) + cached.map(|names| names_bytes(names)).sum::<usize>()
+        let cached = self
+            .matched
+            .iter()
+            .chain(self.filtered.iter().map(|(_, names)| names));
+        expression_bytes(text, &self.expression)
+            + cached.map(|names| names_bytes(names)).sum::<usize>()
     }
 }
 
@@ -165,12 +201,20 @@ impl Catalog<'_> {
 /// Returns every topic that any member's regular expression matches. Members often share one set of matches, which is
 /// iterated only once.
 pub(super) fn matched_topics(matches: &Matches) -> impl Iterator<Item = &String> {
-    let distinct: BTreeMap<_, _> = matches.values().map(|names| (Arc::as_ptr(names), names)).collect();
+    let distinct: BTreeMap<_, _> = matches
+        .values()
+        .map(|names| (Arc::as_ptr(names), names))
+        .collect();
     distinct.into_values().flat_map(|names| names.iter())
 }
 
 fn search(expression: &Expression, topics: &Topics) -> TopicNames {
-    topics.keys().filter(|name| expression.matches(name)).take(MATCHED_TOPICS_MAX).cloned().collect()
+    topics
+        .keys()
+        .filter(|name| expression.matches(name))
+        .take(MATCHED_TOPICS_MAX)
+        .cloned()
+        .collect()
 }
 
 fn expression_bytes(text: &str, expression: &Expression) -> usize {

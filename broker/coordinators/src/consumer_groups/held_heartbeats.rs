@@ -25,7 +25,12 @@ impl HeldHeartbeats {
         held: (RequestId, i32),
         turn: &mut CallContext<'_>,
     ) {
-        if let Some((earlier, _)) = self.0.entry(group.into()).or_default().insert(member_id, held) {
+        if let Some((earlier, _)) = self
+            .0
+            .entry(group.into())
+            .or_default()
+            .insert(member_id, held)
+        {
             turn.respond(earlier, Ok(GroupResponse::Done));
         }
     }
@@ -33,10 +38,14 @@ impl HeldHeartbeats {
     /// Answers the long-polling requests of members whose next heartbeat would change their epoch or assignment. If
     /// `group` is `None`, because it was deleted or became classic, all its requests are answered.
     pub fn release(&mut self, id: &str, group: Option<&ConsumerGroup>, turn: &mut CallContext<'_>) {
-        let Some(held) = self.0.get_mut(id) else { return };
+        let Some(held) = self.0.get_mut(id) else {
+            return;
+        };
         let has_news = group.map(ConsumerGroup::change_predicate);
         held.retain(|member_id, (request, epoch)| {
-            let waits = has_news.as_ref().is_some_and(|has_news| !has_news(member_id, *epoch));
+            let waits = has_news
+                .as_ref()
+                .is_some_and(|has_news| !has_news(member_id, *epoch));
             if !waits {
                 turn.respond(*request, Ok(GroupResponse::Done));
             }
@@ -52,6 +61,9 @@ impl HeldHeartbeats {
     }
 
     pub fn take_all(&mut self) -> impl Iterator<Item = RequestId> {
-        core::mem::take(&mut self.0).into_values().flat_map(BTreeMap::into_values).map(|(request, _)| request)
+        core::mem::take(&mut self.0)
+            .into_values()
+            .flat_map(BTreeMap::into_values)
+            .map(|(request, _)| request)
     }
 }

@@ -10,8 +10,8 @@ use super::pending_log::{CallContext, PendingLog};
 use super::store::Store;
 use super::transactional::RecentMarkers;
 use super::types::{
-    ConsumerHeartbeat, GroupError, GroupRequest, GroupResponse, Heartbeat, JoinGroup, LeaveGroup, LeftMember,
-    SyncGroup,
+    ConsumerHeartbeat, GroupError, GroupRequest, GroupResponse, Heartbeat, JoinGroup, LeaveGroup,
+    LeftMember, SyncGroup,
 };
 use alloc::borrow::ToOwned;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -78,7 +78,13 @@ impl LeaderState {
         }
         let cleanup_at = now.monotonic + config.offsets_check_interval;
         let (log, markers) = (PendingLog::new(store), RecentMarkers::new(now.monotonic));
-        Self { groups, log, expressions: ExpressionCache::default(), markers, cleanup_at }
+        Self {
+            groups,
+            log,
+            expressions: ExpressionCache::default(),
+            markers,
+            cleanup_at,
+        }
     }
 }
 
@@ -93,7 +99,13 @@ impl LiveGroups {
     /// removes it.
     pub fn insert_new(&mut self, id: String, body: ProtocolState) {
         self.remove(&id);
-        self.groups.insert(id, LiveGroup { timer_at: None, body });
+        self.groups.insert(
+            id,
+            LiveGroup {
+                timer_at: None,
+                body,
+            },
+        );
     }
 
     /// Drops a group. The caller must already have answered its waiting requests.
@@ -103,7 +115,10 @@ impl LiveGroups {
 
     /// Removes and returns a group, and cancels its timer.
     pub fn take(&mut self, id: &str) -> Option<ProtocolState> {
-        let LiveGroup { timer_at: armed, body } = self.groups.remove(id)?;
+        let LiveGroup {
+            timer_at: armed,
+            body,
+        } = self.groups.remove(id)?;
         if let Some(deadline) = armed {
             self.timers.remove(&(deadline, id.to_owned()));
         }
@@ -154,7 +169,9 @@ impl LiveGroups {
 
     /// Sets a group's timer to its earliest deadline, or drops the group if it has no members and no records.
     pub fn rearm(&mut self, id: &str) {
-        let Some(live) = self.groups.get_mut(id) else { return };
+        let Some(live) = self.groups.get_mut(id) else {
+            return;
+        };
         if live.body.is_forgettable() {
             self.remove(id);
             return;
@@ -181,14 +198,21 @@ impl LiveGroups {
     }
 
     fn due(&self, now: Monotonic) -> Vec<String> {
-        self.timers.iter().take_while(|(deadline, _)| *deadline <= now).map(|(_, id)| id.clone()).collect()
+        self.timers
+            .iter()
+            .take_while(|(deadline, _)| *deadline <= now)
+            .map(|(_, id)| id.clone())
+            .collect()
     }
 }
 
 impl ProtocolState {
     /// Restores a group from the store, if it has records. All sessions restart at `now`.
     pub fn load(id: &str, store: &Store, config: &GroupsConfig, now: Monotonic) -> Option<Self> {
-        let consumer = store.consumer.get(id).map(|state| ConsumerGroup::load(id, state, config, now));
+        let consumer = store
+            .consumer
+            .get(id)
+            .map(|state| ConsumerGroup::load(id, state, config, now));
         match (consumer, store.classic.get(id)) {
             // A conversion is one batch, so both should never exist. If they do, a KIP-848 group with members wins.
             (Some(group), Some(_)) if !group.is_empty() => Some(Self::Consumer(group)),
@@ -240,8 +264,14 @@ impl LeaderContext<'_> {
             GroupRequest::Describe { group } => self.describe(&group, id),
             GroupRequest::List(list) => self.list(&list, id),
             GroupRequest::ConsumerHeartbeat(beat) => self.consumer_heartbeat(beat, id),
-            GroupRequest::HoldHeartbeat { group, member_id, member_epoch } => {
-                self.groups.held.hold(&group, member_id, (id, member_epoch), &mut self.turn);
+            GroupRequest::HoldHeartbeat {
+                group,
+                member_id,
+                member_epoch,
+            } => {
+                self.groups
+                    .held
+                    .hold(&group, member_id, (id, member_epoch), &mut self.turn);
                 self.release_held(&group);
             }
             GroupRequest::ConsumerDescribe { group } => self.consumer_describe(&group, id),
@@ -253,7 +283,10 @@ impl LeaderContext<'_> {
         let none = Topics::new();
         let topics = self.topics.unwrap_or(&none);
         for id in self.groups.due(self.turn.now.monotonic) {
-            let catalog = &mut Catalog { topics, expressions: self.expressions };
+            let catalog = &mut Catalog {
+                topics,
+                expressions: self.expressions,
+            };
             match self.groups.get_mut(&id) {
                 Some(ProtocolState::Classic(group)) => group.tick(&mut self.turn),
                 Some(ProtocolState::Consumer(group)) => group.tick(catalog, &mut self.turn),
@@ -266,7 +299,10 @@ impl LeaderContext<'_> {
     /// Bumps the epoch of KIP-848 groups whose topics changed.
     pub fn follow_topics(mut self, change: TopicsChange) {
         let Some(topics) = self.topics else { return };
-        let catalog = &mut Catalog { topics, expressions: self.expressions };
+        let catalog = &mut Catalog {
+            topics,
+            expressions: self.expressions,
+        };
         let mut behind = Vec::new();
         for (id, live) in &mut self.groups.groups {
             match &mut live.body {
@@ -301,10 +337,14 @@ impl LeaderContext<'_> {
             && !group.is_empty()
         {
             let Some(topics) = self.topics else {
-                self.turn.refuse(request, GroupError::CoordinatorLoadInProgress);
+                self.turn
+                    .refuse(request, GroupError::CoordinatorLoadInProgress);
                 return;
             };
-            let catalog = &mut Catalog { topics, expressions: self.expressions };
+            let catalog = &mut Catalog {
+                topics,
+                expressions: self.expressions,
+            };
             group.join_classic(join, request, catalog, &mut self.turn);
             self.finish_update(&id);
             return;
@@ -332,7 +372,8 @@ impl LeaderContext<'_> {
         };
         self.turn.append(tombstones);
         let group = ClassicGroup::new(join.group.clone(), self.turn.now.wall);
-        self.groups.insert_new(join.group.clone(), ProtocolState::Classic(group));
+        self.groups
+            .insert_new(join.group.clone(), ProtocolState::Classic(group));
         Ok(())
     }
 
@@ -340,7 +381,9 @@ impl LeaderContext<'_> {
         let id = sync.group.clone();
         match self.groups.get_mut(&id) {
             Some(ProtocolState::Classic(group)) => group.sync(sync, request, &mut self.turn),
-            Some(ProtocolState::Consumer(group)) => group.sync_classic(&sync, request, &mut self.turn),
+            Some(ProtocolState::Consumer(group)) => {
+                group.sync_classic(&sync, request, &mut self.turn)
+            }
             None => self.turn.refuse(request, GroupError::UnknownMemberId),
         }
         self.groups.rearm(&id);
@@ -357,13 +400,17 @@ impl LeaderContext<'_> {
             }
             None => Err(GroupError::UnknownMemberId),
         };
-        self.turn.respond(request, beaten.map(|()| GroupResponse::Done));
+        self.turn
+            .respond(request, beaten.map(|()| GroupResponse::Done));
     }
 
     fn leave(&mut self, leave: LeaveGroup, request: RequestId) {
         let id = leave.group.clone();
         let none = Topics::new();
-        let catalog = &mut Catalog { topics: self.topics.unwrap_or(&none), expressions: self.expressions };
+        let catalog = &mut Catalog {
+            topics: self.topics.unwrap_or(&none),
+            expressions: self.expressions,
+        };
         if let Some(ProtocolState::Consumer(group)) = self.groups.get_mut(&id) {
             group.leave_classic(leave, request, catalog, &mut self.turn);
             self.finish_update(&id);
@@ -386,14 +433,21 @@ impl LeaderContext<'_> {
     fn consumer_heartbeat(&mut self, beat: ConsumerHeartbeat, request: RequestId) {
         let id = beat.group.clone();
         let Some(topics) = self.topics else {
-            self.turn.refuse(request, GroupError::CoordinatorLoadInProgress);
+            self.turn
+                .refuse(request, GroupError::CoordinatorLoadInProgress);
             return;
         };
-        if let Err(error) = self.admit_expression(&beat).and_then(|()| self.ensure_consumer_group(&beat)) {
+        if let Err(error) = self
+            .admit_expression(&beat)
+            .and_then(|()| self.ensure_consumer_group(&beat))
+        {
             self.turn.refuse(request, error);
             return;
         }
-        let catalog = &mut Catalog { topics, expressions: self.expressions };
+        let catalog = &mut Catalog {
+            topics,
+            expressions: self.expressions,
+        };
         if let Some(ProtocolState::Consumer(group)) = self.groups.get_mut(&id) {
             if beat.member_epoch < 0 {
                 group.leave(beat, request, catalog, &mut self.turn);
@@ -412,7 +466,9 @@ impl LeaderContext<'_> {
             Some(ProtocolState::Consumer(group))
                 if group.is_all_classic() && self.turn.config.migration.downgrades() =>
             {
-                group.to_classic(&self.turn).map(|classic| (classic, group.tombstones()))
+                group
+                    .to_classic(&self.turn)
+                    .map(|classic| (classic, group.tombstones()))
             }
             Some(ProtocolState::Consumer(_) | ProtocolState::Classic(_)) | None => None,
         };
@@ -420,7 +476,8 @@ impl LeaderContext<'_> {
             records.push(classic.to_record());
             self.turn.append(records);
             classic.rebalance(&mut self.turn);
-            self.groups.insert_new(id.to_owned(), ProtocolState::Classic(classic));
+            self.groups
+                .insert_new(id.to_owned(), ProtocolState::Classic(classic));
         }
         self.groups.rearm(id);
         self.release_held(id);
@@ -444,7 +501,9 @@ impl LeaderContext<'_> {
         }
         let tombstone = match self.groups.get(&beat.group) {
             Some(ProtocolState::Consumer(_)) => return Ok(()),
-            Some(ProtocolState::Classic(group)) if beat.member_epoch == 0 && group.is_deletable() => {
+            Some(ProtocolState::Classic(group))
+                if beat.member_epoch == 0 && group.is_deletable() =>
+            {
                 group.tombstone()
             }
             None if beat.member_epoch == 0 => {
@@ -457,7 +516,8 @@ impl LeaderContext<'_> {
         };
         self.turn.append(tombstone.into_iter().collect());
         let group = ConsumerGroup::new(beat.group.clone());
-        self.groups.insert_new(beat.group.clone(), ProtocolState::Consumer(group));
+        self.groups
+            .insert_new(beat.group.clone(), ProtocolState::Consumer(group));
         Ok(())
     }
 
@@ -468,10 +528,13 @@ impl LeaderContext<'_> {
         else {
             return Ok(false);
         };
-        if beat.member_epoch != 0 || group.is_deletable() || !self.turn.config.migration.upgrades() {
+        if beat.member_epoch != 0 || group.is_deletable() || !self.turn.config.migration.upgrades()
+        {
             return Ok(false);
         }
-        let Some(migrating) = group.to_migrated() else { return Ok(false) };
+        let Some(migrating) = group.to_migrated() else {
+            return Ok(false);
+        };
         if group.members_len() >= self.turn.config.members_max.min(MEMBERS_MAX) {
             return Err(GroupError::too_many_members(self.turn.config.members_max));
         }
@@ -479,12 +542,21 @@ impl LeaderContext<'_> {
             self.turn.refuse(waiting, GroupError::RebalanceInProgress);
         }
         let mut records: Vec<_> = group.tombstone().into_iter().collect();
-        let catalog = &mut Catalog { topics, expressions: self.expressions };
-        let (group, made) =
-            ConsumerGroup::from_classic(&beat.group, migrating, group.generation(), catalog, &self.turn);
+        let catalog = &mut Catalog {
+            topics,
+            expressions: self.expressions,
+        };
+        let (group, made) = ConsumerGroup::from_classic(
+            &beat.group,
+            migrating,
+            group.generation(),
+            catalog,
+            &self.turn,
+        );
         records.extend(made);
         self.turn.append(records);
-        self.groups.insert_new(beat.group.clone(), ProtocolState::Consumer(group));
+        self.groups
+            .insert_new(beat.group.clone(), ProtocolState::Consumer(group));
         Ok(true)
     }
 }

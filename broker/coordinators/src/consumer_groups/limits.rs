@@ -90,7 +90,10 @@ impl GroupsConfig {
     /// outcome.
     #[must_use]
     pub fn runtime_config(&self) -> RuntimeConfig {
-        RuntimeConfig { append_timeout: self.commit_timeout * 4 / 5, snapshot_after: self.snapshot_after }
+        RuntimeConfig {
+            append_timeout: self.commit_timeout * 4 / 5,
+            snapshot_after: self.snapshot_after,
+        }
     }
 }
 

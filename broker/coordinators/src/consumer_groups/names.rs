@@ -12,9 +12,14 @@ use alloc::string::String;
 /// If `partitions` is zero.
 #[must_use]
 pub fn coordinator_partition(group: &str, partitions: u32) -> u32 {
-    let hash =
-        group.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
-    let absolute = if hash == i32::MIN { 0 } else { hash.unsigned_abs() };
+    let hash = group.encode_utf16().fold(0_i32, |hash, unit| {
+        hash.wrapping_mul(31).wrapping_add(i32::from(unit))
+    });
+    let absolute = if hash == i32::MIN {
+        0
+    } else {
+        hash.unsigned_abs()
+    };
     absolute % partitions
 }
 
@@ -46,17 +51,25 @@ pub(super) fn check_group(group: &str) -> Result<(), GroupError> {
 /// Checks the length of a name, which may be empty. `what` names the field in the error.
 pub(super) fn check_name(what: &str, name: &str) -> Result<(), GroupError> {
     if name.len() > NAME_BYTES_MAX {
-        return Err(GroupError::InvalidRequest(format!("the {what} is longer than 1024 bytes").into()));
+        return Err(GroupError::InvalidRequest(
+            format!("the {what} is longer than 1024 bytes").into(),
+        ));
     }
     Ok(())
 }
 
 /// Checks that a name, if present, is neither empty nor too long. `config` is the consumer config that sets it.
-pub(super) fn check_optional_name(what: &str, config: &str, name: Option<&String>) -> Result<(), GroupError> {
+pub(super) fn check_optional_name(
+    what: &str,
+    config: &str,
+    name: Option<&String>,
+) -> Result<(), GroupError> {
     match name {
         Some(name) if name.is_empty() => Err(GroupError::InvalidRequest(
-            format!("the {what} is empty: give the consumer's {config} a value, or remove that config")
-                .into(),
+            format!(
+                "the {what} is empty: give the consumer's {config} a value, or remove that config"
+            )
+            .into(),
         )),
         Some(name) => check_name(what, name),
         None => Ok(()),
@@ -85,7 +98,10 @@ mod tests {
         assert_eq!(coordinator_partition("", 50), 0);
         assert_eq!(coordinator_partition("abc", 50), 96_354 % 50);
         // Java hashes the first string to 1498789909, and the second to i32::MIN.
-        assert_eq!(coordinator_partition("Hello, World!", 50), 1_498_789_909 % 50);
+        assert_eq!(
+            coordinator_partition("Hello, World!", 50),
+            1_498_789_909 % 50
+        );
         assert_eq!(coordinator_partition("polygenelubricants", 50), 0);
     }
 

@@ -5,13 +5,15 @@ use super::committed_offsets::CommittedOffsets;
 use super::consumer::Topics;
 use super::expression_cache::{Catalog, TopicNames};
 use super::leader::{LeaderContext, ProtocolState};
-use super::limits::{GROUP_OFFSETS_MAX, GROUPS_MAX, OFFSET_METADATA_BYTES_MAX, PENDING_OFFSETS_MAX};
+use super::limits::{
+    GROUP_OFFSETS_MAX, GROUPS_MAX, OFFSET_METADATA_BYTES_MAX, PENDING_OFFSETS_MAX,
+};
 use super::pending_offsets::tombstone;
 use super::record::{GroupRecord, OffsetValue};
 use super::store::OffsetKey;
 use super::types::{
-    FetchedOffset, GroupError, GroupResponse, OffsetCommit, OffsetDelete, OffsetFetch, PartitionOutcome,
-    TopicPartition, VerifiedTransaction,
+    FetchedOffset, GroupError, GroupResponse, OffsetCommit, OffsetDelete, OffsetFetch,
+    PartitionOutcome, TopicPartition, VerifiedTransaction,
 };
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -33,14 +35,25 @@ impl LeaderContext<'_> {
             self.turn.refuse(request, error);
             return;
         }
-        let metadata_bytes_max = self.turn.config.offset_metadata_bytes_max.min(OFFSET_METADATA_BYTES_MAX);
+        let metadata_bytes_max = self
+            .turn
+            .config
+            .offset_metadata_bytes_max
+            .min(OFFSET_METADATA_BYTES_MAX);
         let mut room = self.offset_capacity(&commit.group);
-        let is_new_group = room == 0 && self.turn.log.planned_offsets_max(self.store, &commit.group) == 0;
+        let is_new_group =
+            room == 0 && self.turn.log.planned_offsets_max(self.store, &commit.group) == 0;
         let mut records = Vec::with_capacity(commit.offsets.len());
         let mut outcomes = Vec::with_capacity(commit.offsets.len());
         for asked in commit.offsets {
-            let key = (asked.topic_partition.topic.clone(), asked.topic_partition.partition);
-            let known = self.turn.log.has_planned_offset(self.store, &commit.group, &key);
+            let key = (
+                asked.topic_partition.topic.clone(),
+                asked.topic_partition.partition,
+            );
+            let known = self
+                .turn
+                .log
+                .has_planned_offset(self.store, &commit.group, &key);
             let error = if !self.may_exist(&key) {
                 // The member does not know yet that its topic was deleted. Its offset would otherwise apply to the next
                 // topic with that name.
@@ -63,12 +76,20 @@ impl LeaderContext<'_> {
                 if let Some(transaction) = transaction {
                     records.push(self.pending_record(transaction, (&commit.group, key), value));
                 } else {
-                    records
-                        .extend(self.turn.log.transactional.of_partition(&commit.group, &key).map(tombstone));
+                    records.extend(
+                        self.turn
+                            .log
+                            .transactional
+                            .of_partition(&commit.group, &key)
+                            .map(tombstone),
+                    );
                     records.push(offset_record(&commit.group, key, Some(value)));
                 }
             }
-            outcomes.push(PartitionOutcome { topic_partition: asked.topic_partition, error });
+            outcomes.push(PartitionOutcome {
+                topic_partition: asked.topic_partition,
+                error,
+            });
         }
         let nothing = records.is_empty();
         self.turn.append_each(records);
@@ -81,11 +102,17 @@ impl LeaderContext<'_> {
             return;
         }
         let mut fetched: Vec<FetchedOffset> = match fetch.partitions {
-            Some(partitions) => {
-                partitions.into_iter().map(|asked| self.fetched(&fetch.group, asked)).collect()
-            }
+            Some(partitions) => partitions
+                .into_iter()
+                .map(|asked| self.fetched(&fetch.group, asked))
+                .collect(),
             None => {
-                let all = self.store.offsets.get(&fetch.group).into_iter().flat_map(CommittedOffsets::iter);
+                let all = self
+                    .store
+                    .offsets
+                    .get(&fetch.group)
+                    .into_iter()
+                    .flat_map(CommittedOffsets::iter);
                 let named = all.map(|((topic, partition), value)| {
                     let topic_partition = TopicPartition { topic, partition };
                     fetched_offset(topic_partition, Some(value))
@@ -96,11 +123,14 @@ impl LeaderContext<'_> {
         for one in fetched.iter_mut().filter(|_| fetch.require_stable) {
             let TopicPartition { topic, partition } = one.topic_partition.clone();
             if self.is_unstable(&fetch.group, &(topic, partition)) {
-                *one =
-                    FetchedOffset { is_unstable: true, ..fetched_offset(one.topic_partition.clone(), None) };
+                *one = FetchedOffset {
+                    is_unstable: true,
+                    ..fetched_offset(one.topic_partition.clone(), None)
+                };
             }
         }
-        self.turn.respond(request, Ok(GroupResponse::Offsets(fetched)));
+        self.turn
+            .respond(request, Ok(GroupResponse::Offsets(fetched)));
     }
 
     pub(super) fn delete_offsets(&mut self, delete: OffsetDelete, request: RequestId) {
@@ -109,7 +139,10 @@ impl LeaderContext<'_> {
             return;
         }
         let none = Topics::new();
-        let catalog = &mut Catalog { topics: self.topics.unwrap_or(&none), expressions: self.expressions };
+        let catalog = &mut Catalog {
+            topics: self.topics.unwrap_or(&none),
+            expressions: self.expressions,
+        };
         let subscribed = match self.groups.get(&delete.group) {
             Some(ProtocolState::Consumer(group)) => group.subscribed_topics(catalog),
             Some(ProtocolState::Classic(_)) | None => TopicNames::new(),
@@ -132,15 +165,28 @@ impl LeaderContext<'_> {
             let key = (asked.topic.clone(), asked.partition);
             let mut error = checked.err();
             if error.is_none() {
-                records.extend(self.turn.log.transactional.of_partition(&delete.group, &key).map(tombstone));
+                records.extend(
+                    self.turn
+                        .log
+                        .transactional
+                        .of_partition(&delete.group, &key)
+                        .map(tombstone),
+                );
                 // An offset can be deleted even if its partition no longer exists.
-                if self.turn.log.has_planned_offset(self.store, &delete.group, &key) {
+                if self
+                    .turn
+                    .log
+                    .has_planned_offset(self.store, &delete.group, &key)
+                {
                     records.push(offset_record(&delete.group, key, None));
                 } else if !self.may_exist(&key) {
                     error = Some(GroupError::UnknownTopicOrPartition);
                 }
             }
-            outcomes.push(PartitionOutcome { topic_partition: asked, error });
+            outcomes.push(PartitionOutcome {
+                topic_partition: asked,
+                error,
+            });
         }
         let nothing = records.is_empty();
         self.turn.append_each(records);
@@ -151,7 +197,10 @@ impl LeaderContext<'_> {
     pub(super) fn offset_tombstones(&self, group: &str) -> Vec<GroupRecord> {
         let keys = self.turn.log.planned_offsets(self.store, group);
         let pending = self.turn.log.transactional.of_group(group).map(tombstone);
-        keys.into_iter().map(|key| offset_record(group, key, None)).chain(pending).collect()
+        keys.into_iter()
+            .map(|key| offset_record(group, key, None))
+            .chain(pending)
+            .collect()
     }
 
     /// Appends tombstones for the offsets of deleted topics, in all groups.
@@ -169,7 +218,12 @@ impl LeaderContext<'_> {
             let tombstones = keys.map(|key| offset_record(&group, key, None)).collect();
             self.turn.append_each(tombstones);
         }
-        let pending = self.turn.log.transactional.after(None).filter(|(key, _)| gone.contains(&key.topic));
+        let pending = self
+            .turn
+            .log
+            .transactional
+            .after(None)
+            .filter(|(key, _)| gone.contains(&key.topic));
         self.turn.append_each(pending.map(tombstone).collect());
     }
 
@@ -216,7 +270,9 @@ impl LeaderContext<'_> {
     /// Returns whether the partition exists. Returns true while the topics are still unknown.
     fn may_exist(&self, (topic, partition): &OffsetKey) -> bool {
         let is_there = |topics: &Topics| {
-            topics.get(topic).is_some_and(|topic| (0..topic.partitions).contains(partition))
+            topics
+                .get(topic)
+                .is_some_and(|topic| (0..topic.partitions).contains(partition))
         };
         self.topics.is_none_or(is_there)
     }
@@ -265,7 +321,12 @@ pub(super) fn offset_record(
     (topic, partition): OffsetKey,
     value: Option<OffsetValue>,
 ) -> GroupRecord {
-    GroupRecord::Offset { group: String::from(group), topic, partition, value }
+    GroupRecord::Offset {
+        group: String::from(group),
+        topic,
+        partition,
+        value,
+    }
 }
 
 fn fetched_offset(topic_partition: TopicPartition, value: Option<&OffsetValue>) -> FetchedOffset {

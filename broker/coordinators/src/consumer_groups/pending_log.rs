@@ -70,7 +70,11 @@ struct CommitWaiter {
 #[derive(Debug)]
 pub(super) enum CommitAction {
     /// Sends the response to a request about `group`.
-    Respond { request: RequestId, group: String, response: GroupResponse },
+    Respond {
+        request: RequestId,
+        group: String,
+        response: GroupResponse,
+    },
     /// Completes SyncGroup for a generation of a classic group.
     Synced { group: String, generation: i32 },
 }
@@ -123,7 +127,11 @@ impl CallContext<'_> {
     pub fn after_commit(&mut self, after: CommitAction) {
         let deadline = self.now.monotonic + self.config.commit_timeout;
         let position = self.log.appended;
-        self.log.withheld.push_back(CommitWaiter { position, deadline, after });
+        self.log.withheld.push_back(CommitWaiter {
+            position,
+            deadline,
+            after,
+        });
     }
 
     /// Responds once all records appended so far are committed, which may be immediately. This ensures that clients
@@ -132,7 +140,11 @@ impl CallContext<'_> {
         if self.log.applied == self.log.appended {
             self.respond(request, Ok(response));
         } else {
-            self.after_commit(CommitAction::Respond { request, group: String::from(group), response });
+            self.after_commit(CommitAction::Respond {
+                request,
+                group: String::from(group),
+                response,
+            });
         }
     }
 }
@@ -140,7 +152,10 @@ impl CallContext<'_> {
 impl PendingLog {
     /// Creates the state of a leader that has appended nothing yet.
     pub fn new(store: &Store) -> Self {
-        Self { transactional: store.transactional.clone(), ..Self::default() }
+        Self {
+            transactional: store.transactional.clone(),
+            ..Self::default()
+        }
     }
 
     /// Returns the number of actions that wait for a commit.
@@ -159,7 +174,13 @@ impl PendingLog {
             return false;
         }
         (self.applied, self.is_uncertain) = (self.applied + 1, false);
-        if let GroupRecord::Offset { group, topic, partition, value: _ } = record {
+        if let GroupRecord::Offset {
+            group,
+            topic,
+            partition,
+            value: _,
+        } = record
+        {
             self.offset_applied(group, &(topic.clone(), *partition));
         } else if !matches!(record, GroupRecord::PendingOffset { .. })
             && let Some(count) = self.groups.get_mut(record.group())
@@ -205,12 +226,17 @@ impl PendingLog {
 
     /// Removes and returns all actions that wait for a commit.
     pub fn take_all(&mut self) -> VecDeque<CommitAction> {
-        core::mem::take(&mut self.withheld).into_iter().map(|withheld| withheld.after).collect()
+        core::mem::take(&mut self.withheld)
+            .into_iter()
+            .map(|withheld| withheld.after)
+            .collect()
     }
 
     /// Returns whether this offset has an uncommitted record.
     pub fn is_pending(&self, group: &str, key: &OffsetKey) -> bool {
-        self.offsets.get(group).is_some_and(|offsets| offsets.contains_key(key))
+        self.offsets
+            .get(group)
+            .is_some_and(|offsets| offsets.contains_key(key))
     }
 
     /// Returns the offsets that a group will have once all pending records are committed.
@@ -265,9 +291,18 @@ impl PendingLog {
     fn track(&mut self, records: &[GroupRecord]) {
         for record in records {
             self.appended += 1;
-            if let GroupRecord::Offset { group, topic, partition, value } = record {
+            if let GroupRecord::Offset {
+                group,
+                topic,
+                partition,
+                value,
+            } = record
+            {
                 let offsets = self.offsets.entry(group.clone()).or_default();
-                let fresh = PendingOffset { count: 0, last_is_value: false };
+                let fresh = PendingOffset {
+                    count: 0,
+                    last_is_value: false,
+                };
                 let under_way = offsets.entry((topic.clone(), *partition)).or_insert(fresh);
                 under_way.count += 1;
                 under_way.last_is_value = value.is_some();
@@ -281,7 +316,9 @@ impl PendingLog {
     }
 
     fn offset_applied(&mut self, group: &str, key: &OffsetKey) {
-        let Some(offsets) = self.offsets.get_mut(group) else { return };
+        let Some(offsets) = self.offsets.get_mut(group) else {
+            return;
+        };
         if let Some(under_way) = offsets.get_mut(key) {
             under_way.count -= 1;
             if under_way.count == 0 {
@@ -302,19 +339,24 @@ fn record_bytes(record: &GroupRecord) -> usize {
             topic.len() + value.as_ref().map_or(0, |value| value.metadata.len())
         }
         GroupRecord::PendingOffset { key, value } => {
-            key.topic.len() + value.as_ref().map_or(0, |value| value.offset.metadata.len())
+            key.topic.len()
+                + value
+                    .as_ref()
+                    .map_or(0, |value| value.offset.metadata.len())
         }
         GroupRecord::ConsumerMember { value, .. } => {
             let topics = value.iter().flat_map(|member| &member.subscribed_topics);
             let classic = value.iter().flat_map(|member| &member.classic);
             let protocols = classic.flat_map(|classic| &classic.protocols);
-            let said: usize = protocols.map(|said| said.name.len() + said.metadata.len() + 6).sum();
+            let said: usize = protocols
+                .map(|said| said.name.len() + said.metadata.len() + 6)
+                .sum();
             said + topics.map(|topic| topic.len() + 2).sum::<usize>()
         }
         GroupRecord::ConsumerTarget { value, .. } => value.as_ref().map_or(0, assignment_bytes),
-        GroupRecord::ConsumerCurrent { value, .. } => value
-            .as_ref()
-            .map_or(0, |current| assignment_bytes(&current.assigned) + assignment_bytes(&current.revoking)),
+        GroupRecord::ConsumerCurrent { value, .. } => value.as_ref().map_or(0, |current| {
+            assignment_bytes(&current.assigned) + assignment_bytes(&current.revoking)
+        }),
         GroupRecord::Classic { .. }
         | GroupRecord::Consumer { .. }
         | GroupRecord::ConsumerTargetEpoch { .. } => 0,
@@ -324,7 +366,10 @@ fn record_bytes(record: &GroupRecord) -> usize {
 
 fn assignment_bytes(assignment: &Assignment) -> usize {
     // Each topic has an id, a name and size prefixes. Each partition has a number and an assignment epoch.
-    assignment.iter().map(|(topic, partitions)| topic.len() + 32 + 8 * partitions.len()).sum()
+    assignment
+        .iter()
+        .map(|(topic, partitions)| topic.len() + 32 + 8 * partitions.len())
+        .sum()
 }
 
 const RECORD_BYTES_MIN: usize = 48;

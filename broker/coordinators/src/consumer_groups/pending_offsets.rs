@@ -39,12 +39,17 @@ impl PendingOffsets {
     }
 
     /// Returns the offsets that sort after `key`, or all for `None`.
-    pub fn after<'a>(&'a self, key: Option<&PendingKey>) -> impl Iterator<Item = Pending<'a>> + use<'a> {
-        self.offsets.range((key.map_or(Unbounded, Excluded), Unbounded))
+    pub fn after<'a>(
+        &'a self,
+        key: Option<&PendingKey>,
+    ) -> impl Iterator<Item = Pending<'a>> + use<'a> {
+        self.offsets
+            .range((key.map_or(Unbounded, Excluded), Unbounded))
     }
 
     pub fn of_group<'a>(&'a self, group: &'a str) -> impl Iterator<Item = Pending<'a>> {
-        self.from(group, "", i32::MIN).take_while(move |(key, _)| key.group == group)
+        self.from(group, "", i32::MIN)
+            .take_while(move |(key, _)| key.group == group)
     }
 
     /// Returns the offsets that different producers have pending for one partition of a group.
@@ -53,8 +58,9 @@ impl PendingOffsets {
         group: &'a str,
         at: &'a OffsetKey,
     ) -> impl Iterator<Item = Pending<'a>> {
-        let is_same =
-            move |(key, _): &Pending<'_>| (&*key.group, &key.topic, key.partition) == (group, &at.0, at.1);
+        let is_same = move |(key, _): &Pending<'_>| {
+            (&*key.group, &key.topic, key.partition) == (group, &at.0, at.1)
+        };
         self.from(group, &at.0, at.1).take_while(is_same)
     }
 
@@ -68,7 +74,9 @@ impl PendingOffsets {
 
     /// Returns one offset of each producer.
     pub fn first_of_each_producer(&self) -> impl Iterator<Item = Pending<'_>> {
-        self.by_producer.values().filter_map(|keys| self.offsets.get_key_value(keys.first()?))
+        self.by_producer
+            .values()
+            .filter_map(|keys| self.offsets.get_key_value(keys.first()?))
     }
 
     fn from<'a>(
@@ -80,7 +88,14 @@ impl PendingOffsets {
         // Building the key allocates, which plain commits should not pay for.
         let range = (!self.offsets.is_empty()).then(|| {
             let (group, topic) = (String::from(group), String::from(topic));
-            self.offsets.range(PendingKey { group, topic, partition, producer: ProducerId(0) }..)
+            self.offsets.range(
+                PendingKey {
+                    group,
+                    topic,
+                    partition,
+                    producer: ProducerId(0),
+                }..,
+            )
         });
         range.into_iter().flatten()
     }
@@ -88,5 +103,8 @@ impl PendingOffsets {
 
 /// Returns the record that removes a pending offset.
 pub(super) fn tombstone((key, _): Pending<'_>) -> GroupRecord {
-    GroupRecord::PendingOffset { key: key.clone(), value: None }
+    GroupRecord::PendingOffset {
+        key: key.clone(),
+        value: None,
+    }
 }

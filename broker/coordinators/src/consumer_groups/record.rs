@@ -28,19 +28,40 @@ pub enum GroupRecord {
         value: Option<OffsetValue>,
     },
     /// An offset that an open transaction has committed.
-    PendingOffset { key: PendingKey, value: Option<PendingValue> },
+    PendingOffset {
+        key: PendingKey,
+        value: Option<PendingValue>,
+    },
     /// A classic group's generation with its assignment.
-    Classic { group: String, value: Option<ClassicValue> },
+    Classic {
+        group: String,
+        value: Option<ClassicValue>,
+    },
     /// The epoch of a KIP-848 group, and a hash of the topics that it subscribes to.
-    Consumer { group: String, value: Option<ConsumerValue> },
+    Consumer {
+        group: String,
+        value: Option<ConsumerValue>,
+    },
     /// The epoch of a KIP-848 group's target assignment.
     ConsumerTargetEpoch { group: String, value: Option<i32> },
     /// The subscription and settings of a KIP-848 member.
-    ConsumerMember { group: String, member_id: String, value: Option<ConsumerMemberValue> },
+    ConsumerMember {
+        group: String,
+        member_id: String,
+        value: Option<ConsumerMemberValue>,
+    },
     /// The target assignment of a KIP-848 member.
-    ConsumerTarget { group: String, member_id: String, value: Option<Assignment> },
+    ConsumerTarget {
+        group: String,
+        member_id: String,
+        value: Option<Assignment>,
+    },
     /// The current assignment of a KIP-848 member.
-    ConsumerCurrent { group: String, member_id: String, value: Option<CurrentValue> },
+    ConsumerCurrent {
+        group: String,
+        member_id: String,
+        value: Option<CurrentValue>,
+    },
 }
 
 impl GroupRecord {
@@ -49,7 +70,10 @@ impl GroupRecord {
     pub fn group(&self) -> &str {
         match self {
             Self::Offset { group, .. }
-            | Self::PendingOffset { key: PendingKey { group, .. }, .. }
+            | Self::PendingOffset {
+                key: PendingKey { group, .. },
+                ..
+            }
             | Self::Classic { group, .. }
             | Self::Consumer { group, .. }
             | Self::ConsumerTargetEpoch { group, .. }
@@ -194,8 +218,13 @@ impl CurrentValue {
     #[must_use]
     pub fn owned_since(&self, topic: &str, partition: i32) -> Option<i32> {
         let is_in = |own: &Assignment| own.get(topic).is_some_and(|own| own.contains(&partition));
-        let earlier = self.earlier_epochs.get(topic).and_then(|epochs| epochs.get(&partition)).copied();
-        (is_in(&self.assigned) || is_in(&self.revoking)).then(|| earlier.unwrap_or(self.member_epoch))
+        let earlier = self
+            .earlier_epochs
+            .get(topic)
+            .and_then(|epochs| epochs.get(&partition))
+            .copied();
+        (is_in(&self.assigned) || is_in(&self.revoking))
+            .then(|| earlier.unwrap_or(self.member_epoch))
     }
 
     /// Copies from `before`, the member's previous state, the epoch in which it received each partition that it still
@@ -209,12 +238,19 @@ impl CurrentValue {
         for (topic, partitions) in self.assigned.iter().chain(&self.revoking) {
             for partition in partitions {
                 let since = before.owned_since(topic, *partition);
-                if let Some(epoch) = since.filter(|epoch| *epoch > 0 && *epoch != self.member_epoch) {
-                    earlier_epochs.entry(topic.clone()).or_default().insert(*partition, epoch);
+                if let Some(epoch) = since.filter(|epoch| *epoch > 0 && *epoch != self.member_epoch)
+                {
+                    earlier_epochs
+                        .entry(topic.clone())
+                        .or_default()
+                        .insert(*partition, epoch);
                 }
             }
         }
-        Self { earlier_epochs, ..self }
+        Self {
+            earlier_epochs,
+            ..self
+        }
     }
 }
 

@@ -16,8 +16,15 @@ impl Groups {
     /// and the other waiting requests succeed.
     ///
     /// Heartbeats and offset fetches therefore keep working, and a member whose commits fail stays in its group.
-    pub(super) fn discard_uncommitted(&mut self, now: Now, abort: Abort, outputs: &mut Vec<GroupOutput>) {
-        let Some(mut leading) = self.leader_context(now, outputs) else { return };
+    pub(super) fn discard_uncommitted(
+        &mut self,
+        now: Now,
+        abort: Abort,
+        outputs: &mut Vec<GroupOutput>,
+    ) {
+        let Some(mut leading) = self.leader_context(now, outputs) else {
+            return;
+        };
         let refused = leading.turn.log.refuse(leading.store);
         leading.turn.log.is_uncertain |= abort == Abort::Unknown && refused.has_transactional;
         for id in &refused.groups {
@@ -34,7 +41,9 @@ impl LeaderContext<'_> {
         let live = self.groups.take(id);
         let body = match (live, committed) {
             (Some(ProtocolState::Consumer(live)), Some(ProtocolState::Consumer(committed))) => {
-                Some(ProtocolState::Consumer(live.reverted_to(committed, now + ROLLBACK_RETRY_DELAY)))
+                Some(ProtocolState::Consumer(
+                    live.reverted_to(committed, now + ROLLBACK_RETRY_DELAY),
+                ))
             }
             // The record holds only the last generation. Members that joined since then exist only in memory.
             (Some(ProtocolState::Classic(live)), Some(ProtocolState::Classic(_)) | None) => {
@@ -44,7 +53,8 @@ impl LeaderContext<'_> {
             (live, committed) => {
                 let waiting = live.map(|mut body| body.take_waiting()).unwrap_or_default();
                 for request in waiting {
-                    self.turn.refuse(request, GroupError::CoordinatorLoadInProgress);
+                    self.turn
+                        .refuse(request, GroupError::CoordinatorLoadInProgress);
                 }
                 committed
             }
@@ -57,11 +67,16 @@ impl LeaderContext<'_> {
     fn answer_withheld(&mut self, refused: DiscardedRecords) {
         for after in refused.withheld {
             match after {
-                CommitAction::Respond { request, group, response } => {
+                CommitAction::Respond {
+                    request,
+                    group,
+                    response,
+                } => {
                     let records = refused.groups.contains(&group);
                     let offsets = refused.has_transactional || refused.offsets.contains(&group);
                     if depends_on_discarded(&response, records, offsets) {
-                        self.turn.refuse(request, GroupError::CoordinatorLoadInProgress);
+                        self.turn
+                            .refuse(request, GroupError::CoordinatorLoadInProgress);
                     } else {
                         self.turn.respond(request, Ok(response));
                     }

@@ -22,7 +22,11 @@ use raftline_proto::time::Timestamp;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cursor {
     /// A committed offset.
-    Offset { group: String, topic: String, partition: i32 },
+    Offset {
+        group: String,
+        topic: String,
+        partition: i32,
+    },
     /// The record of a classic group.
     Classic { group: String },
     /// A record of a KIP-848 group.
@@ -52,18 +56,35 @@ struct PartEncoder {
 
 impl Groups {
     /// Encodes the snapshot part that follows `after`.
-    pub(super) fn encode_snapshot_part(&self, after: Option<&Cursor>, bytes_max: usize) -> StatePart<Cursor> {
-        let mut packer = PartEncoder { writer: Writer::new(), bytes_max, records: 0 };
+    pub(super) fn encode_snapshot_part(
+        &self,
+        after: Option<&Cursor>,
+        bytes_max: usize,
+    ) -> StatePart<Cursor> {
+        let mut packer = PartEncoder {
+            writer: Writer::new(),
+            bytes_max,
+            records: 0,
+        };
         let next = match after {
             Some(Cursor::Pending(key)) => self.fill_pending(Some(key), &mut packer),
-            _ => self.fill_part(after, &mut packer).or_else(|| self.fill_pending(None, &mut packer)),
+            _ => self
+                .fill_part(after, &mut packer)
+                .or_else(|| self.fill_pending(None, &mut packer)),
         };
-        StatePart { state: packer.writer.into_bytes(), records: packer.records, next }
+        StatePart {
+            state: packer.writer.into_bytes(),
+            records: packer.records,
+            next,
+        }
     }
 
     fn fill_pending(&self, after: Option<&PendingKey>, packer: &mut PartEncoder) -> Option<Cursor> {
         let (last, _) = self.store.transactional.after(after).find(|(key, value)| {
-            let record = GroupRecord::PendingOffset { key: (*key).clone(), value: Some((*value).clone()) };
+            let record = GroupRecord::PendingOffset {
+                key: (*key).clone(),
+                value: Some((*value).clone()),
+            };
             packer.record(self.key_and_value(&record))
         })?;
         Some(Cursor::Pending(last.clone()))
@@ -74,9 +95,11 @@ impl Groups {
     fn fill_part(&self, after: Option<&Cursor>, packer: &mut PartEncoder) -> Option<Cursor> {
         let place = match after {
             None => self.fill_offsets("", None, packer),
-            Some(Cursor::Offset { group, topic, partition }) => {
-                self.fill_offsets(group, Some((topic, *partition)), packer)
-            }
+            Some(Cursor::Offset {
+                group,
+                topic,
+                partition,
+            }) => self.fill_offsets(group, Some((topic, *partition)), packer),
             Some(Cursor::Classic { .. } | Cursor::Consumer { .. } | Cursor::Pending(_)) => None,
         };
         if place.is_some() {
@@ -89,19 +112,32 @@ impl Groups {
         };
         if let Some(from) = classic_from {
             for (group, value) in self.store.classic.range::<str, _>((from, Unbounded)) {
-                let record = GroupRecord::Classic { group: group.clone(), value: Some(value.clone()) };
+                let record = GroupRecord::Classic {
+                    group: group.clone(),
+                    value: Some(value.clone()),
+                };
                 if packer.record(self.key_and_value(&record)) {
-                    return Some(Cursor::Classic { group: group.clone() });
+                    return Some(Cursor::Classic {
+                        group: group.clone(),
+                    });
                 }
             }
         }
         let (group_from, done) = match after {
-            Some(Cursor::Consumer { group, kind, member_id }) => {
-                (group.as_str(), Some((*kind, member_id.as_str())))
+            Some(Cursor::Consumer {
+                group,
+                kind,
+                member_id,
+            }) => (group.as_str(), Some((*kind, member_id.as_str()))),
+            Some(Cursor::Offset { .. } | Cursor::Classic { .. } | Cursor::Pending(_)) | None => {
+                ("", None)
             }
-            Some(Cursor::Offset { .. } | Cursor::Classic { .. } | Cursor::Pending(_)) | None => ("", None),
         };
-        for (group, state) in self.store.consumer.range::<str, _>((Included(group_from), Unbounded)) {
+        for (group, state) in self
+            .store
+            .consumer
+            .range::<str, _>((Included(group_from), Unbounded))
+        {
             let done = done.filter(|_| group == group_from);
             for record in state.records(group) {
                 let (kind, member_id) = rank(&record);
@@ -126,10 +162,18 @@ impl Groups {
         done: Option<(&str, i32)>,
         packer: &mut PartEncoder,
     ) -> Option<Cursor> {
-        for (group, offsets) in self.store.offsets.range::<str, _>((Included(from), Unbounded)) {
+        for (group, offsets) in self
+            .store
+            .offsets
+            .range::<str, _>((Included(from), Unbounded))
+        {
             for (topic, partitions) in offsets.after(done.filter(|_| group == from)) {
                 if let Some(partition) = packer.offsets(group, topic, partitions) {
-                    return Some(Cursor::Offset { group: group.clone(), topic: topic.clone(), partition });
+                    return Some(Cursor::Offset {
+                        group: group.clone(),
+                        topic: topic.clone(),
+                        partition,
+                    });
                 }
             }
         }
@@ -154,7 +198,11 @@ impl Groups {
                     }
                     records += count as u64;
                     if !offsets.is_empty() {
-                        self.store.offsets.entry(group).or_default().insert_all(topic, offsets);
+                        self.store
+                            .offsets
+                            .entry(group)
+                            .or_default()
+                            .insert_all(topic, offsets);
                     }
                 }
                 RECORD => {
@@ -211,11 +259,15 @@ impl PartEncoder {
             self.writer.u32(partition.cast_unsigned());
             self.writer.u64(value.offset.cast_unsigned());
             self.writer.u32(value.leader_epoch.cast_unsigned());
-            self.writer.u64(value.commit_timestamp.get().cast_unsigned());
+            self.writer
+                .u64(value.commit_timestamp.get().cast_unsigned());
             self.bytes(value.metadata.as_bytes());
         }
         self.records += taken.len() as u64;
-        taken.last().filter(|_| self.is_full()).map(|(partition, _)| *partition)
+        taken
+            .last()
+            .filter(|_| self.is_full())
+            .map(|(partition, _)| *partition)
     }
 
     fn bytes(&mut self, bytes: &[u8]) {
@@ -224,7 +276,8 @@ impl PartEncoder {
     }
 
     fn size(&mut self, size: usize) {
-        self.writer.u32(u32::try_from(size).expect("a record's size fits in 32 bits"));
+        self.writer
+            .u32(u32::try_from(size).expect("a record's size fits in 32 bits"));
     }
 }
 
@@ -261,5 +314,7 @@ fn bytes<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], String> {
 }
 
 fn text(reader: &mut Reader<'_>) -> Result<String, String> {
-    core::str::from_utf8(bytes(reader)?).map(String::from).map_err(|error| error.to_string())
+    core::str::from_utf8(bytes(reader)?)
+        .map(String::from)
+        .map_err(|error| error.to_string())
 }

@@ -3,7 +3,8 @@
 use super::committed_offsets::CommittedOffsets;
 use super::pending_offsets::PendingOffsets;
 use super::record::{
-    Assignment, ClassicValue, ConsumerMemberValue, ConsumerValue, CurrentValue, GroupRecord, OffsetValue,
+    Assignment, ClassicValue, ConsumerMemberValue, ConsumerValue, CurrentValue, GroupRecord,
+    OffsetValue,
 };
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -36,17 +37,31 @@ impl Store {
     pub fn commit(&mut self, group: &str, topic: &str, partition: i32, value: OffsetValue) {
         match self.offsets.get_mut(group) {
             Some(offsets) => offsets.insert(topic, partition, value),
-            None => self.offsets.entry(group.into()).or_default().insert(topic, partition, value),
+            None => self
+                .offsets
+                .entry(group.into())
+                .or_default()
+                .insert(topic, partition, value),
         }
     }
 
     /// Applies a record, which replaces any earlier value of its key.
     pub fn apply(&mut self, record: &GroupRecord) {
         match record {
-            GroupRecord::Offset { group, topic, partition, value: Some(value) } => {
+            GroupRecord::Offset {
+                group,
+                topic,
+                partition,
+                value: Some(value),
+            } => {
                 self.commit(group, topic, *partition, value.clone());
             }
-            GroupRecord::Offset { group, topic, partition, value: None } => {
+            GroupRecord::Offset {
+                group,
+                topic,
+                partition,
+                value: None,
+            } => {
                 if let Some(offsets) = self.offsets.get_mut(group) {
                     offsets.remove(topic, *partition);
                     if offsets.is_empty() {
@@ -54,7 +69,9 @@ impl Store {
                     }
                 }
             }
-            GroupRecord::PendingOffset { key, value } => self.transactional.apply(key, value.as_ref()),
+            GroupRecord::PendingOffset { key, value } => {
+                self.transactional.apply(key, value.as_ref())
+            }
             GroupRecord::Classic { group, value } => put(&mut self.classic, group, value.as_ref()),
             GroupRecord::Consumer { .. }
             | GroupRecord::ConsumerTargetEpoch { .. }
@@ -74,21 +91,31 @@ impl Store {
     /// Returns the whole state as one record per key.
     pub fn records(&self) -> impl Iterator<Item = GroupRecord> + '_ {
         let offsets = self.offsets.iter().flat_map(|(group, offsets)| {
-            offsets.iter().map(|((topic, partition), value)| GroupRecord::Offset {
-                group: group.clone(),
-                topic,
-                partition,
-                value: Some(value.clone()),
-            })
+            offsets
+                .iter()
+                .map(|((topic, partition), value)| GroupRecord::Offset {
+                    group: group.clone(),
+                    topic,
+                    partition,
+                    value: Some(value.clone()),
+                })
         });
         let classic = self
             .classic
             .iter()
-            .map(|(group, value)| GroupRecord::Classic { group: group.clone(), value: Some(value.clone()) });
-        let consumer = self.consumer.iter().flat_map(|(group, state)| state.records(group));
+            .map(|(group, value)| GroupRecord::Classic {
+                group: group.clone(),
+                value: Some(value.clone()),
+            });
+        let consumer = self
+            .consumer
+            .iter()
+            .flat_map(|(group, state)| state.records(group));
         let pending = self.transactional.after(None);
-        let pending = pending
-            .map(|(key, value)| GroupRecord::PendingOffset { key: key.clone(), value: Some(value.clone()) });
+        let pending = pending.map(|(key, value)| GroupRecord::PendingOffset {
+            key: key.clone(),
+            value: Some(value.clone()),
+        });
         offsets.chain(classic).chain(consumer).chain(pending)
     }
 
@@ -105,26 +132,41 @@ impl ConsumerState {
             group: String::from(group),
             value: Some(value.clone()),
         });
-        let target_epoch = self.target_epoch.iter().map(move |epoch| GroupRecord::ConsumerTargetEpoch {
-            group: String::from(group),
-            value: Some(*epoch),
-        });
-        let members = self.members.iter().map(move |(member_id, value)| GroupRecord::ConsumerMember {
-            group: String::from(group),
-            member_id: member_id.clone(),
-            value: Some(value.clone()),
-        });
-        let targets = self.targets.iter().map(move |(member_id, value)| GroupRecord::ConsumerTarget {
-            group: String::from(group),
-            member_id: member_id.clone(),
-            value: Some(value.clone()),
-        });
-        let currents = self.currents.iter().map(move |(member_id, value)| GroupRecord::ConsumerCurrent {
-            group: String::from(group),
-            member_id: member_id.clone(),
-            value: Some(value.clone()),
-        });
-        own.chain(target_epoch).chain(members).chain(targets).chain(currents)
+        let target_epoch =
+            self.target_epoch
+                .iter()
+                .map(move |epoch| GroupRecord::ConsumerTargetEpoch {
+                    group: String::from(group),
+                    value: Some(*epoch),
+                });
+        let members =
+            self.members
+                .iter()
+                .map(move |(member_id, value)| GroupRecord::ConsumerMember {
+                    group: String::from(group),
+                    member_id: member_id.clone(),
+                    value: Some(value.clone()),
+                });
+        let targets =
+            self.targets
+                .iter()
+                .map(move |(member_id, value)| GroupRecord::ConsumerTarget {
+                    group: String::from(group),
+                    member_id: member_id.clone(),
+                    value: Some(value.clone()),
+                });
+        let currents =
+            self.currents
+                .iter()
+                .map(move |(member_id, value)| GroupRecord::ConsumerCurrent {
+                    group: String::from(group),
+                    member_id: member_id.clone(),
+                    value: Some(value.clone()),
+                });
+        own.chain(target_epoch)
+            .chain(members)
+            .chain(targets)
+            .chain(currents)
     }
 
     /// Applies a record of this group. Offset and classic group records are ignored.
@@ -132,16 +174,24 @@ impl ConsumerState {
         match record {
             GroupRecord::Consumer { value, .. } => self.group.clone_from(value),
             GroupRecord::ConsumerTargetEpoch { value, .. } => self.target_epoch = *value,
-            GroupRecord::ConsumerMember { member_id, value, .. } => {
+            GroupRecord::ConsumerMember {
+                member_id, value, ..
+            } => {
                 put(&mut self.members, member_id, value.as_ref());
             }
-            GroupRecord::ConsumerTarget { member_id, value, .. } => {
+            GroupRecord::ConsumerTarget {
+                member_id, value, ..
+            } => {
                 put(&mut self.targets, member_id, value.as_ref());
             }
-            GroupRecord::ConsumerCurrent { member_id, value, .. } => {
+            GroupRecord::ConsumerCurrent {
+                member_id, value, ..
+            } => {
                 put(&mut self.currents, member_id, value.as_ref());
             }
-            GroupRecord::Offset { .. } | GroupRecord::PendingOffset { .. } | GroupRecord::Classic { .. } => {}
+            GroupRecord::Offset { .. }
+            | GroupRecord::PendingOffset { .. }
+            | GroupRecord::Classic { .. } => {}
         }
     }
 }

@@ -29,20 +29,36 @@ impl Subscription {
         let mut reader = Reader::new(bytes);
         let (version, topics) = head(&mut reader)?;
         skip_bytes(&mut reader)?;
-        let owned = if version >= OWNED_FROM { partitions(&mut reader)? } else { Assignment::new() };
-        Some(Self { topics, owned, version })
+        let owned = if version >= OWNED_FROM {
+            partitions(&mut reader)?
+        } else {
+            Assignment::new()
+        };
+        Some(Self {
+            topics,
+            owned,
+            version,
+        })
     }
 
     /// Encodes an assignment in a version that this member can read.
     pub fn assignment(&self, assigned: &Assignment) -> Vec<u8> {
-        let mut bytes = self.version.min(ASSIGNMENT_VERSION_MAX).to_be_bytes().to_vec();
+        let mut bytes = self
+            .version
+            .min(ASSIGNMENT_VERSION_MAX)
+            .to_be_bytes()
+            .to_vec();
         bytes.extend(count(assigned.len()));
         for (topic, partitions) in assigned {
             let size = i16::try_from(topic.len()).expect("request validation limits name lengths");
             bytes.extend(size.to_be_bytes());
             bytes.extend(topic.as_bytes());
             bytes.extend(count(partitions.len()));
-            bytes.extend(partitions.iter().flat_map(|partition| partition.to_be_bytes()));
+            bytes.extend(
+                partitions
+                    .iter()
+                    .flat_map(|partition| partition.to_be_bytes()),
+            );
         }
         // No user data.
         bytes.extend((-1_i32).to_be_bytes());
@@ -60,7 +76,11 @@ pub(super) fn topics_of(subscription: &[u8]) -> Option<BTreeSet<String>> {
 pub fn assignment_of(bytes: &[u8]) -> Option<Assignment> {
     let mut reader = Reader::new(bytes);
     let version = i16::from_be_bytes(reader.array().ok()?);
-    if version < 0 { None } else { partitions(&mut reader) }
+    if version < 0 {
+        None
+    } else {
+        partitions(&mut reader)
+    }
 }
 
 /// Reads the version and the topics at the start of a subscription.
@@ -80,8 +100,12 @@ fn head(reader: &mut Reader<'_>) -> Option<(i16, BTreeSet<String>)> {
 
 fn topic(reader: &mut Reader<'_>) -> Option<String> {
     let size = i16::from_be_bytes(reader.array().ok()?);
-    let size = usize::try_from(size).ok().filter(|size| *size <= TOPIC_NAME_BYTES_MAX)?;
-    core::str::from_utf8(reader.bytes(size).ok()?).ok().map(ToOwned::to_owned)
+    let size = usize::try_from(size)
+        .ok()
+        .filter(|size| *size <= TOPIC_NAME_BYTES_MAX)?;
+    core::str::from_utf8(reader.bytes(size).ok()?)
+        .ok()
+        .map(ToOwned::to_owned)
 }
 
 fn skip_bytes(reader: &mut Reader<'_>) -> Option<()> {
@@ -104,14 +128,19 @@ fn partitions(reader: &mut Reader<'_>) -> Option<Assignment> {
         let partitions = i32::from_be_bytes(reader.array().ok()?);
         for _ in 0..partitions {
             let partition = i32::from_be_bytes(reader.array().ok()?);
-            assignment.entry(name.clone()).or_default().insert(partition);
+            assignment
+                .entry(name.clone())
+                .or_default()
+                .insert(partition);
         }
     }
     Some(assignment)
 }
 
 fn count(count: usize) -> [u8; 4] {
-    i32::try_from(count).expect("request validation limits list lengths").to_be_bytes()
+    i32::try_from(count)
+        .expect("request validation limits list lengths")
+        .to_be_bytes()
 }
 
 /// The first subscription version that includes the owned partitions.
@@ -126,9 +155,17 @@ mod tests {
 
     #[test]
     fn topics_are_decoded_and_malformed_input_is_rejected() {
-        let bytes = [0, 3, 0, 0, 0, 2, 0, 1, b'a', 0, 2, b'b', b'c', 255, 255, 255, 255];
+        let bytes = [
+            0, 3, 0, 0, 0, 2, 0, 1, b'a', 0, 2, b'b', b'c', 255, 255, 255, 255,
+        ];
         let topics = topics_of(&bytes).expect("a subscription");
-        assert_eq!(topics.iter().map(|topic| topic.as_str()).collect::<Vec<_>>(), ["a", "bc"]);
+        assert_eq!(
+            topics
+                .iter()
+                .map(|topic| topic.as_str())
+                .collect::<Vec<_>>(),
+            ["a", "bc"]
+        );
         for cut in 0..13 {
             assert_eq!(topics_of(&bytes[..cut]), None, "cut {cut}");
         }
@@ -146,15 +183,21 @@ mod tests {
             assert_eq!(Subscription::read(&bytes[..cut]), None, "cut {cut}");
         }
         bytes[1] = 0;
-        assert_eq!(Subscription::read(&bytes).expect("an eager one").owned, Assignment::new());
+        assert_eq!(
+            Subscription::read(&bytes).expect("an eager one").owned,
+            Assignment::new()
+        );
     }
 
     #[test]
     fn assignment_round_trips() {
         let bytes = [0, 3, 0, 0, 0, 0, 255, 255, 255, 255, 0, 0, 0, 0];
         let subscription = Subscription::read(&bytes).expect("a subscription");
-        let assigned: Assignment =
-            [("a".to_owned(), BTreeSet::from([0, 2])), ("b".to_owned(), BTreeSet::from([1]))].into();
+        let assigned: Assignment = [
+            ("a".to_owned(), BTreeSet::from([0, 2])),
+            ("b".to_owned(), BTreeSet::from([1])),
+        ]
+        .into();
         let written = subscription.assignment(&assigned);
         assert_eq!(written[..2], [0, 3]);
         assert_eq!(assignment_of(&written), Some(assigned));

@@ -33,7 +33,10 @@ pub(super) struct RecentMarkers {
 
 impl RecentMarkers {
     pub const fn new(now: Monotonic) -> Self {
-        Self { since: now, serials: BTreeMap::new() }
+        Self {
+            since: now,
+            serials: BTreeMap::new(),
+        }
     }
 
     /// Checks that the transaction has not ended since its verification began.
@@ -64,28 +67,61 @@ impl LeaderContext<'_> {
         (group, at): (&str, OffsetKey),
         offset: OffsetValue,
     ) -> GroupRecord {
-        let last = self.turn.log.transactional.of_partition(group, &at).map(|(_, value)| value.order).max();
-        let (Producer { id: producer, epoch }, serial) = (transaction.producer, transaction.serial);
+        let last = self
+            .turn
+            .log
+            .transactional
+            .of_partition(group, &at)
+            .map(|(_, value)| value.order)
+            .max();
+        let (
+            Producer {
+                id: producer,
+                epoch,
+            },
+            serial,
+        ) = (transaction.producer, transaction.serial);
         GroupRecord::PendingOffset {
-            key: PendingKey { group: group.into(), topic: at.0, partition: at.1, producer },
-            value: Some(PendingValue { offset, epoch, serial, order: last.map_or(0, |last| last + 1) }),
+            key: PendingKey {
+                group: group.into(),
+                topic: at.0,
+                partition: at.1,
+                producer,
+            },
+            value: Some(PendingValue {
+                offset,
+                epoch,
+                serial,
+                order: last.map_or(0, |last| last + 1),
+            }),
         }
     }
 
     /// Applies or drops the pending offsets of the transaction that a marker ends. An operator's marker drops all of
     /// the producer's.
     pub(super) fn end_transaction(&mut self, write: &MarkerWrite, request: RequestId) {
-        let (producer, serial, planned) =
-            (write.producer.id, write.marker.serial, &self.turn.log.transactional);
-        let has_ended = |value: &PendingValue| serial == Serial::NONE || !value.serial.is_after(serial);
+        let (producer, serial, planned) = (
+            write.producer.id,
+            write.marker.serial,
+            &self.turn.log.transactional,
+        );
+        let has_ended =
+            |value: &PendingValue| serial == Serial::NONE || !value.serial.is_after(serial);
         let mut records = Vec::new();
-        for (key, value) in planned.of_producer(producer).filter(|(_, value)| has_ended(value)) {
+        for (key, value) in planned
+            .of_producer(producer)
+            .filter(|(_, value)| has_ended(value))
+        {
             if write.marker.outcome == Outcome::Commit && value.serial == serial {
                 let at = (key.topic.clone(), key.partition);
-                let earlier =
-                    planned.of_partition(&key.group, &at).filter(|(_, other)| other.order < value.order);
+                let earlier = planned
+                    .of_partition(&key.group, &at)
+                    .filter(|(_, other)| other.order < value.order);
                 records.extend(earlier.map(tombstone));
-                let offset = OffsetValue { commit_timestamp: self.turn.now.wall, ..value.offset.clone() };
+                let offset = OffsetValue {
+                    commit_timestamp: self.turn.now.wall,
+                    ..value.offset.clone()
+                };
                 records.push(offset_record(&key.group, at, Some(offset)));
             }
             // The tombstone is last, so that a repeated marker finishes the work if only a part is committed.
@@ -97,28 +133,44 @@ impl LeaderContext<'_> {
         if records.is_empty() && self.turn.log.is_uncertain {
             // Offsets of this transaction may yet commit, and would never get another marker. Writing a record that
             // changes nothing makes the answer wait for their outcome.
-            let key = PendingKey { group: String::new(), topic: String::new(), partition: -1, producer };
+            let key = PendingKey {
+                group: String::new(),
+                topic: String::new(),
+                partition: -1,
+                producer,
+            };
             records.push(GroupRecord::PendingOffset { key, value: None });
         }
         if serial != Serial::NONE {
             self.markers.note(producer, serial, self.turn.now.monotonic);
         }
         self.turn.append_each(records);
-        self.turn.respond_committed(request, "", GroupResponse::Done);
+        self.turn
+            .respond_committed(request, "", GroupResponse::Done);
     }
 
     pub(super) fn list_pending_producers(&mut self, request: RequestId) {
-        let producers =
-            self.store.transactional.first_of_each_producer().map(|(key, value)| PendingProducer {
-                producer: Producer { id: key.producer, epoch: value.epoch },
+        let producers = self
+            .store
+            .transactional
+            .first_of_each_producer()
+            .map(|(key, value)| PendingProducer {
+                producer: Producer {
+                    id: key.producer,
+                    epoch: value.epoch,
+                },
                 since: value.offset.commit_timestamp,
             });
-        self.turn.respond(request, Ok(GroupResponse::PendingProducers(producers.collect())));
+        self.turn.respond(
+            request,
+            Ok(GroupResponse::PendingProducers(producers.collect())),
+        );
     }
 
     /// Returns whether an open transaction may still change a group's offset.
     pub(super) fn is_unstable(&self, group: &str, at: &OffsetKey) -> bool {
         let both = [&self.store.transactional, &self.turn.log.transactional];
-        both.iter().any(|pending| pending.of_partition(group, at).next().is_some())
+        both.iter()
+            .any(|pending| pending.of_partition(group, at).next().is_some())
     }
 }

@@ -8,8 +8,8 @@ mod offsets;
 mod topic_filter;
 
 pub use classic::{
-    ClassicDescription, ClassicMemberDescription, GroupProtocol, Heartbeat, JoinGroup, Joined, JoinedMember,
-    LeaveGroup, LeavingMember, LeftMember, MemberIdRule, SyncGroup, Synced,
+    ClassicDescription, ClassicMemberDescription, GroupProtocol, Heartbeat, JoinGroup, Joined,
+    JoinedMember, LeaveGroup, LeavingMember, LeftMember, MemberIdRule, SyncGroup, Synced,
 };
 pub use consumer::{
     ConsumerDescription, ConsumerHeartbeat, ConsumerHeartbeatAnswer, ConsumerMemberDescription,
@@ -59,7 +59,11 @@ pub enum GroupRequest {
     ConsumerHeartbeat(ConsumerHeartbeat),
     /// A long poll that changes no state. It returns [`GroupResponse::Done`] when the member's next heartbeat would
     /// change its epoch or assignment, or when the member sends another such request.
-    HoldHeartbeat { group: String, member_id: String, member_epoch: i32 },
+    HoldHeartbeat {
+        group: String,
+        member_id: String,
+        member_epoch: i32,
+    },
     /// ConsumerGroupDescribe (API 69), for one group.
     ConsumerDescribe { group: String },
 }
@@ -71,9 +75,16 @@ impl GroupRequest {
     pub const fn freshness(&self) -> Freshness {
         let reads = matches!(
             self,
-            Self::OffsetFetch(_) | Self::Marker(_) | Self::Describe { .. } | Self::ConsumerDescribe { .. }
+            Self::OffsetFetch(_)
+                | Self::Marker(_)
+                | Self::Describe { .. }
+                | Self::ConsumerDescribe { .. }
         );
-        if reads { Freshness::Linearizable } else { Freshness::Local }
+        if reads {
+            Freshness::Linearizable
+        } else {
+            Freshness::Local
+        }
     }
 
     /// Returns the id of the addressed group, or `None` if the request concerns all groups.

@@ -3,13 +3,13 @@
 
 use super::assignor::Assignor;
 use super::limits::{
-    ASSIGNED_PARTITIONS_MAX, ASSIGNED_TOPICS_MAX, GroupsConfig, LEAVING_MAX, MEMBER_BYTES_MAX, MEMBERS_MAX,
-    PROTOCOLS_MAX, REQUEST_PARTITIONS_MAX, SUBSCRIBED_TOPICS_MAX,
+    ASSIGNED_PARTITIONS_MAX, ASSIGNED_TOPICS_MAX, GroupsConfig, LEAVING_MAX, MEMBER_BYTES_MAX,
+    MEMBERS_MAX, PROTOCOLS_MAX, REQUEST_PARTITIONS_MAX, SUBSCRIBED_TOPICS_MAX,
 };
 use super::names::{check_group, check_member_id, check_name, check_optional_name};
 use super::types::{
-    ConsumerHeartbeat, GroupError, GroupRequest, Heartbeat, JoinGroup, LeaveGroup, OffsetCommit, SyncGroup,
-    TopicPartition,
+    ConsumerHeartbeat, GroupError, GroupRequest, Heartbeat, JoinGroup, LeaveGroup, OffsetCommit,
+    SyncGroup, TopicPartition,
 };
 use alloc::collections::BTreeSet;
 use core::time::Duration;
@@ -44,7 +44,11 @@ pub(super) fn check(request: &GroupRequest, config: &GroupsConfig) -> Result<(),
 fn check_join(join: &JoinGroup, config: &GroupsConfig) -> Result<(), GroupError> {
     check_group(&join.group)?;
     check_member_id(&join.member_id)?;
-    check_optional_name("group instance id", "group.instance.id", join.instance_id.as_ref())?;
+    check_optional_name(
+        "group instance id",
+        "group.instance.id",
+        join.instance_id.as_ref(),
+    )?;
     check_name("client id", &join.client_id)?;
     check_name("client host", &join.client_host)?;
     check_name("protocol type", &join.protocol_type)?;
@@ -54,7 +58,9 @@ fn check_join(join: &JoinGroup, config: &GroupsConfig) -> Result<(), GroupError>
         return Err(GroupError::InvalidSessionTimeout);
     }
     if join.protocols.len() > PROTOCOLS_MAX {
-        return Err(GroupError::InvalidRequest("a member offers more than 32 protocols".into()));
+        return Err(GroupError::InvalidRequest(
+            "a member offers more than 32 protocols".into(),
+        ));
     }
     let mut bytes = 0;
     for protocol in &join.protocols {
@@ -62,7 +68,9 @@ fn check_join(join: &JoinGroup, config: &GroupsConfig) -> Result<(), GroupError>
         bytes += protocol.name.len() + protocol.metadata.len();
     }
     if bytes > MEMBER_BYTES_MAX {
-        return Err(GroupError::InvalidRequest("a member's subscription is longer than 1 MiB".into()));
+        return Err(GroupError::InvalidRequest(
+            "a member's subscription is longer than 1 MiB".into(),
+        ));
     }
     Ok(())
 }
@@ -101,12 +109,20 @@ fn check_consumer(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
     check_group(&beat.group)
         .map_err(|_| GroupError::InvalidRequest("the group id must have 1 to 1024 bytes".into()))?;
     check_member_id(&beat.member_id)?;
-    check_optional_name("group instance id", "group.instance.id", beat.instance_id.as_ref())?;
+    check_optional_name(
+        "group instance id",
+        "group.instance.id",
+        beat.instance_id.as_ref(),
+    )?;
     check_optional_name("rack id", "client.rack", beat.rack_id.as_ref())?;
     check_name("client id", &beat.client_id)?;
     check_name("client host", &beat.client_host)?;
     check_subscription(beat)?;
-    if beat.server_assignor.as_ref().is_some_and(|name| Assignor::find(name).is_none()) {
+    if beat
+        .server_assignor
+        .as_ref()
+        .is_some_and(|name| Assignor::find(name).is_none())
+    {
         return Err(GroupError::UnsupportedAssignor);
     }
     match beat.member_epoch {
@@ -138,7 +154,11 @@ fn check_consumer_join(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
                 .into(),
         ));
     }
-    if !beat.owned.as_ref().is_some_and(|owned| owned.values().all(BTreeSet::is_empty)) {
+    if !beat
+        .owned
+        .as_ref()
+        .is_some_and(|owned| owned.values().all(BTreeSet::is_empty))
+    {
         return Err(GroupError::InvalidRequest(
             "the client tried to join without the required empty list of owned partitions. This is a bug in \
              the client library: upgrade it"
@@ -157,7 +177,9 @@ fn check_subscription(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
     let subscribed = beat.subscribed_topics.iter().flatten();
     let owned = beat.owned.iter().flatten();
     if subscribed.clone().count() > SUBSCRIBED_TOPICS_MAX {
-        return Err(GroupError::InvalidRequest("this consumer subscribes to more than 2000 topics".into()));
+        return Err(GroupError::InvalidRequest(
+            "this consumer subscribes to more than 2000 topics".into(),
+        ));
     }
     if owned.clone().count() > ASSIGNED_TOPICS_MAX {
         return Err(GroupError::InvalidRequest(
@@ -166,7 +188,10 @@ fn check_subscription(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
                 .into(),
         ));
     }
-    if owned.clone().any(|(_, partitions)| partitions.len() > ASSIGNED_PARTITIONS_MAX) {
+    if owned
+        .clone()
+        .any(|(_, partitions)| partitions.len() > ASSIGNED_PARTITIONS_MAX)
+    {
         return Err(GroupError::InvalidRequest(
             "the client reports that it owns more than 200000 partitions of one topic, which no topic can \
              have. This is a bug in the client library: upgrade it"
@@ -175,20 +200,28 @@ fn check_subscription(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
     }
     let mut names = subscribed.chain(owned.map(|(name, _)| name));
     if names.any(|name| name.len() > TOPIC_NAME_BYTES_MAX) {
-        return Err(GroupError::InvalidRequest("a topic's name is longer than 249 bytes".into()));
+        return Err(GroupError::InvalidRequest(
+            "a topic's name is longer than 249 bytes".into(),
+        ));
     }
     Ok(())
 }
 
-fn check_partitions<'a>(partitions: impl Iterator<Item = &'a TopicPartition>) -> Result<(), GroupError> {
+fn check_partitions<'a>(
+    partitions: impl Iterator<Item = &'a TopicPartition>,
+) -> Result<(), GroupError> {
     let mut count = 0;
     for topic_partition in partitions {
         count += 1;
         if count > REQUEST_PARTITIONS_MAX {
-            return Err(GroupError::InvalidRequest("the request names more than 10000 partitions".into()));
+            return Err(GroupError::InvalidRequest(
+                "the request names more than 10000 partitions".into(),
+            ));
         }
         if topic_partition.topic.len() > TOPIC_NAME_BYTES_MAX {
-            return Err(GroupError::InvalidRequest("a topic's name is longer than 249 bytes".into()));
+            return Err(GroupError::InvalidRequest(
+                "a topic's name is longer than 249 bytes".into(),
+            ));
         }
     }
     Ok(())

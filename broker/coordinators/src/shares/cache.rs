@@ -31,9 +31,19 @@ impl Cache {
     }
 
     /// Starts a read, if one is needed and the cache holds less than `bytes_max` of its kind.
-    pub fn next_read(&mut self, records: &Unfinished, end: u64, bytes_max: usize) -> Option<QueueRead> {
-        let size = |batches: &mut dyn Iterator<Item = &Batch>| batches.map(Batch::memory).sum::<usize>();
-        let first = records.unread.range(self.cursor..).next().or(records.unread.first());
+    pub fn next_read(
+        &mut self,
+        records: &Unfinished,
+        end: u64,
+        bytes_max: usize,
+    ) -> Option<QueueRead> {
+        let size =
+            |batches: &mut dyn Iterator<Item = &Batch>| batches.map(Batch::memory).sum::<usize>();
+        let first = records
+            .unread
+            .range(self.cursor..)
+            .next()
+            .or(records.unread.first());
         let (from, target) = if let Some(from) = first.filter(|_| !self.is_reloading)
             && size(&mut self.reloaded.values()) < bytes_max
         {
@@ -42,12 +52,19 @@ impl Cache {
             (*from, ReadTarget::Records(offsets.copied().collect()))
         } else if !self.is_reading_ahead && size(&mut self.ahead.iter()) < bytes_max / 2 {
             self.is_reading_ahead = true;
-            (self.ahead.back().map_or(end, |last| last.up_to), ReadTarget::Ahead)
+            (
+                self.ahead.back().map_or(end, |last| last.up_to),
+                ReadTarget::Ahead,
+            )
         } else {
             return None;
         };
         self.reads += 1;
-        Some(QueueRead { number: self.reads, from, target })
+        Some(QueueRead {
+            number: self.reads,
+            from,
+            target,
+        })
     }
 
     /// Ends a read, and returns whether its result is still valid.
@@ -60,10 +77,20 @@ impl Cache {
     }
 
     /// Stores the result of a reload. Requested records that compaction has removed are finished.
-    pub fn reload(&mut self, number: u64, wanted: &[u64], batches: Vec<Batch>, records: &mut Unfinished) {
-        let Some(up_to) = batches.last().map(|last| last.up_to) else { return };
+    pub fn reload(
+        &mut self,
+        number: u64,
+        wanted: &[u64],
+        batches: Vec<Batch>,
+        records: &mut Unfinished,
+    ) {
+        let Some(up_to) = batches.last().map(|last| last.up_to) else {
+            return;
+        };
         for mut batch in batches {
-            batch.records.retain(|record| records.unread.remove(&record.offset));
+            batch
+                .records
+                .retain(|record| records.unread.remove(&record.offset));
             if !batch.records.is_empty() {
                 self.reloaded.insert((batch.from, number), batch);
             }
@@ -80,8 +107,15 @@ impl Cache {
     pub fn clear(&mut self, records: &mut Unfinished) {
         self.ahead.clear();
         self.outdated = self.reads;
-        for record in core::mem::take(&mut self.reloaded).into_values().flat_map(|batch| batch.records) {
-            if records.slots().get(&record.offset).is_some_and(|slot| slot.status == Status::Available) {
+        for record in core::mem::take(&mut self.reloaded)
+            .into_values()
+            .flat_map(|batch| batch.records)
+        {
+            if records
+                .slots()
+                .get(&record.offset)
+                .is_some_and(|slot| slot.status == Status::Available)
+            {
                 records.unread.insert(record.offset);
             }
         }

@@ -65,9 +65,17 @@ pub(super) struct Context<'a> {
 impl Context<'_> {
     /// Changes items of the group, in one atomic batch.
     pub fn write(&mut self, changes: impl IntoIterator<Item = (Item, Option<Value>)>) {
-        let record = |(item, value)| ShareRecord { group: self.group.into(), item, value };
+        let record = |(item, value)| ShareRecord {
+            group: self.group.into(),
+            item,
+            value,
+        };
         let records: Vec<_> = changes.into_iter().map(record).collect();
-        self.undo.extend(records.iter().map(|record| self.store.apply(record.clone())));
+        self.undo.extend(
+            records
+                .iter()
+                .map(|record| self.store.apply(record.clone())),
+        );
         if !records.is_empty() {
             self.outputs.push(Output::Append { records });
         }
@@ -76,7 +84,10 @@ impl Context<'_> {
     /// Deletes the matching items, in as many batches as necessary. Heads are deleted before pages, because a head
     /// without its pages would mark unfinished records as finished.
     pub fn delete_items(&mut self, is_deleted: impl Fn(&Item) -> bool) {
-        let items = self.store.items(self.group, Item::Group).map(|(item, _)| item);
+        let items = self
+            .store
+            .items(self.group, Item::Group)
+            .map(|(item, _)| item);
         let mut items: Vec<Item> = items.filter(|item| is_deleted(item)).cloned().collect();
         // The group goes last, so that an interrupted deletion can be repeated.
         items.sort_by_key(|item| *item == Item::Group);
@@ -88,8 +99,10 @@ impl Context<'_> {
     /// Returns the group's epoch, or an error if the group does not exist.
     pub fn epoch(&self) -> Result<i32, Failure> {
         self.store.epoch(self.group).ok_or_else(|| {
-            let why =
-                format!("share group {} does not exist: see `raftline share list`", DisplayName(self.group));
+            let why = format!(
+                "share group {} does not exist: see `raftline share list`",
+                DisplayName(self.group)
+            );
             Failure::new(Code::GroupIdNotFound, why)
         })
     }
@@ -107,18 +120,23 @@ impl Context<'_> {
         match operation {
             Operation::List(_) => Ok(Response::Listings(self.list())),
             _ if self.group.is_empty() || self.group.len() > SHARE_GROUP_ID_BYTES_MAX => {
-                let why = format!("a share group's id must have from 1 to {SHARE_GROUP_ID_BYTES_MAX} bytes");
+                let why = format!(
+                    "a share group's id must have from 1 to {SHARE_GROUP_ID_BYTES_MAX} bytes"
+                );
                 Err(Failure::new(Code::InvalidGroupId, why))
             }
-            Operation::Heartbeat(heartbeat) => {
-                self.heartbeat(heartbeat, may_create).map(Response::Membership)
-            }
+            Operation::Heartbeat(heartbeat) => self
+                .heartbeat(heartbeat, may_create)
+                .map(Response::Membership),
             Operation::Open(open) => self.open(open),
             Operation::Write(write) => self.store_progress(write).map(done),
             Operation::Describe(_) => self.describe().map(Response::Description),
             Operation::Reset(reset) => self.reset(&reset, may_create).map(done),
             Operation::Forget(forget) => self.forget(&forget.topics).map(done),
-            Operation::Delete(_) => self.check_empty().map(|()| self.delete_items(|_| true)).map(done),
+            Operation::Delete(_) => self
+                .check_empty()
+                .map(|()| self.delete_items(|_| true))
+                .map(done),
             Operation::Find(_) => self.epoch().map(drop).map(done),
         }
     }
@@ -127,7 +145,12 @@ impl Context<'_> {
 impl ShareCoordinator {
     /// Returns the progress of a group in a partition. On the leader, it includes uncommitted changes.
     #[must_use]
-    pub fn head(&self, group: &str, topic: TopicId, index: i32) -> Option<raftline_proto::shares::Head> {
+    pub fn head(
+        &self,
+        group: &str,
+        topic: TopicId,
+        index: i32,
+    ) -> Option<raftline_proto::shares::Head> {
         self.store.head(group, topic, index)
     }
 
@@ -137,17 +160,40 @@ impl ShareCoordinator {
         group: &'a str,
         outputs: &'a mut Outputs<Self>,
     ) -> Option<Context<'a>> {
-        let Self { store, topics, leader: Some(ShareLeader { sessions, undo, .. }), .. } = self else {
+        let Self {
+            store,
+            topics,
+            leader: Some(ShareLeader { sessions, undo, .. }),
+            ..
+        } = self
+        else {
             return None;
         };
-        Some(Context { now: now.monotonic, group, store, topics, sessions, undo, outputs })
+        Some(Context {
+            now: now.monotonic,
+            group,
+            store,
+            topics,
+            sessions,
+            undo,
+            outputs,
+        })
     }
 
     /// Reverts the uncommitted changes, and fails the requests that wait for them.
     fn revert(&mut self, failure: &ShareAnswer, outputs: &mut Outputs<Self>) {
-        let Some(leader) = self.leader.take() else { return };
-        leader.undo.into_iter().rev().for_each(|record| drop(self.store.apply(record)));
-        let fail = |(_, request, _)| Output::Respond { request, answer: failure.clone() };
+        let Some(leader) = self.leader.take() else {
+            return;
+        };
+        leader
+            .undo
+            .into_iter()
+            .rev()
+            .for_each(|record| drop(self.store.apply(record)));
+        let fail = |(_, request, _)| Output::Respond {
+            request,
+            answer: failure.clone(),
+        };
         outputs.extend(leader.waiting.into_iter().map(fail));
     }
 
@@ -166,19 +212,27 @@ impl ShareCoordinator {
         let deleted = core::mem::take(&mut self.deleted);
         for group in self.store.groups.keys().cloned().collect::<Vec<_>>() {
             if let Some(mut context) = self.context(now, &group, outputs) {
-                context.delete_items(|item| item.topic().is_some_and(|topic| deleted.contains(&topic)));
+                context.delete_items(|item| {
+                    item.topic().is_some_and(|topic| deleted.contains(&topic))
+                });
             }
         }
     }
 
     fn is_read(&self, topic: TopicId) -> bool {
-        self.store.groups.values().any(|items| items.contains_key(&Item::Topic(topic)))
+        self.store
+            .groups
+            .values()
+            .any(|items| items.contains_key(&Item::Topic(topic)))
     }
 }
 
 impl State for ShareCoordinator {
     fn load(&mut self, record: &Record<'_>) -> Result<(), String> {
-        self.store.apply(ShareRecord::decode(record.key.unwrap_or_default(), record.value)?);
+        self.store.apply(ShareRecord::decode(
+            record.key.unwrap_or_default(),
+            record.value,
+        )?);
         Ok(())
     }
 
@@ -216,12 +270,27 @@ impl Machine for ShareCoordinator {
         self.revert(&Self::not_leader_answer(), outputs);
     }
 
-    fn handle(&mut self, now: Now, request: RequestId, asked: Request, outputs: &mut Outputs<Self>) {
-        let Request { group, may_create, operation } = asked;
-        let is_full =
-            self.leader.as_ref().is_some_and(|leader| leader.waiting.len() >= RESPONSES_WAITING_MAX);
+    fn handle(
+        &mut self,
+        now: Now,
+        request: RequestId,
+        asked: Request,
+        outputs: &mut Outputs<Self>,
+    ) {
+        let Request {
+            group,
+            may_create,
+            operation,
+        } = asked;
+        let is_full = self
+            .leader
+            .as_ref()
+            .is_some_and(|leader| leader.waiting.len() >= RESPONSES_WAITING_MAX);
         if is_full || self.topics.is_empty() {
-            return outputs.push(Output::Respond { request, answer: Self::loading_answer() });
+            return outputs.push(Output::Respond {
+                request,
+                answer: Self::loading_answer(),
+            });
         }
         let answer = self.context(now, &group, outputs).map(|mut context| match operation {
             Some(operation) => context.perform(operation, may_create),
@@ -234,10 +303,15 @@ impl Machine for ShareCoordinator {
         });
         match (answer, &mut self.leader) {
             (Some(answer), Some(leader)) if !leader.undo.is_empty() => {
-                leader.waiting.push_back((leader.committed + leader.undo.len(), request, answer));
+                leader
+                    .waiting
+                    .push_back((leader.committed + leader.undo.len(), request, answer));
             }
             (Some(answer), _) => outputs.push(Output::RespondIfLeader { request, answer }),
-            (None, _) => outputs.push(Output::Respond { request, answer: Self::not_leader_answer() }),
+            (None, _) => outputs.push(Output::Respond {
+                request,
+                answer: Self::not_leader_answer(),
+            }),
         }
     }
 
@@ -246,23 +320,38 @@ impl Machine for ShareCoordinator {
     }
 
     fn apply(&mut self, _: Now, _: &ShareRecord, outputs: &mut Outputs<Self>) {
-        let Some(ShareLeader { undo, committed, waiting, .. }) = &mut self.leader else { return };
+        let Some(ShareLeader {
+            undo,
+            committed,
+            waiting,
+            ..
+        }) = &mut self.leader
+        else {
+            return;
+        };
         undo.pop_front();
         *committed += 1;
-        while let Some((_, request, answer)) = waiting.pop_front_if(|(needed, ..)| *needed <= *committed) {
+        while let Some((_, request, answer)) =
+            waiting.pop_front_if(|(needed, ..)| *needed <= *committed)
+        {
             outputs.push(Output::Respond { request, answer });
         }
     }
 
     fn roll_back(&mut self, now: Now, _: Abort, outputs: &mut Outputs<Self>) {
         let why = "the share coordinator cannot write to its log at the moment: try again";
-        self.revert(&Err(Failure::new(Code::CoordinatorNotAvailable, why)), outputs);
+        self.revert(
+            &Err(Failure::new(Code::CoordinatorNotAvailable, why)),
+            outputs,
+        );
         self.start_sessions(now);
     }
 
     fn tick(&mut self, now: Now, _: Expiry, outputs: &mut Outputs<Self>) {
-        while let Some((group, member)) =
-            self.leader.as_mut().and_then(|it| it.sessions.take_expired(now.monotonic))
+        while let Some((group, member)) = self
+            .leader
+            .as_mut()
+            .and_then(|it| it.sessions.take_expired(now.monotonic))
         {
             if let Some(mut context) = self.context(now, &group, outputs) {
                 context.remove_member(&member);
@@ -288,11 +377,19 @@ impl Machine for ShareCoordinator {
                 None => self.topics.remove(&name),
             };
             let gone = before.filter(|before| topic.is_none_or(|topic| topic.id != before.id));
-            if let Some(id) = gone.map(|gone| TopicId(gone.id)).filter(|id| self.is_read(*id)) {
+            if let Some(id) = gone
+                .map(|gone| TopicId(gone.id))
+                .filter(|id| self.is_read(*id))
+            {
                 self.deleted.insert(id);
             }
         }
-        self.deleted = self.deleted.iter().copied().filter(|id| self.is_read(*id)).collect();
+        self.deleted = self
+            .deleted
+            .iter()
+            .copied()
+            .filter(|id| self.is_read(*id))
+            .collect();
         self.purge(now, outputs);
     }
 
@@ -304,6 +401,9 @@ impl Machine for ShareCoordinator {
     }
 
     fn not_leader_answer() -> ShareAnswer {
-        Err(Failure::new(Code::NotCoordinator, "the group's share coordinator has moved: try again"))
+        Err(Failure::new(
+            Code::NotCoordinator,
+            "the group's share coordinator has moved: try again",
+        ))
     }
 }

@@ -4,8 +4,10 @@ use core::time::Duration;
 use raftline_machines::machine::RuntimeConfig;
 
 /// The coordinator's append timeout. It writes no snapshots, because compaction keeps its log short.
-pub const RUNTIME: RuntimeConfig =
-    RuntimeConfig { append_timeout: Duration::from_secs(4), snapshot_after: u64::MAX };
+pub const RUNTIME: RuntimeConfig = RuntimeConfig {
+    append_timeout: Duration::from_secs(4),
+    snapshot_after: u64::MAX,
+};
 
 /// The most members of one group.
 pub const MEMBERS_MAX: usize = 1000;

@@ -12,8 +12,8 @@ use core::time::Duration;
 use raftline_proto::ids::TopicId;
 use raftline_proto::shares::listings::Listing;
 use raftline_proto::shares::{
-    AssignedTopic, Assignment, Code, Failure, Group, Heartbeat, Listings, Member, Membership, Partition,
-    Topic,
+    AssignedTopic, Assignment, Code, Failure, Group, Heartbeat, Listings, Member, Membership,
+    Partition, Topic,
 };
 use raftline_proto::time::Monotonic;
 
@@ -42,7 +42,10 @@ impl Sessions {
             for (id, member) in store.members(group) {
                 sessions.insert(
                     (group.clone(), id.clone()),
-                    MemberSession { expires: now + timeout(member), assigned: None },
+                    MemberSession {
+                        expires: now + timeout(member),
+                        assigned: None,
+                    },
                 );
             }
         }
@@ -54,7 +57,11 @@ impl Sessions {
     }
 
     pub fn take_expired(&mut self, now: Monotonic) -> Option<MemberKey> {
-        let (_, key) = self.timers.first().filter(|(expires, _)| *expires <= now)?.clone();
+        let (_, key) = self
+            .timers
+            .first()
+            .filter(|(expires, _)| *expires <= now)?
+            .clone();
         self.remove(&key);
         Some(key)
     }
@@ -78,8 +85,15 @@ impl Context<'_> {
         may_create: bool,
     ) -> Result<Membership, Failure> {
         check(&heartbeat)?;
-        let Heartbeat { member_id: id, member_epoch, subscription, rack, mut client_id, client_host, .. } =
-            heartbeat;
+        let Heartbeat {
+            member_id: id,
+            member_epoch,
+            subscription,
+            rack,
+            mut client_id,
+            client_host,
+            ..
+        } = heartbeat;
         let before = self.store.member(self.group, &id).cloned();
         if member_epoch != JOIN && before.is_none() {
             return Err(Failure::new(
@@ -87,10 +101,15 @@ impl Context<'_> {
                 "the share group has no such member: join it again",
             ));
         }
-        let mut epoch = self.epoch().or_else(|missing| if may_create { Ok(0) } else { Err(missing) })?;
+        let mut epoch = self
+            .epoch()
+            .or_else(|missing| if may_create { Ok(0) } else { Err(missing) })?;
         if member_epoch == LEAVE {
             self.remove_member(&id);
-            return Ok(Membership { member_epoch, ..Membership::default() });
+            return Ok(Membership {
+                member_epoch,
+                ..Membership::default()
+            });
         }
         if member_epoch > epoch {
             let why = "the consumer's membership does not match the share group's state, so it must join \
@@ -104,8 +123,13 @@ impl Context<'_> {
 
         let is_full_request = subscription.is_some();
         let old = before.clone().unwrap_or_default();
-        let topics =
-            subscription.map(|it| it.topics.into_iter().collect::<BTreeSet<_>>().into_iter().collect());
+        let topics = subscription.map(|it| {
+            it.topics
+                .into_iter()
+                .collect::<BTreeSet<_>>()
+                .into_iter()
+                .collect()
+        });
         client_id.truncate(client_id.floor_char_boundary(NAME_BYTES_MAX));
         let member = Member {
             topics: topics.unwrap_or_else(|| old.topics.clone()),
@@ -119,23 +143,47 @@ impl Context<'_> {
                 self.check_space()?;
                 epoch = epoch.saturating_add(1);
             }
-            let stored = (Item::Member(id.clone()), Some(Value::Member(member.clone())));
+            let stored = (
+                Item::Member(id.clone()),
+                Some(Value::Member(member.clone())),
+            );
             self.write([(Item::Group, Some(Value::Group(Group { epoch }))), stored]);
         }
 
         let assignment = self.assignment(&member);
-        let assigned = Some(assignment.topics.iter().map(|topic| (topic.id(), topic.partitions)).collect());
+        let assigned = Some(
+            assignment
+                .topics
+                .iter()
+                .map(|topic| (topic.id(), topic.partitions))
+                .collect(),
+        );
         let key = (self.group.into(), id);
-        let is_news = self.sessions.remove(&key).is_none_or(|session| session.assigned != assigned);
-        self.sessions.insert(key, MemberSession { expires: self.now + timeout(&member), assigned });
+        let is_news = self
+            .sessions
+            .remove(&key)
+            .is_none_or(|session| session.assigned != assigned);
+        self.sessions.insert(
+            key,
+            MemberSession {
+                expires: self.now + timeout(&member),
+                assigned,
+            },
+        );
         let awaits_topic = assignment.topics.len() < member.topics.len();
-        let mut membership = Membership { member_epoch: epoch, awaits_topic, ..Membership::default() };
+        let mut membership = Membership {
+            member_epoch: epoch,
+            awaits_topic,
+            ..Membership::default()
+        };
         if is_news || is_full_request {
             for topic in &assignment.topics {
                 self.record_assignment(topic, old.topics.binary_search(&topic.name).is_ok());
                 let unprepared = (0..topic.partitions)
                     .filter(|index| self.store.head(self.group, topic.id(), *index).is_none());
-                membership.unprepared.extend(unprepared.map(|index| Partition::new(topic.id(), index)));
+                membership
+                    .unprepared
+                    .extend(unprepared.map(|index| Partition::new(topic.id(), index)));
             }
             membership.assignment = Some(assignment);
         }
@@ -145,24 +193,39 @@ impl Context<'_> {
     pub(super) fn remove_member(&mut self, id: &str) {
         self.sessions.remove(&(self.group.into(), id.into()));
         let epoch = self.epoch().unwrap_or_default().saturating_add(1);
-        self.write([(Item::Group, Some(Value::Group(Group { epoch }))), (Item::Member(id.into()), None)]);
+        self.write([
+            (Item::Group, Some(Value::Group(Group { epoch }))),
+            (Item::Member(id.into()), None),
+        ]);
     }
 
     pub(super) fn assignment(&self, member: &Member) -> Assignment {
         let assigned = |name: &String| {
             let topic = self.topics.get(name)?;
-            Some(AssignedTopic::new(name.clone(), TopicId(topic.id), topic.partitions))
+            Some(AssignedTopic::new(
+                name.clone(),
+                TopicId(topic.id),
+                topic.partitions,
+            ))
         };
-        Assignment { topics: member.topics.iter().filter_map(assigned).collect() }
+        Assignment {
+            topics: member.topics.iter().filter_map(assigned).collect(),
+        }
     }
 
     pub(super) fn list(&self) -> Listings {
-        let existing = self.store.groups.keys().filter(|group| self.store.epoch(group).is_some());
+        let existing = self
+            .store
+            .groups
+            .keys()
+            .filter(|group| self.store.epoch(group).is_some());
         let listing = |group: &String| Listing {
             group: group.clone(),
             members: u32::try_from(self.store.members(group).count()).unwrap_or(u32::MAX),
         };
-        Listings { groups: existing.map(listing).collect() }
+        Listings {
+            groups: existing.map(listing).collect(),
+        }
     }
 
     /// Checks that the group exists and has no members.
@@ -197,7 +260,10 @@ impl Context<'_> {
 }
 
 fn check(heartbeat: &Heartbeat) -> Result<(), Failure> {
-    let topics = heartbeat.subscription.as_ref().map_or(&[][..], |subscription| &subscription.topics);
+    let topics = heartbeat
+        .subscription
+        .as_ref()
+        .map_or(&[][..], |subscription| &subscription.topics);
     let is_invalid = |name: &str| name.is_empty() || name.len() > NAME_BYTES_MAX;
     let why = if topics.iter().any(|topic| is_invalid(topic)) {
         format!("each subscribed topic name must have from 1 to {NAME_BYTES_MAX} bytes")
@@ -214,7 +280,8 @@ fn check(heartbeat: &Heartbeat) -> Result<(), Failure> {
     } else if topics.len() > SUBSCRIPTION_TOPICS_MAX {
         format!("a member may subscribe to at most {SUBSCRIPTION_TOPICS_MAX} topics")
     } else if heartbeat.member_epoch == JOIN && topics.is_empty() {
-        "the consumer tried to join the share group without any topics: subscribe to at least one".into()
+        "the consumer tried to join the share group without any topics: subscribe to at least one"
+            .into()
     } else if heartbeat.member_epoch < LEAVE {
         "the client sent an invalid member epoch (less than -1). This is a bug in the client library: \
          upgrade it"

@@ -32,7 +32,10 @@ impl Pages {
         let used: BTreeSet<u32> = layout.iter().map(|(id, ..)| *id).collect();
         let ids = used.last().map_or(0, |last| last + 1);
         Self {
-            stored: layout.iter().map(|(id, first, count)| (*first, (*id, *count))).collect(),
+            stored: layout
+                .iter()
+                .map(|(id, first, count)| (*first, (*id, *count)))
+                .collect(),
             free: (0..ids).filter(|id| !used.contains(id)).collect(),
             ids,
             ..Self::default()
@@ -42,7 +45,11 @@ impl Pages {
     /// Notes that the record at `offset` has changed.
     pub fn touch(&mut self, offset: u64) {
         if !self.last_changed.contains(&offset) {
-            let from = self.stored.range(..=offset).next_back().map_or(0, |(first, _)| *first);
+            let from = self
+                .stored
+                .range(..=offset)
+                .next_back()
+                .map_or(0, |(first, _)| *first);
             self.changed.insert(from);
             self.last_changed = from..self.page_after(offset);
         }
@@ -59,7 +66,11 @@ impl Pages {
         while let Some(mut from) = self.changed.pop_first() {
             let mut up_to = self.page_after(from);
             let is_small = |(_, count): &(u32, usize)| *count < PAGE_RECORDS_MIN;
-            if let Some((first, _)) = self.stored.range(..from).next_back().filter(|(_, page)| is_small(page))
+            if let Some((first, _)) = self
+                .stored
+                .range(..from)
+                .next_back()
+                .filter(|(_, page)| is_small(page))
             {
                 from = *first;
             }
@@ -71,7 +82,10 @@ impl Pages {
                 self.free.insert(id);
                 contents.insert(id, Bytes::new());
             }
-            let records: Vec<_> = slots.range(from..up_to).map(|(offset, slot)| (*offset, *slot)).collect();
+            let records: Vec<_> = slots
+                .range(from..up_to)
+                .map(|(offset, slot)| (*offset, *slot))
+                .collect();
             for page in records.chunks(PAGE_RECORDS_MAX) {
                 let id = self.free.pop_first().unwrap_or(self.ids);
                 self.ids = self.ids.max(id + 1);
@@ -79,12 +93,18 @@ impl Pages {
                 contents.insert(id, encode(page));
             }
         }
-        contents.into_iter().map(|(id, content)| StoredPage { id, content }).collect()
+        contents
+            .into_iter()
+            .map(|(id, content)| StoredPage { id, content })
+            .collect()
     }
 
     /// Returns the first offset of the next page after `offset`, or the highest offset if there is none.
     fn page_after(&self, offset: u64) -> u64 {
-        self.stored.range(offset + 1..).next().map_or(u64::MAX, |(first, _)| *first)
+        self.stored
+            .range(offset + 1..)
+            .next()
+            .map_or(u64::MAX, |(first, _)| *first)
     }
 }
 
@@ -97,8 +117,20 @@ fn encode(records: &[(u64, Slot)]) -> Bytes {
             Status::Delayed(due) => (Some(due.0), None),
             Status::Archiving { cause, .. } => (None, Some(cause.into())),
         };
-        let run = Run { gap: offset - next, count: 1, deliveries: (*deliveries).into(), due, cause };
-        match runs.last_mut().filter(|last| Run { gap: 0, count: 1, ..**last } == run) {
+        let run = Run {
+            gap: offset - next,
+            count: 1,
+            deliveries: (*deliveries).into(),
+            due,
+            cause,
+        };
+        match runs.last_mut().filter(|last| {
+            Run {
+                gap: 0,
+                count: 1,
+                ..**last
+            } == run
+        }) {
             Some(last) => last.count += 1,
             None => runs.push(run),
         }
@@ -110,16 +142,32 @@ fn encode(records: &[(u64, Slot)]) -> Bytes {
 /// Decodes a page into its records. Returns `None` if it is malformed.
 pub(super) fn decode(content: &[u8]) -> Option<Vec<(u64, Slot)>> {
     let (mut records, mut next) = (Vec::new(), 0_u64);
-    for Run { gap, count, deliveries, due, cause } in Page::decode(content).ok()?.runs {
+    for Run {
+        gap,
+        count,
+        deliveries,
+        due,
+        cause,
+    } in Page::decode(content).ok()?.runs
+    {
         let status = match (cause, due) {
-            (Some(cause), _) => Status::Archiving { cause: Cause::try_from(cause).ok()?, write: 0 },
+            (Some(cause), _) => Status::Archiving {
+                cause: Cause::try_from(cause).ok()?,
+                write: 0,
+            },
             (None, Some(due)) => Status::Delayed(Timestamp(due)),
             (None, None) => Status::Available,
         };
-        let (first, slot) =
-            (next.checked_add(gap)?, Slot { deliveries: deliveries.try_into().ok()?, status });
-        next =
-            first.checked_add(count.into()).filter(|_| records.len() + count as usize <= PAGE_RECORDS_MAX)?;
+        let (first, slot) = (
+            next.checked_add(gap)?,
+            Slot {
+                deliveries: deliveries.try_into().ok()?,
+                status,
+            },
+        );
+        next = first
+            .checked_add(count.into())
+            .filter(|_| records.len() + count as usize <= PAGE_RECORDS_MAX)?;
         records.extend((first..next).map(|offset| (offset, slot)));
     }
     Some(records)

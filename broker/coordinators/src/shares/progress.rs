@@ -9,15 +9,25 @@ use raftline_proto::ids::TopicId;
 use raftline_proto::shares::description::{DescribedMember, DescribedPartition};
 use raftline_proto::shares::reply::Response;
 use raftline_proto::shares::{
-    Code, Description, Empty, Failure, Group, Head, Member, Open, Partition, Progress, Reset, StoredPage,
-    Topic, Write,
+    Code, Description, Empty, Failure, Group, Head, Member, Open, Partition, Progress, Reset,
+    StoredPage, Topic, Write,
 };
 
 impl Context<'_> {
     /// Hands a partition's progress to a new queue, and fences the previous one.
-    pub(super) fn open(&mut self, Open { partition, owner, start }: Open) -> ShareAnswer {
+    pub(super) fn open(
+        &mut self,
+        Open {
+            partition,
+            owner,
+            start,
+        }: Open,
+    ) -> ShareAnswer {
         let (topic, index) = key(partition);
-        if !self.store.assigned_partitions(self.group, topic).is_some_and(|count| (0..count).contains(&index))
+        if !self
+            .store
+            .assigned_partitions(self.group, topic)
+            .is_some_and(|count| (0..count).contains(&index))
         {
             let why = "the share group does not know this partition, because it has not been assigned to \
                 any member. Subscribe to its topic, and wait for the assignment";
@@ -29,38 +39,67 @@ impl Context<'_> {
             (None, None) => return Ok(Response::NeedsStart(Empty {})),
         };
         // The previous queue's locks have ended with it.
-        let head = Head { owner, sequence: 0, acquired: 0, ..head };
+        let head = Head {
+            owner,
+            sequence: 0,
+            acquired: 0,
+            ..head
+        };
         self.write([(Item::Head(topic, index), Some(Value::Head(head)))]);
         let pages = self
             .store
             .pages(self.group, topic, index)
-            .map(|(id, content)| StoredPage { id, content: content.clone() });
-        Ok(Response::Progress(Progress { head: Some(head), pages: pages.collect() }))
+            .map(|(id, content)| StoredPage {
+                id,
+                content: content.clone(),
+            });
+        Ok(Response::Progress(Progress {
+            head: Some(head),
+            pages: pages.collect(),
+        }))
     }
 
     /// Applies the next write of the partition's current queue. A repeated or delayed write changes nothing.
-    pub(super) fn store_progress(&mut self, Write { partition, head, pages }: Write) -> Result<(), Failure> {
+    pub(super) fn store_progress(
+        &mut self,
+        Write {
+            partition,
+            head,
+            pages,
+        }: Write,
+    ) -> Result<(), Failure> {
         let ((topic, index), head) = (key(partition), head.unwrap_or_default());
-        match self.store.head(self.group, topic, index).filter(|stored| stored.owner == head.owner) {
+        match self
+            .store
+            .head(self.group, topic, index)
+            .filter(|stored| stored.owner == head.owner)
+        {
             Some(stored) if head.sequence <= stored.sequence => Ok(()),
             Some(stored) if head.sequence == stored.sequence + 1 => {
                 // A page that came from another broker shares the buffer of a whole message.
                 let value = |content: &[u8]| {
                     (!content.is_empty()).then(|| Value::Page(Bytes::copy_from_slice(content)))
                 };
-                let pages =
-                    pages.iter().map(|page| (Item::Page(topic, index, page.id), value(&page.content)));
+                let pages = pages
+                    .iter()
+                    .map(|page| (Item::Page(topic, index, page.id), value(&page.content)));
                 self.write(pages.chain([(Item::Head(topic, index), Some(Value::Head(head)))]));
                 Ok(())
             }
             Some(_) | None => {
-                let why = match self.store.head(self.group, topic, index).map(|stored| stored.owner) {
+                let why = match self
+                    .store
+                    .head(self.group, topic, index)
+                    .map(|stored| stored.owner)
+                {
                     None => "its offsets for this partition were deleted",
                     Some(0) => "its offsets for this partition were reset",
                     Some(owner) if owner == head.owner => {
                         "its coordinator missed the previous progress update"
                     }
-                    Some(_) => "delivery from this partition was restarted, usually by a leader change",
+                    Some(_) => {
+                        "delivery from this partition was restarted, usually by a leader change"
+                    }
                 };
                 let why = alloc::format!(
                     "the share group's progress was not saved, because {why}. No records are lost, but some \
@@ -72,10 +111,21 @@ impl Context<'_> {
     }
 
     pub(super) fn reset(&mut self, reset: &Reset, may_create: bool) -> Result<(), Failure> {
-        let counts: BTreeMap<_, _> =
-            self.topics.values().map(|topic| (TopicId(topic.id), topic.partitions)).collect();
-        let is_known = |(topic, index)| counts.get(&topic).is_some_and(|count| (0..*count).contains(&index));
-        if !reset.starts.iter().all(|start| is_known(key(start.partition))) {
+        let counts: BTreeMap<_, _> = self
+            .topics
+            .values()
+            .map(|topic| (TopicId(topic.id), topic.partitions))
+            .collect();
+        let is_known = |(topic, index)| {
+            counts
+                .get(&topic)
+                .is_some_and(|count| (0..*count).contains(&index))
+        };
+        if !reset
+            .starts
+            .iter()
+            .all(|start| is_known(key(start.partition)))
+        {
             let why = "the offsets were not reset, because the share coordinator has not yet learned of a \
                 recently created topic or partition: try again";
             return Err(Failure::new(Code::CoordinatorLoadInProgress, why));
@@ -89,7 +139,12 @@ impl Context<'_> {
             let (topic, index) = key(start.partition);
             if self.store.assigned_partitions(self.group, topic).is_none() {
                 self.check_space()?;
-                self.write([(Item::Topic(topic), Some(Value::Topic(Topic { partitions: counts[&topic] })))]);
+                self.write([(
+                    Item::Topic(topic),
+                    Some(Value::Topic(Topic {
+                        partitions: counts[&topic],
+                    })),
+                )]);
             }
             self.start_at(topic, index, start.offset);
         }
@@ -98,7 +153,10 @@ impl Context<'_> {
 
     pub(super) fn forget(&mut self, topics: &[alloc::string::String]) -> Result<(), Failure> {
         self.check_empty()?;
-        let ids: Vec<_> = topics.iter().filter_map(|name| Some(TopicId(self.topics.get(name)?.id))).collect();
+        let ids: Vec<_> = topics
+            .iter()
+            .filter_map(|name| Some(TopicId(self.topics.get(name)?.id)))
+            .collect();
         self.delete_items(|item| item.topic().is_some_and(|topic| ids.contains(&topic)));
         Ok(())
     }
@@ -109,19 +167,37 @@ impl Context<'_> {
             member: Some(member.clone()),
             assignment: Some(self.assignment(member)),
         };
-        let partitions = self.store.items(self.group, Item::Head(TopicId(0), 0)).map_while(|entry| {
-            let (Item::Head(topic, index), Value::Head(head)) = entry else { return None };
-            Some(DescribedPartition { partition: Some(Partition::new(*topic, *index)), head: Some(*head) })
-        });
+        let partitions = self
+            .store
+            .items(self.group, Item::Head(TopicId(0), 0))
+            .map_while(|entry| {
+                let (Item::Head(topic, index), Value::Head(head)) = entry else {
+                    return None;
+                };
+                Some(DescribedPartition {
+                    partition: Some(Partition::new(*topic, *index)),
+                    head: Some(*head),
+                })
+            });
         let members = self.store.members(self.group).map(member).collect();
-        Ok(Description { epoch: self.epoch()?, members, partitions: partitions.collect() })
+        Ok(Description {
+            epoch: self.epoch()?,
+            members,
+            partitions: partitions.collect(),
+        })
     }
 
     /// Replaces a partition's progress with a start offset. No queue owns the result.
     pub(super) fn start_at(&mut self, topic: TopicId, index: i32, start: u64) -> Head {
-        let head = Head { start, end: start, ..Head::default() };
+        let head = Head {
+            start,
+            end: start,
+            ..Head::default()
+        };
         let pages = self.store.pages(self.group, topic, index);
-        let mut changes: Vec<_> = pages.map(|(id, _)| (Item::Page(topic, index, id), None)).collect();
+        let mut changes: Vec<_> = pages
+            .map(|(id, _)| (Item::Page(topic, index, id), None))
+            .collect();
         changes.push((Item::Head(topic, index), Some(Value::Head(head))));
         self.write(changes);
         head

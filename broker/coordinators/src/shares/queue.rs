@@ -18,12 +18,14 @@ mod acquire;
 mod types;
 
 pub use types::{
-    Acknowledgement, AcquireLimits, AcquiredRange, Acquisition, Batch, DeadLetter, Holder, QueueCounts,
-    QueueRead, ReadResult, ReadTarget, RecordInfo, Task, Verdict, WriteNumber,
+    Acknowledgement, AcquireLimits, AcquiredRange, Acquisition, Batch, DeadLetter, Holder,
+    QueueCounts, QueueRead, ReadResult, ReadTarget, RecordInfo, Task, Verdict, WriteNumber,
 };
 
 use super::cache::Cache;
-use super::limits::{CLOCK_CHECK_INTERVAL, DEAD_LETTERS_AT_ONCE, OWNER_CHECK_INTERVAL, READ_AHEAD_TIME};
+use super::limits::{
+    CLOCK_CHECK_INTERVAL, DEAD_LETTERS_AT_ONCE, OWNER_CHECK_INTERVAL, READ_AHEAD_TIME,
+};
 use super::unfinished::{Slot, Status, Unfinished};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -135,7 +137,8 @@ impl Queue {
             return Some(Task::DeadLetters(letters));
         }
         if self.started == self.committed && self.has_changes() {
-            (self.started.0, self.started_at, self.needs_write) = (self.started.0 + 1, now.monotonic, false);
+            (self.started.0, self.started_at, self.needs_write) =
+                (self.started.0 + 1, now.monotonic, false);
             let pages = self.records.take_changes();
             return Some(Task::Write(Write {
                 partition: Some(self.partition),
@@ -144,7 +147,9 @@ impl Queue {
             }));
         }
         self.wanted_until?;
-        self.cache.next_read(&self.records, self.end, cache_bytes).map(Task::Read)
+        self.cache
+            .next_read(&self.records, self.end, cache_bytes)
+            .map(Task::Read)
     }
 
     pub const fn write_committed(&mut self) {
@@ -158,10 +163,13 @@ impl Queue {
         match (result, &read.target) {
             (ReadResult::Batches(batches), ReadTarget::Ahead) => self.cache.ahead.extend(batches),
             (ReadResult::Batches(batches), ReadTarget::Records(wanted)) => {
-                self.cache.reload(read.number, wanted, batches, &mut self.records);
+                self.cache
+                    .reload(read.number, wanted, batches, &mut self.records);
             }
             // The queue may have passed the reported end since, by another read.
-            (ReadResult::OutOfRange { start, .. }, _) if read.from < start => self.confine(start, u64::MAX),
+            (ReadResult::OutOfRange { start, .. }, _) if read.from < start => {
+                self.confine(start, u64::MAX)
+            }
             (ReadResult::OutOfRange { start, end }, _) => self.confine(start, end),
         }
     }
@@ -169,7 +177,9 @@ impl Queue {
     /// Ends a [`Task::DeadLetters`], of which `written` have committed. The others are tried again.
     pub fn dead_letters_written(&mut self, written: &[DeadLetter]) {
         self.is_writing_dead_letters = false;
-        self.counts.dead_lettered.fetch_add(written.len() as u64, Relaxed);
+        self.counts
+            .dead_lettered
+            .fetch_add(written.len() as u64, Relaxed);
         for letter in written {
             if self.records.archiving.contains(&letter.offset) {
                 self.records.set(letter.offset, None);
@@ -183,13 +193,25 @@ impl Queue {
         if self.locks_checked_at.is_some_and(|at| at <= now.monotonic) {
             self.expire_locks(now);
         }
-        while let Some(&(due, offset)) = self.records.delayed.first().filter(|_| expiry == Expiry::Allowed)
+        while let Some(&(due, offset)) = self
+            .records
+            .delayed
+            .first()
+            .filter(|_| expiry == Expiry::Allowed)
             && due <= now.wall
         {
-            let slot = Slot { status: Status::Available, ..self.records.slots()[&offset] };
+            let slot = Slot {
+                status: Status::Available,
+                ..self.records.slots()[&offset]
+            };
             self.records.set(offset, Some(slot));
         }
-        if self.wanted_until.take_if(|until| *until <= now.monotonic).is_some() && !self.cache.is_empty() {
+        if self
+            .wanted_until
+            .take_if(|until| *until <= now.monotonic)
+            .is_some()
+            && !self.cache.is_empty()
+        {
             self.cache.clear(&mut self.records);
         }
     }
@@ -198,11 +220,20 @@ impl Queue {
     #[must_use]
     pub fn next_deadline(&self, now: Now) -> Option<Monotonic> {
         let due = self.records.delayed.first().map(|(due, _)| {
-            let wait = Duration::from_millis(due.0.saturating_sub(now.wall.0).try_into().unwrap_or(0));
+            let wait =
+                Duration::from_millis(due.0.saturating_sub(now.wall.0).try_into().unwrap_or(0));
             let is_trusted = self.expiry == Expiry::Allowed;
-            now.monotonic + if is_trusted { wait.min(CLOCK_CHECK_INTERVAL) } else { CLOCK_CHECK_INTERVAL }
+            now.monotonic
+                + if is_trusted {
+                    wait.min(CLOCK_CHECK_INTERVAL)
+                } else {
+                    CLOCK_CHECK_INTERVAL
+                }
         });
-        [due, self.locks_checked_at, self.wanted_until].into_iter().flatten().min()
+        [due, self.locks_checked_at, self.wanted_until]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Returns whether dropping the queue would lose no lock and delay no work.
@@ -215,11 +246,17 @@ impl Queue {
     /// Returns the summary of the current state.
     #[must_use]
     pub fn head(&self) -> Head {
-        let (records, count) = (&self.records, |count| u32::try_from(count).unwrap_or(u32::MAX));
+        let (records, count) = (&self.records, |count| {
+            u32::try_from(count).unwrap_or(u32::MAX)
+        });
         Head {
             owner: self.owner,
             sequence: self.started.0,
-            start: records.slots().keys().next().map_or(self.end, |first| *first),
+            start: records
+                .slots()
+                .keys()
+                .next()
+                .map_or(self.end, |first| *first),
             end: self.end,
             unfinished: count(records.slots().len()),
             acquired: count(records.acquired),
@@ -243,8 +280,9 @@ impl Queue {
     fn confine(&mut self, start: u64, end: u64) {
         self.cache.clear(&mut self.records);
         let is_waiting = |status| matches!(status, Status::Available | Status::Delayed(_));
-        for (offset, _) in
-            self.records.select(|offset, status| offset >= end || (offset < start && is_waiting(status)))
+        for (offset, _) in self
+            .records
+            .select(|offset, status| offset >= end || (offset < start && is_waiting(status)))
         {
             self.records.set(offset, None);
         }
@@ -263,12 +301,18 @@ impl Queue {
             return None;
         }
         let letters = self.records.archiving.iter().filter_map(|offset| {
-            let Slot { deliveries, status: Status::Archiving { cause, write } } =
-                self.records.slots()[offset]
+            let Slot {
+                deliveries,
+                status: Status::Archiving { cause, write },
+            } = self.records.slots()[offset]
             else {
                 return None;
             };
-            (write <= self.committed.0).then_some(DeadLetter { offset: *offset, deliveries, cause })
+            (write <= self.committed.0).then_some(DeadLetter {
+                offset: *offset,
+                deliveries,
+                cause,
+            })
         });
         let letters: Vec<_> = letters.take(DEAD_LETTERS_AT_ONCE).collect();
         self.is_writing_dead_letters = !letters.is_empty();

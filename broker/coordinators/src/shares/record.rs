@@ -3,7 +3,9 @@
 //! A key is an `i16` type, the group id as a Kafka string, and the fields of its [`Item`]. A value is a message of
 //! `shares.proto`. The types are above Kafka's, whose tools skip records of unknown types.
 
-use crate::fields::{Read, RecordError, int16, int32, put_int16, put_int32, put_text, put_uuid, text, uuid};
+use crate::fields::{
+    Read, RecordError, int16, int32, put_int16, put_int32, put_text, put_uuid, text, uuid,
+};
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -66,40 +68,63 @@ impl ShareStore {
             self.groups.remove(&group);
         }
         self.bytes -= before.as_ref().map_or(0, Value::bytes);
-        ShareRecord { group, item, value: before }
+        ShareRecord {
+            group,
+            item,
+            value: before,
+        }
     }
 
     /// Returns a group's items in order, starting at `first`.
-    pub fn items(&self, group: &str, first: Item) -> impl Iterator<Item = (&Item, &Value)> + use<'_> {
-        self.groups.get(group).map(|items| items.range(first..)).into_iter().flatten()
+    pub fn items(
+        &self,
+        group: &str,
+        first: Item,
+    ) -> impl Iterator<Item = (&Item, &Value)> + use<'_> {
+        self.groups
+            .get(group)
+            .map(|items| items.range(first..))
+            .into_iter()
+            .flatten()
     }
 
     /// Returns the group's epoch, or `None` if the group does not exist.
     pub fn epoch(&self, group: &str) -> Option<i32> {
-        let Value::Group(found) = self.get(group, &Item::Group)? else { return None };
+        let Value::Group(found) = self.get(group, &Item::Group)? else {
+            return None;
+        };
         Some(found.epoch)
     }
 
     pub fn member(&self, group: &str, id: &str) -> Option<&Member> {
-        let Value::Member(found) = self.get(group, &Item::Member(id.into()))? else { return None };
+        let Value::Member(found) = self.get(group, &Item::Member(id.into()))? else {
+            return None;
+        };
         Some(found)
     }
 
     pub fn members(&self, group: &str) -> impl Iterator<Item = (&String, &Member)> + use<'_> {
-        self.items(group, Item::Member(String::new())).map_while(|entry| {
-            let (Item::Member(id), Value::Member(member)) = entry else { return None };
-            Some((id, member))
-        })
+        self.items(group, Item::Member(String::new()))
+            .map_while(|entry| {
+                let (Item::Member(id), Value::Member(member)) = entry else {
+                    return None;
+                };
+                Some((id, member))
+            })
     }
 
     /// Returns how many of a topic's partitions the group has been assigned, or `None` if it never read the topic.
     pub fn assigned_partitions(&self, group: &str, topic: TopicId) -> Option<i32> {
-        let Value::Topic(found) = self.get(group, &Item::Topic(topic))? else { return None };
+        let Value::Topic(found) = self.get(group, &Item::Topic(topic))? else {
+            return None;
+        };
         Some(found.partitions)
     }
 
     pub fn head(&self, group: &str, topic: TopicId, index: i32) -> Option<Head> {
-        let Value::Head(found) = self.get(group, &Item::Head(topic, index))? else { return None };
+        let Value::Head(found) = self.get(group, &Item::Head(topic, index))? else {
+            return None;
+        };
         Some(*found)
     }
 
@@ -109,10 +134,13 @@ impl ShareStore {
         topic: TopicId,
         index: i32,
     ) -> impl Iterator<Item = (u32, &Bytes)> + use<'_> {
-        self.items(group, Item::Page(topic, index, 0)).map_while(move |entry| {
-            let (Item::Page(of_topic, of_index, id), Value::Page(content)) = entry else { return None };
-            ((*of_topic, *of_index) == (topic, index)).then_some((*id, content))
-        })
+        self.items(group, Item::Page(topic, index, 0))
+            .map_while(move |entry| {
+                let (Item::Page(of_topic, of_index, id), Value::Page(content)) = entry else {
+                    return None;
+                };
+                ((*of_topic, *of_index) == (topic, index)).then_some((*id, content))
+            })
     }
 
     fn get(&self, group: &str, item: &Item) -> Option<&Value> {
@@ -134,7 +162,9 @@ impl Value {
         ITEM_BYTES
             + match self {
                 Self::Group(_) | Self::Topic(_) | Self::Head(_) => 0,
-                Self::Member(member) => member.encoded_len() + member.topics.len() * size_of::<String>(),
+                Self::Member(member) => {
+                    member.encoded_len() + member.topics.len() * size_of::<String>()
+                }
                 Self::Page(content) => content.len(),
             }
     }
@@ -186,7 +216,11 @@ impl ShareRecord {
             Item::Head(..) => Head::decode(bytes).map(Value::Head),
             Item::Page(..) => Ok(Value::Page(Bytes::copy_from_slice(bytes))),
         });
-        Ok(Self { value: value.transpose().map_err(|error| error.to_string())?, group, item })
+        Ok(Self {
+            value: value.transpose().map_err(|error| error.to_string())?,
+            group,
+            item,
+        })
     }
 }
 
@@ -198,7 +232,11 @@ fn decode_key(key: &[u8]) -> Read<(String, Item)> {
         MEMBER => Item::Member(text(reader)?),
         TOPIC => Item::Topic(TopicId(uuid(reader)?)),
         HEAD => Item::Head(TopicId(uuid(reader)?), int32(reader)?),
-        PAGE => Item::Page(TopicId(uuid(reader)?), int32(reader)?, int32(reader)?.cast_unsigned()),
+        PAGE => Item::Page(
+            TopicId(uuid(reader)?),
+            int32(reader)?,
+            int32(reader)?.cast_unsigned(),
+        ),
         found => return Err(RecordError::Kind { found }),
     };
     reader.finish()?;

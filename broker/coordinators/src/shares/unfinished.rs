@@ -50,9 +50,14 @@ impl Unfinished {
         for page in stored {
             let slots = pages::decode(&page.content)?;
             layout.push((page.id, slots.first()?.0, slots.len()));
-            slots.into_iter().for_each(|(offset, slot)| records.set(offset, Some(slot)));
+            slots
+                .into_iter()
+                .for_each(|(offset, slot)| records.set(offset, Some(slot)));
         }
-        Some(Self { pages: Pages::of(&layout), ..records })
+        Some(Self {
+            pages: Pages::of(&layout),
+            ..records
+        })
     }
 
     pub const fn slots(&self) -> &BTreeMap<u64, Slot> {

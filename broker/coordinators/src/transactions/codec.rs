@@ -13,9 +13,9 @@
 use super::limits::PARTICIPANTS_MAX;
 use super::record::{Participant, Transaction, TransactionRecord, TransactionState};
 use crate::fields::{
-    OWN_TAG, Read, RecordError, compact_list, compact_text, int16, int32, int64, millis, no_tagged_fields,
-    put_compact_count, put_compact_text, put_int16, put_int32, put_int64, put_millis, put_tagged_fields,
-    put_text, tagged_fields, text,
+    OWN_TAG, Read, RecordError, compact_list, compact_text, int16, int32, int64, millis,
+    no_tagged_fields, put_compact_count, put_compact_text, put_int16, put_int32, put_int64,
+    put_millis, put_tagged_fields, put_text, tagged_fields, text,
 };
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -39,7 +39,10 @@ impl TransactionRecord {
         let mut key = Writer::new();
         put_int16(&mut key, KEY_TYPE);
         put_text(&mut key, &self.id);
-        (key.into_bytes(), self.value.as_ref().map(Transaction::encode))
+        (
+            key.into_bytes(),
+            self.value.as_ref().map(Transaction::encode),
+        )
     }
 
     /// Decodes a record. A missing value is a tombstone.
@@ -53,7 +56,10 @@ impl TransactionRecord {
             found => return Err(RecordError::Kind { found }),
         };
         key.finish()?;
-        Ok(Self { id, value: value.map(Transaction::decode).transpose()? })
+        Ok(Self {
+            id,
+            value: value.map(Transaction::decode).transpose()?,
+        })
     }
 }
 
@@ -65,15 +71,23 @@ impl Transaction {
         put_int16(&mut writer, VALUE_VERSION);
         put_int64(&mut writer, self.producer.id.0.cast_signed());
         put_int16(&mut writer, self.producer.epoch.cast_signed());
-        put_millis(&mut writer, u32::try_from(self.timeout.as_millis()).unwrap_or(u32::MAX));
-        writer.u8((0..).zip(TransactionState::ALL).find(|(_, it)| *it == self.state).map_or(0, |(at, _)| at));
+        put_millis(
+            &mut writer,
+            u32::try_from(self.timeout.as_millis()).unwrap_or(u32::MAX),
+        );
+        writer.u8((0..)
+            .zip(TransactionState::ALL)
+            .find(|(_, it)| *it == self.state)
+            .map_or(0, |(at, _)| at));
         let participants: Vec<&Participant> = self.participants.iter().collect();
         let topics = || participants.chunk_by(|left, right| left.topic == right.topic);
         put_compact_count(&mut writer, topics().count());
         for topic in topics() {
             put_compact_text(&mut writer, &topic[0].topic);
             put_compact_count(&mut writer, topic.len());
-            topic.iter().for_each(|participant| put_int32(&mut writer, participant.partition));
+            topic
+                .iter()
+                .for_each(|participant| put_int32(&mut writer, participant.partition));
             put_tagged_fields(&mut writer, &[]);
         }
         put_int64(&mut writer, self.updated.get());
@@ -86,15 +100,22 @@ impl Transaction {
         let field = |tag, bytes: &[u8]| (tag, Writer::after(bytes.to_vec()));
         let mut own = Writer::new();
         put_int32(&mut own, self.serial.0.cast_signed());
-        put_int16(&mut own, self.previous.map_or(0, |previous| previous.epoch.cast_signed()));
+        put_int16(
+            &mut own,
+            self.previous
+                .map_or(0, |previous| previous.epoch.cast_signed()),
+        );
         own.u8(self.is_forced.into());
         self.participants
             .iter()
             .for_each(|participant| put_int64(&mut own, participant.group.0.cast_signed()));
         let fields = [
-            self.previous.map(|previous| field(PREVIOUS_ID_TAG, &previous.id.0.to_be_bytes())),
-            self.next_id.map(|id| field(NEXT_ID_TAG, &id.0.to_be_bytes())),
-            self.raises_epoch.then(|| field(CLIENT_VERSION_TAG, &2_i16.to_be_bytes())),
+            self.previous
+                .map(|previous| field(PREVIOUS_ID_TAG, &previous.id.0.to_be_bytes())),
+            self.next_id
+                .map(|id| field(NEXT_ID_TAG, &id.0.to_be_bytes())),
+            self.raises_epoch
+                .then(|| field(CLIENT_VERSION_TAG, &2_i16.to_be_bytes())),
             Some((OWN_TAG, own)),
         ];
         fields.into_iter().flatten().collect()
@@ -110,12 +131,21 @@ impl Transaction {
             VALUE_VERSION => {}
             found => return Err(RecordError::Version { found }),
         }
-        let producer = Producer { id: producer_id(reader)?, epoch: int16(reader)?.cast_unsigned() };
+        let producer = Producer {
+            id: producer_id(reader)?,
+            epoch: int16(reader)?.cast_unsigned(),
+        };
         let (timeout, found) = (Duration::from_millis(millis(reader)?.into()), reader.u8()?);
-        let state = *TransactionState::ALL.get(usize::from(found)).ok_or(RecordError::Tag { found })?;
+        let state = *TransactionState::ALL
+            .get(usize::from(found))
+            .ok_or(RecordError::Tag { found })?;
         let topics = compact_list(reader, PARTICIPANTS_MAX, 3, topic)?;
-        let (updated, started) = (Timestamp(int64(reader)?), Some(int64(reader)?).filter(|at| *at != -1));
-        let (mut previous_id, mut next_id, mut raises_epoch, mut own) = (None, None, false, &[][..]);
+        let (updated, started) = (
+            Timestamp(int64(reader)?),
+            Some(int64(reader)?).filter(|at| *at != -1),
+        );
+        let (mut previous_id, mut next_id, mut raises_epoch, mut own) =
+            (None, None, false, &[][..]);
         tagged_fields(reader, |tag, field| {
             match tag {
                 PREVIOUS_ID_TAG => previous_id = Some(producer_id(field)?),
@@ -128,11 +158,20 @@ impl Transaction {
         })?;
         reader.finish()?;
         let own = &mut Reader::new(own);
-        let (serial, epoch) = (Serial(int32(own)?.cast_unsigned()), int16(own)?.cast_unsigned());
+        let (serial, epoch) = (
+            Serial(int32(own)?.cast_unsigned()),
+            int16(own)?.cast_unsigned(),
+        );
         let is_forced = own.u8()? != 0;
-        let partitions = topics.iter().flat_map(|(topic, all)| all.iter().map(move |one| (topic, *one)));
+        let partitions = topics
+            .iter()
+            .flat_map(|(topic, all)| all.iter().map(move |one| (topic, *one)));
         let participant = |(topic, partition): (&String, i32)| {
-            Ok(Participant { topic: topic.clone(), partition, group: GroupId(int64(own)?.cast_unsigned()) })
+            Ok(Participant {
+                topic: topic.clone(),
+                partition,
+                group: GroupId(int64(own)?.cast_unsigned()),
+            })
         };
         Ok(Self {
             producer,
@@ -155,7 +194,10 @@ fn producer_id(reader: &mut Reader<'_>) -> Read<ProducerId> {
 }
 
 fn topic(reader: &mut Reader<'_>) -> Read<(String, Vec<i32>)> {
-    let topic = (compact_text(reader)?, compact_list(reader, PARTICIPANTS_MAX, 4, int32)?);
+    let topic = (
+        compact_text(reader)?,
+        compact_list(reader, PARTICIPANTS_MAX, 4, int32)?,
+    );
     no_tagged_fields(reader)?;
     Ok(topic)
 }

@@ -6,7 +6,8 @@
 
 use super::Transactions;
 use super::limits::{
-    EXPIRED_AT_ONCE, HOLD_MAX, ID_BYTES_MAX, IDS_MAX, ROLLBACK_PAUSE, TransactionsConfig, WAITING_MAX,
+    EXPIRED_AT_ONCE, HOLD_MAX, ID_BYTES_MAX, IDS_MAX, ROLLBACK_PAUSE, TransactionsConfig,
+    WAITING_MAX,
 };
 use super::record::{Transaction, TransactionRecord, TransactionState};
 use super::transitions::{self, Decision, Inputs};
@@ -105,22 +106,45 @@ impl Timers {
 
 impl Leader {
     pub fn new(term: Term, expire_at: Monotonic) -> Self {
-        Self { term, expire_at, ..Self::default() }
+        Self {
+            term,
+            expire_at,
+            ..Self::default()
+        }
     }
 
     pub fn deadline(&self, has_ids: bool) -> Option<Monotonic> {
-        let timers = self.timers.by_time.first().into_iter().chain(self.held_deadlines.front());
-        timers.map(|(at, _)| *at).chain(has_ids.then_some(self.expire_at)).min()
+        let timers = self
+            .timers
+            .by_time
+            .first()
+            .into_iter()
+            .chain(self.held_deadlines.front());
+        timers
+            .map(|(at, _)| *at)
+            .chain(has_ids.then_some(self.expire_at))
+            .min()
     }
 
     /// Fails all waiting requests with a retriable error.
     pub fn fail_waiting(&mut self, error: TransactionError, outputs: &mut Outputs<Transactions>) {
-        let waiting = self.responses.drain(..).filter_map(|(_, response)| match response {
-            Output::Respond { request, .. } | Output::RespondIfLeader { request, .. } => Some(request),
-            Output::Append { .. } | Output::Call(..) | Output::Notice(_) => None,
-        });
-        let held = core::mem::take(&mut self.held).into_values().flatten().map(|held| held.request);
-        outputs.extend(waiting.chain(held).map(|request| Output::Respond { request, answer: Err(error) }));
+        let waiting = self
+            .responses
+            .drain(..)
+            .filter_map(|(_, response)| match response {
+                Output::Respond { request, .. } | Output::RespondIfLeader { request, .. } => {
+                    Some(request)
+                }
+                Output::Append { .. } | Output::Call(..) | Output::Notice(_) => None,
+            });
+        let held = core::mem::take(&mut self.held)
+            .into_values()
+            .flatten()
+            .map(|held| held.request);
+        outputs.extend(waiting.chain(held).map(|request| Output::Respond {
+            request,
+            answer: Err(error),
+        }));
         self.held_deadlines.clear();
     }
 }
@@ -143,13 +167,26 @@ impl Coordinator<'_> {
                 Err(TransactionError::InvalidId)
             }
             TransactionRequest::One { .. }
-                if self.leader.responses.len() + self.leader.held_deadlines.len() >= WAITING_MAX =>
+                if self.leader.responses.len() + self.leader.held_deadlines.len()
+                    >= WAITING_MAX =>
             {
                 Err(TransactionError::Loading)
             }
-            TransactionRequest::One { id, operation, spare } => {
+            TransactionRequest::One {
+                id,
+                operation,
+                spare,
+            } => {
                 let deadline = self.now.monotonic + HOLD_MAX;
-                if self.decide(&id, Held { request, operation, spare, deadline }) {
+                if self.decide(
+                    &id,
+                    Held {
+                        request,
+                        operation,
+                        spare,
+                        deadline,
+                    },
+                ) {
                     self.leader.held_deadlines.push_back((deadline, id));
                 }
                 return;
@@ -157,7 +194,10 @@ impl Coordinator<'_> {
             TransactionRequest::List(states) => Ok(TransactionResponse::Listed(self.list(&states))),
             TransactionRequest::Count => {
                 let open = self.leader.timers.by_id.len() + self.leader.markers_left.len();
-                Ok(TransactionResponse::Counted { ids: self.committed.len(), open })
+                Ok(TransactionResponse::Counted {
+                    ids: self.committed.len(),
+                    open,
+                })
             }
         };
         self.outputs.push(Output::Respond { request, answer });
@@ -167,13 +207,26 @@ impl Coordinator<'_> {
     pub fn applied(&mut self, TransactionRecord { id, value }: &TransactionRecord) {
         let leader = &mut *self.leader;
         leader.applied += 1;
-        if leader.planned.get(id).is_some_and(|(position, _)| *position == leader.applied) {
+        if leader
+            .planned
+            .get(id)
+            .is_some_and(|(position, _)| *position == leader.applied)
+        {
             leader.planned.remove(id);
         }
-        while let Some((_, response)) = leader.responses.pop_front_if(|(at, _)| *at <= leader.applied) {
+        while let Some((_, response)) = leader
+            .responses
+            .pop_front_if(|(at, _)| *at <= leader.applied)
+        {
             self.outputs.push(response);
         }
-        if let Some(decided @ Transaction { state: TransactionState::Prepare(outcome), .. }) = value {
+        if let Some(
+            decided @ Transaction {
+                state: TransactionState::Prepare(outcome),
+                ..
+            },
+        ) = value
+        {
             let count = match outcome {
                 Outcome::Commit => &self.counts.committed,
                 Outcome::Abort if decided.is_forced => &self.counts.forced,
@@ -185,8 +238,12 @@ impl Coordinator<'_> {
     }
 
     pub fn marker_written(&mut self, call: CallId) {
-        let Some(id) = self.leader.markers.remove(&call) else { return };
-        let Some(left) = self.leader.markers_left.get_mut(&id) else { return };
+        let Some(id) = self.leader.markers.remove(&call) else {
+            return;
+        };
+        let Some(left) = self.leader.markers_left.get_mut(&id) else {
+            return;
+        };
         *left -= 1;
         if *left == 0 {
             self.leader.markers_left.remove(&id);
@@ -197,18 +254,27 @@ impl Coordinator<'_> {
     /// Drops the uncommitted changes, and schedules those that no client will repeat.
     pub fn roll_back(&mut self) {
         self.leader.applied = self.leader.appended;
-        self.leader.fail_waiting(TransactionError::Unavailable, self.outputs);
+        self.leader
+            .fail_waiting(TransactionError::Unavailable, self.outputs);
         for id in core::mem::take(&mut self.leader.planned).into_keys() {
             let running = self.leader.timers.cancel(&id);
-            match self.committed.get(&id).map(|transaction| (transaction, transaction.state)) {
+            match self
+                .committed
+                .get(&id)
+                .map(|transaction| (transaction, transaction.state))
+            {
                 Some((transaction, TransactionState::Ongoing)) => match running {
                     Some(timer) => self.leader.timers.set(&id, timer),
                     None => self.resume_timeout(&id, transaction, ROLLBACK_PAUSE),
                 },
                 Some((_, TransactionState::Prepare(_))) => {
-                    self.leader
-                        .timers
-                        .set(&id, Timer { at: self.now.monotonic + ROLLBACK_PAUSE, certain_at: None });
+                    self.leader.timers.set(
+                        &id,
+                        Timer {
+                            at: self.now.monotonic + ROLLBACK_PAUSE,
+                            certain_at: None,
+                        },
+                    );
                 }
                 Some((_, TransactionState::Empty | TransactionState::Complete(_))) | None => {}
             }
@@ -218,10 +284,18 @@ impl Coordinator<'_> {
     pub fn tick(&mut self, expiry: Expiry) {
         let now = self.now.monotonic;
         while let Some((id, timer)) = self.leader.timers.take_due(now) {
-            let Some(current) = self.planned(&id) else { continue };
+            let Some(current) = self.planned(&id) else {
+                continue;
+            };
             match (current.state, timer.certain_at) {
                 (TransactionState::Ongoing, Some(at)) if expiry == Expiry::Paused && at > now => {
-                    self.leader.timers.set(&id, Timer { at, certain_at: None });
+                    self.leader.timers.set(
+                        &id,
+                        Timer {
+                            at,
+                            certain_at: None,
+                        },
+                    );
                 }
                 (TransactionState::Ongoing, _) => {
                     let aborted = transitions::force_abort(current, self.now.wall);
@@ -236,10 +310,19 @@ impl Coordinator<'_> {
                 _ => self.complete(&id),
             }
         }
-        while let Some((_, id)) = self.leader.held_deadlines.pop_front_if(|(at, _)| *at <= now) {
-            let Some(held) = self.leader.held.get_mut(&id) else { continue };
+        while let Some((_, id)) = self
+            .leader
+            .held_deadlines
+            .pop_front_if(|(at, _)| *at <= now)
+        {
+            let Some(held) = self.leader.held.get_mut(&id) else {
+                continue;
+            };
             for Held { request, .. } in held.extract_if(.., |held| held.deadline <= now) {
-                self.outputs.push(Output::Respond { request, answer: Err(TransactionError::Concurrent) });
+                self.outputs.push(Output::Respond {
+                    request,
+                    answer: Err(TransactionError::Concurrent),
+                });
             }
             if held.is_empty() {
                 self.leader.held.remove(&id);
@@ -247,42 +330,73 @@ impl Coordinator<'_> {
         }
         if self.leader.expire_at <= now {
             let has_more = expiry == Expiry::Allowed && self.expire();
-            self.leader.expire_at =
-                now + if has_more { ROLLBACK_PAUSE } else { self.config.expiry_interval() };
+            self.leader.expire_at = now
+                + if has_more {
+                    ROLLBACK_PAUSE
+                } else {
+                    self.config.expiry_interval()
+                };
         }
     }
 
     fn planned(&self, id: &str) -> Option<&Transaction> {
-        self.leader.planned.get(id).map_or_else(|| self.committed.get(id), |(_, planned)| planned.as_ref())
+        self.leader
+            .planned
+            .get(id)
+            .map_or_else(|| self.committed.get(id), |(_, planned)| planned.as_ref())
     }
 
     /// Decides an operation. Returns true if it must wait for the id's markers.
     fn decide(&mut self, id: &str, held: Held) -> bool {
         let (current, request) = (self.planned(id), held.request);
-        let inputs = Inputs { config: self.config, now: self.now.wall, spare: held.spare };
-        let is_full = current.is_none() && self.committed.len() + self.leader.planned.len() >= IDS_MAX;
+        let inputs = Inputs {
+            config: self.config,
+            now: self.now.wall,
+            spare: held.spare,
+        };
+        let is_full =
+            current.is_none() && self.committed.len() + self.leader.planned.len() >= IDS_MAX;
         let response = match transitions::decide(current, &held.operation, inputs) {
-            Ok(Decision { response: Some(TransactionResponse::NeedsProducerId), .. }) if !is_full => {
-                self.outputs
-                    .push(Output::Respond { request, answer: Ok(TransactionResponse::NeedsProducerId) });
+            Ok(Decision {
+                response: Some(TransactionResponse::NeedsProducerId),
+                ..
+            }) if !is_full => {
+                self.outputs.push(Output::Respond {
+                    request,
+                    answer: Ok(TransactionResponse::NeedsProducerId),
+                });
                 return false;
             }
-            Ok(_) if is_full => Output::RespondIfLeader { request, answer: Err(TransactionError::OverLimit) },
+            Ok(_) if is_full => Output::RespondIfLeader {
+                request,
+                answer: Err(TransactionError::OverLimit),
+            },
             Ok(Decision { write, response }) => {
                 let has_record = write.map(|next| self.write(id, next)).is_some();
                 match response {
-                    Some(response) if has_record => Output::Respond { request, answer: Ok(response) },
-                    Some(response) => Output::RespondIfLeader { request, answer: Ok(response) },
+                    Some(response) if has_record => Output::Respond {
+                        request,
+                        answer: Ok(response),
+                    },
+                    Some(response) => Output::RespondIfLeader {
+                        request,
+                        answer: Ok(response),
+                    },
                     None => {
                         self.leader.held.entry(id.into()).or_default().push(held);
                         return true;
                     }
                 }
             }
-            Err(error) => Output::RespondIfLeader { request, answer: Err(error) },
+            Err(error) => Output::RespondIfLeader {
+                request,
+                answer: Err(error),
+            },
         };
         if self.leader.planned.contains_key(id) {
-            self.leader.responses.push_back((self.leader.appended, response));
+            self.leader
+                .responses
+                .push_back((self.leader.appended, response));
         } else {
             self.outputs.push(response);
         }
@@ -294,15 +408,26 @@ impl Coordinator<'_> {
         if next.state != TransactionState::Ongoing {
             self.leader.timers.cancel(id);
         } else if !self.leader.timers.by_id.contains_key(id) {
-            self.leader.timers.set(id, Timer { at: self.now.monotonic + next.timeout, certain_at: None });
+            self.leader.timers.set(
+                id,
+                Timer {
+                    at: self.now.monotonic + next.timeout,
+                    certain_at: None,
+                },
+            );
         }
-        self.append(vec![TransactionRecord { id: id.into(), value: Some(next) }]);
+        self.append(vec![TransactionRecord {
+            id: id.into(),
+            value: Some(next),
+        }]);
     }
 
     fn append(&mut self, records: Vec<TransactionRecord>) {
         for TransactionRecord { id, value } in &records {
             self.leader.appended += 1;
-            self.leader.planned.insert(id.clone(), (self.leader.appended, value.clone()));
+            self.leader
+                .planned
+                .insert(id.clone(), (self.leader.appended, value.clone()));
         }
         self.outputs.push(Output::Append { records });
     }
@@ -311,7 +436,13 @@ impl Coordinator<'_> {
     fn resume_timeout(&mut self, id: &str, transaction: &Transaction, left_min: Duration) {
         let used = self.age(transaction.started.unwrap_or(transaction.updated));
         let at = self.now.monotonic + transaction.timeout.saturating_sub(used).max(left_min);
-        self.leader.timers.set(id, Timer { at, certain_at: Some(self.now.monotonic + transaction.timeout) });
+        self.leader.timers.set(
+            id,
+            Timer {
+                at,
+                certain_at: Some(self.now.monotonic + transaction.timeout),
+            },
+        );
     }
 
     /// Sends the markers of a committed decision.
@@ -320,19 +451,37 @@ impl Coordinator<'_> {
             return self.complete(id);
         }
         let coordinator_epoch = self.leader.term.leader_epoch().cast_unsigned();
-        let marker = Marker { outcome, serial: decided.serial, coordinator_epoch };
-        let write = MarkerWrite { producer: decided.producer, marker, raises_epoch: decided.raises_epoch };
+        let marker = Marker {
+            outcome,
+            serial: decided.serial,
+            coordinator_epoch,
+        };
+        let write = MarkerWrite {
+            producer: decided.producer,
+            marker,
+            raises_epoch: decided.raises_epoch,
+        };
         for participant in &decided.participants {
             self.leader.last_call.0 += 1;
             self.leader.markers.insert(self.leader.last_call, id.into());
-            self.outputs.push(Output::Call(self.leader.last_call, participant.marker_call(write)));
+            self.outputs.push(Output::Call(
+                self.leader.last_call,
+                participant.marker_call(write),
+            ));
         }
-        self.leader.markers_left.insert(id.into(), decided.participants.len());
+        self.leader
+            .markers_left
+            .insert(id.into(), decided.participants.len());
     }
 
     /// Completes a transaction whose markers are all committed, and decides the requests that waited for that.
     fn complete(&mut self, id: &str) {
-        let Some(prepared @ Transaction { state: TransactionState::Prepare(outcome), .. }) = self.planned(id)
+        let Some(
+            prepared @ Transaction {
+                state: TransactionState::Prepare(outcome),
+                ..
+            },
+        ) = self.planned(id)
         else {
             return;
         };
@@ -340,8 +489,15 @@ impl Coordinator<'_> {
         for held in self.leader.held.remove(id).into_iter().flatten() {
             self.decide(id, held);
         }
-        let Leader { held, held_deadlines, .. } = &mut *self.leader;
-        while held_deadlines.pop_front_if(|(_, id)| !held.contains_key(id)).is_some() {}
+        let Leader {
+            held,
+            held_deadlines,
+            ..
+        } = &mut *self.leader;
+        while held_deadlines
+            .pop_front_if(|(_, id)| !held.contains_key(id))
+            .is_some()
+        {}
     }
 
     /// Deletes ids that have been idle for too long. Returns whether more may remain.
@@ -351,9 +507,17 @@ impl Coordinator<'_> {
                 && self.age(transaction.updated) >= self.config.id_expiration
                 && !self.leader.planned.contains_key(*id)
         };
-        let expired = self.committed.iter().filter(is_expired).take(EXPIRED_AT_ONCE);
-        let records: Vec<_> =
-            expired.map(|(id, _)| TransactionRecord { id: id.clone(), value: None }).collect();
+        let expired = self
+            .committed
+            .iter()
+            .filter(is_expired)
+            .take(EXPIRED_AT_ONCE);
+        let records: Vec<_> = expired
+            .map(|(id, _)| TransactionRecord {
+                id: id.clone(),
+                value: None,
+            })
+            .collect();
         let has_more = records.len() == EXPIRED_AT_ONCE;
         if !records.is_empty() {
             self.append(records);
@@ -362,7 +526,10 @@ impl Coordinator<'_> {
     }
 
     fn list(&self, states: &[TransactionState]) -> Vec<TransactionListing> {
-        let listed = self.committed.iter().filter(|(_, it)| states.is_empty() || states.contains(&it.state));
+        let listed = self
+            .committed
+            .iter()
+            .filter(|(_, it)| states.is_empty() || states.contains(&it.state));
         let listing = |(id, it): (&String, &Transaction)| TransactionListing {
             id: id.clone(),
             producer: it.producer,
@@ -373,6 +540,8 @@ impl Coordinator<'_> {
     }
 
     fn age(&self, since: Timestamp) -> Duration {
-        Duration::from_millis(u64::try_from(self.now.wall.get().saturating_sub(since.get())).unwrap_or(0))
+        Duration::from_millis(
+            u64::try_from(self.now.wall.get().saturating_sub(since.get())).unwrap_or(0),
+        )
     }
 }

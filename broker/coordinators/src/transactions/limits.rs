@@ -14,7 +14,10 @@ pub struct TransactionsConfig {
 
 impl Default for TransactionsConfig {
     fn default() -> Self {
-        Self { timeout_max: Duration::from_secs(15 * 60), id_expiration: Duration::from_secs(7 * 24 * 3600) }
+        Self {
+            timeout_max: Duration::from_secs(15 * 60),
+            id_expiration: Duration::from_secs(7 * 24 * 3600),
+        }
     }
 }
 
@@ -27,8 +30,10 @@ impl TransactionsConfig {
 }
 
 /// The settings of the runtime. The log needs no snapshots, because compaction leaves one record per id.
-pub const RUNTIME: RuntimeConfig =
-    RuntimeConfig { append_timeout: Duration::from_secs(4), snapshot_after: u64::MAX };
+pub const RUNTIME: RuntimeConfig = RuntimeConfig {
+    append_timeout: Duration::from_secs(4),
+    snapshot_after: u64::MAX,
+};
 
 /// The longest transactional id, in bytes.
 pub const ID_BYTES_MAX: usize = 1_024;

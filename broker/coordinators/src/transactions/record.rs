@@ -58,7 +58,10 @@ impl Participant {
             true => CallRequest::OffsetsMarker(write),
             false => CallRequest::Marker(write),
         };
-        Call { target: self.group, request }
+        Call {
+            target: self.group,
+            request,
+        }
     }
 }
 
@@ -115,6 +118,7 @@ impl Transaction {
     /// Returns the identity that the owner must use for its next transaction.
     #[must_use]
     pub fn owner(&self) -> Producer {
-        self.next_id.map_or(self.producer, |id| Producer { id, epoch: 0 })
+        self.next_id
+            .map_or(self.producer, |id| Producer { id, epoch: 0 })
     }
 }

@@ -29,34 +29,60 @@ pub(super) struct Inputs<'a> {
 
 type Decided = Result<Decision, TransactionError>;
 
-const WAIT: Decided = Ok(Decision { write: None, response: None });
+const WAIT: Decided = Ok(Decision {
+    write: None,
+    response: None,
+});
 
 const fn answer(response: TransactionResponse) -> Decided {
-    Ok(Decision { write: None, response: Some(response) })
+    Ok(Decision {
+        write: None,
+        response: Some(response),
+    })
 }
 
 /// Returns the decision to write `next`, and to answer with its owner.
 fn write(next: Transaction) -> Decided {
-    Ok(Decision { response: Some(TransactionResponse::Owner(next.owner())), write: Some(next) })
+    Ok(Decision {
+        response: Some(TransactionResponse::Owner(next.owner())),
+        write: Some(next),
+    })
 }
 
 /// Decides an operation on an id whose state is `current`.
-pub(super) fn decide(current: Option<&Transaction>, operation: &Operation, inputs: Inputs<'_>) -> Decided {
+pub(super) fn decide(
+    current: Option<&Transaction>,
+    operation: &Operation,
+    inputs: Inputs<'_>,
+) -> Decided {
     let owned = current.ok_or(TransactionError::WrongProducerId);
     match *operation {
-        Operation::Init { timeout_ms, resumes } => init(current, timeout_ms, resumes, inputs),
-        Operation::Add { producer, ref participants } => add(owned?, producer, participants, inputs.now),
-        Operation::Verify { producer, ref participants } => verify(owned?, producer, participants),
-        Operation::End { producer, outcome, raises_epoch } => {
-            end(owned?, producer, (outcome, raises_epoch), inputs)
-        }
+        Operation::Init {
+            timeout_ms,
+            resumes,
+        } => init(current, timeout_ms, resumes, inputs),
+        Operation::Add {
+            producer,
+            ref participants,
+        } => add(owned?, producer, participants, inputs.now),
+        Operation::Verify {
+            producer,
+            ref participants,
+        } => verify(owned?, producer, participants),
+        Operation::End {
+            producer,
+            outcome,
+            raises_epoch,
+        } => end(owned?, producer, (outcome, raises_epoch), inputs),
         Operation::Abort => match current.ok_or(TransactionError::UnknownId)? {
-            current if current.state == TransactionState::Ongoing => write(force_abort(current, inputs.now)),
+            current if current.state == TransactionState::Ongoing => {
+                write(force_abort(current, inputs.now))
+            }
             _ => Err(TransactionError::InvalidState),
         },
-        Operation::Describe => {
-            answer(TransactionResponse::Described(current.ok_or(TransactionError::UnknownId)?.clone()))
-        }
+        Operation::Describe => answer(TransactionResponse::Described(
+            current.ok_or(TransactionError::UnknownId)?.clone(),
+        )),
     }
 }
 
@@ -78,8 +104,14 @@ fn init(
         match current.state {
             TransactionState::Prepare(_) => return WAIT,
             TransactionState::Ongoing => {
-                let aborted = Transaction { previous: resumes, ..force_abort(current, inputs.now) };
-                return Ok(Decision { write: Some(aborted), response: None });
+                let aborted = Transaction {
+                    previous: resumes,
+                    ..force_abort(current, inputs.now)
+                };
+                return Ok(Decision {
+                    write: Some(aborted),
+                    response: None,
+                });
             }
             TransactionState::Empty | TransactionState::Complete(_) => {}
         }
@@ -87,7 +119,9 @@ fn init(
             return answer(TransactionResponse::Owner(current.producer));
         }
     }
-    let raised = current.map(|current| raised(current.producer)).filter(|raised| raised.epoch < EPOCH_MAX);
+    let raised = current
+        .map(|current| raised(current.producer))
+        .filter(|raised| raised.epoch < EPOCH_MAX);
     let Some(producer) = raised.or(inputs.spare.map(|id| Producer { id, epoch: 0 })) else {
         return answer(TransactionResponse::NeedsProducerId);
     };
@@ -106,13 +140,30 @@ fn init(
     })
 }
 
-fn add(current: &Transaction, producer: Producer, participants: &[Participant], now: Timestamp) -> Decided {
+fn add(
+    current: &Transaction,
+    producer: Producer,
+    participants: &[Participant],
+    now: Timestamp,
+) -> Decided {
     check_owner(current, producer)?;
-    let joined = |serial| Some(TransactionResponse::Joined { serial, missing: Vec::new() });
+    let joined = |serial| {
+        Some(TransactionResponse::Joined {
+            serial,
+            missing: Vec::new(),
+        })
+    };
     let mut next = match current.state {
         TransactionState::Prepare(_) => return WAIT,
-        TransactionState::Ongoing if participants.iter().all(|it| current.participants.contains(it)) => {
-            return Ok(Decision { write: None, response: joined(current.serial) });
+        TransactionState::Ongoing
+            if participants
+                .iter()
+                .all(|it| current.participants.contains(it)) =>
+        {
+            return Ok(Decision {
+                write: None,
+                response: joined(current.serial),
+            });
         }
         TransactionState::Ongoing => current.clone(),
         TransactionState::Empty | TransactionState::Complete(_) => Transaction {
@@ -130,13 +181,18 @@ fn add(current: &Transaction, producer: Producer, participants: &[Participant], 
     if next.participants.len() > PARTICIPANTS_MAX {
         return Err(TransactionError::OverLimit);
     }
-    Ok(Decision { response: joined(next.serial), write: Some(next) })
+    Ok(Decision {
+        response: joined(next.serial),
+        write: Some(next),
+    })
 }
 
 fn verify(current: &Transaction, producer: Producer, participants: &[Participant]) -> Decided {
     check_owner(current, producer)?;
     let is_ongoing = current.state == TransactionState::Ongoing;
-    let missing = participants.iter().filter(|it| !(is_ongoing && current.participants.contains(it)));
+    let missing = participants
+        .iter()
+        .filter(|it| !(is_ongoing && current.participants.contains(it)));
     answer(TransactionResponse::Joined {
         serial: current.serial,
         missing: missing.map(|it| it.group).collect(),
@@ -159,14 +215,23 @@ fn end(
     };
     if decided.is_some() && current.previous == Some(producer) {
         // After a forced abort, only a client that can take a new epoch from the response may continue.
-        let may_continue = outcome == Outcome::Abort && raises_epoch && current.producer.epoch < EPOCH_MAX;
-        return if current.is_forced && !may_continue { Err(TransactionError::Fenced) } else { repeat() };
+        let may_continue =
+            outcome == Outcome::Abort && raises_epoch && current.producer.epoch < EPOCH_MAX;
+        return if current.is_forced && !may_continue {
+            Err(TransactionError::Fenced)
+        } else {
+            repeat()
+        };
     }
     check_owner(current, producer)?;
     if current.state != TransactionState::Ongoing {
         // A client of version 2 may abort without knowing whether a batch of its transaction has arrived.
         if !(raises_epoch && outcome == Outcome::Abort) {
-            return if current.raises_epoch { Err(TransactionError::InvalidState) } else { repeat() };
+            return if current.raises_epoch {
+                Err(TransactionError::InvalidState)
+            } else {
+                repeat()
+            };
         }
         if current.state.is_open() {
             return WAIT;
@@ -184,7 +249,9 @@ fn end(
         next.producer = raised(producer);
     }
     if next.producer.epoch == EPOCH_MAX {
-        let Some(spare) = inputs.spare else { return answer(TransactionResponse::NeedsProducerId) };
+        let Some(spare) = inputs.spare else {
+            return answer(TransactionResponse::NeedsProducerId);
+        };
         next.next_id = Some(spare);
     }
     write(next)
@@ -217,10 +284,18 @@ pub(super) fn complete(prepared: &Transaction, outcome: Outcome, now: Timestamp)
 }
 
 fn check_owner(current: &Transaction, producer: Producer) -> Result<(), TransactionError> {
-    let known = [Some(current.owner()), Some(current.producer), current.previous];
+    let known = [
+        Some(current.owner()),
+        Some(current.producer),
+        current.previous,
+    ];
     if producer == current.owner() && producer.epoch < EPOCH_MAX {
         Ok(())
-    } else if known.into_iter().flatten().any(|known| known.id == producer.id) {
+    } else if known
+        .into_iter()
+        .flatten()
+        .any(|known| known.id == producer.id)
+    {
         Err(TransactionError::Fenced)
     } else {
         Err(TransactionError::WrongProducerId)
@@ -228,5 +303,8 @@ fn check_owner(current: &Transaction, producer: Producer) -> Result<(), Transact
 }
 
 fn raised(producer: Producer) -> Producer {
-    Producer { epoch: producer.epoch.saturating_add(1).min(EPOCH_MAX), ..producer }
+    Producer {
+        epoch: producer.epoch.saturating_add(1).min(EPOCH_MAX),
+        ..producer
+    }
 }

@@ -35,9 +35,15 @@ pub enum Operation {
         resumes: Option<Producer>,
     },
     /// Adds partitions to the producer's transaction, and begins one if none is open.
-    Add { producer: Producer, participants: Vec<Participant> },
+    Add {
+        producer: Producer,
+        participants: Vec<Participant>,
+    },
     /// Checks that the producer has added these partitions to its ongoing transaction (KIP-890).
-    Verify { producer: Producer, participants: Vec<Participant> },
+    Verify {
+        producer: Producer,
+        participants: Vec<Participant>,
+    },
     /// EndTxn.
     End {
         producer: Producer,
@@ -158,7 +164,10 @@ impl TransactionError {
     /// Returns whether the same request may succeed later. Every request can safely be repeated.
     #[must_use]
     pub const fn is_retriable(self) -> bool {
-        matches!(self, Self::Loading | Self::Unavailable | Self::NotCoordinator | Self::Concurrent)
+        matches!(
+            self,
+            Self::Loading | Self::Unavailable | Self::NotCoordinator | Self::Concurrent
+        )
     }
 }
 

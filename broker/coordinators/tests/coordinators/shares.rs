@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use raftline_coordinators::shares::queue::{
-    Acknowledgement, AcquireLimits, Batch, DeadLetter, Holder, ReadResult, ReadTarget, RecordInfo, Task,
-    Verdict,
+    Acknowledgement, AcquireLimits, Batch, DeadLetter, Holder, ReadResult, ReadTarget, RecordInfo,
+    Task, Verdict,
 };
 use raftline_coordinators::shares::{Queue, ShareAnswer, ShareCoordinator};
 use raftline_machines::machine::{Abort, Expiry, Machine, Output, State, TopicSummary};
@@ -37,12 +37,22 @@ struct Coordinator {
 
 impl Coordinator {
     fn start(log: BTreeMap<Vec<u8>, Vec<u8>>, millis: u64) -> Self {
-        let mut started = Self { machine: ShareCoordinator::default(), log, millis, is_full: false };
+        let mut started = Self {
+            machine: ShareCoordinator::default(),
+            log,
+            millis,
+            is_full: false,
+        };
         for (key, value) in &started.log {
             let mut batch = Builder::new(Codec::None);
-            batch.push(Timestamp(0), Some(key), Some(value), &[]).unwrap();
+            batch
+                .push(Timestamp(0), Some(key), Some(value), &[])
+                .unwrap();
             let view = BatchView::open(&batch.build()).unwrap();
-            started.machine.load(&view.records().next().unwrap().unwrap()).unwrap();
+            started
+                .machine
+                .load(&view.records().next().unwrap().unwrap())
+                .unwrap();
         }
         started.set_topic(Some((7, 1)));
         started.with(|machine, now, outputs| machine.lead(now, Term(1), outputs));
@@ -50,12 +60,19 @@ impl Coordinator {
     }
 
     fn now(&self) -> Now {
-        Now { monotonic: Monotonic(self.millis * 1000), wall: Timestamp(self.millis.cast_signed()) }
+        Now {
+            monotonic: Monotonic(self.millis * 1000),
+            wall: Timestamp(self.millis.cast_signed()),
+        }
     }
 
     fn with(
         &mut self,
-        call: impl FnOnce(&mut ShareCoordinator, Now, &mut raftline_machines::machine::Outputs<ShareCoordinator>),
+        call: impl FnOnce(
+            &mut ShareCoordinator,
+            Now,
+            &mut raftline_machines::machine::Outputs<ShareCoordinator>,
+        ),
     ) -> Option<ShareAnswer> {
         let (now, mut outputs, mut answer) = (self.now(), Vec::new(), None);
         call(&mut self.machine, now, &mut outputs);
@@ -75,9 +92,8 @@ impl Coordinator {
                         self.machine.apply(now, &record, &mut outputs);
                     }
                 }
-                Output::Respond { answer: given, .. } | Output::RespondIfLeader { answer: given, .. } => {
-                    answer = Some(given)
-                }
+                Output::Respond { answer: given, .. }
+                | Output::RespondIfLeader { answer: given, .. } => answer = Some(given),
                 other => panic!("{other:?}"),
             }
         }
@@ -85,13 +101,20 @@ impl Coordinator {
     }
 
     fn ask(&mut self, operation: Operation) -> Result<Response, Code> {
-        let request = Request { group: "workers".into(), may_create: true, operation: Some(operation) };
-        let answer = self.with(|machine, now, outputs| machine.handle(now, RequestId(1), request, outputs));
+        let request = Request {
+            group: "workers".into(),
+            may_create: true,
+            operation: Some(operation),
+        };
+        let answer =
+            self.with(|machine, now, outputs| machine.handle(now, RequestId(1), request, outputs));
         answer.unwrap().map_err(|failure| failure.code())
     }
 
     fn heartbeat(&mut self, member_epoch: i32) -> Result<Membership, Code> {
-        let subscription = (member_epoch == 0).then(|| Subscription { topics: vec!["jobs".into()] });
+        let subscription = (member_epoch == 0).then(|| Subscription {
+            topics: vec!["jobs".into()],
+        });
         let heartbeat = Heartbeat {
             member_id: "m".into(),
             member_epoch,
@@ -99,14 +122,19 @@ impl Coordinator {
             session_timeout_ms: 1000,
             ..<_>::default()
         };
-        let Response::Membership(membership) = self.ask(Operation::Heartbeat(heartbeat))? else { panic!() };
+        let Response::Membership(membership) = self.ask(Operation::Heartbeat(heartbeat))? else {
+            panic!()
+        };
         Ok(membership)
     }
 
     /// Sets the id and the partition count of the topic `jobs`.
     fn set_topic(&mut self, topic: Option<(u128, i32)>) {
         let summary = |(id, partitions)| TopicSummary { partitions, id };
-        let changed = [("jobs".into(), topic.map(summary)), ("other".into(), Some(summary((1, 1))))];
+        let changed = [
+            ("jobs".into(), topic.map(summary)),
+            ("other".into(), Some(summary((1, 1)))),
+        ];
         self.with(|machine, now, outputs| machine.topics_changed(now, changed.into(), outputs));
     }
 }
@@ -129,7 +157,10 @@ struct World {
 impl World {
     fn new(records: u64, configs: &[(&str, &str)]) -> Self {
         let settings = Arc::new(ShareSettings::of(
-            &configs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect(),
+            &configs
+                .iter()
+                .map(|(name, value)| ((*name).into(), (*value).into()))
+                .collect(),
         ));
         let mut coordinator = Coordinator::start(BTreeMap::new(), 1000);
         coordinator.heartbeat(0).unwrap();
@@ -152,9 +183,13 @@ impl World {
 
     /// Replaces the coordinator and the partition's leader, and returns the old queue.
     fn fail_over(&mut self) -> Queue {
-        self.coordinator = Coordinator::start(self.coordinator.log.clone(), self.coordinator.millis);
+        self.coordinator =
+            Coordinator::start(self.coordinator.log.clone(), self.coordinator.millis);
         self.owners += 1;
-        std::mem::replace(&mut self.queue, open(&mut self.coordinator, self.owners, &self.settings))
+        std::mem::replace(
+            &mut self.queue,
+            open(&mut self.coordinator, self.owners, &self.settings),
+        )
     }
 
     /// Performs the queue's tasks until only a read at the end of the log, or a failing dead letter, remains.
@@ -163,13 +198,16 @@ impl World {
         while let Some(task) = self.queue.next_task(now, 1 << 20) {
             match task {
                 Task::Write(write) => {
-                    self.largest_write =
-                        self.largest_write.max(write.pages.iter().map(|page| page.content.len()).sum());
+                    self.largest_write = self
+                        .largest_write
+                        .max(write.pages.iter().map(|page| page.content.len()).sum());
                     self.coordinator.ask(Operation::Write(write)).unwrap();
                     self.queue.write_committed();
                 }
                 Task::Read(read) if read.from == self.log_end => parked = Some(read),
-                Task::Read(read) => self.queue.read_finished(&read, self.read(read.from, &read.target)),
+                Task::Read(read) => self
+                    .queue
+                    .read_finished(&read, self.read(read.from, &read.target)),
                 Task::DeadLetters(_) if !self.accepts_dead_letters => is_stuck = true,
                 Task::DeadLetters(letters) => {
                     self.dead_letters.extend(&letters);
@@ -177,7 +215,10 @@ impl World {
                 }
             }
         }
-        parked.iter().for_each(|read| self.queue.read_finished(read, ReadResult::Batches(Vec::new())));
+        parked.iter().for_each(|read| {
+            self.queue
+                .read_finished(read, ReadResult::Batches(Vec::new()))
+        });
         if is_stuck {
             self.queue.dead_letters_written(&[]);
         }
@@ -185,23 +226,32 @@ impl World {
 
     fn read(&self, from: u64, target: &ReadTarget) -> ReadResult {
         if !(self.log_start..=self.log_end).contains(&from) {
-            return ReadResult::OutOfRange { start: self.log_start, end: self.log_end };
+            return ReadResult::OutOfRange {
+                start: self.log_start,
+                end: self.log_end,
+            };
         }
         let is_wanted = |offset: &u64| !matches!(target, ReadTarget::Records(wanted) if wanted.binary_search(offset).is_err());
-        let batches = (from / 10 * 10..self.log_end).step_by(10).take(100).map(|base| {
-            let records = self.log.range(from.max(base)..base + 10).filter(|(offset, _)| is_wanted(offset));
-            let info = |(offset, due): (&u64, &Option<i64>)| RecordInfo {
-                offset: *offset,
-                timestamp: Timestamp(1000),
-                due: due.map(Timestamp),
-            };
-            Batch {
-                from: base,
-                up_to: self.log_end.min(base + 10),
-                bytes: Bytes::from(vec![0]),
-                records: records.map(info).collect(),
-            }
-        });
+        let batches = (from / 10 * 10..self.log_end)
+            .step_by(10)
+            .take(100)
+            .map(|base| {
+                let records = self
+                    .log
+                    .range(from.max(base)..base + 10)
+                    .filter(|(offset, _)| is_wanted(offset));
+                let info = |(offset, due): (&u64, &Option<i64>)| RecordInfo {
+                    offset: *offset,
+                    timestamp: Timestamp(1000),
+                    due: due.map(Timestamp),
+                };
+                Batch {
+                    from: base,
+                    up_to: self.log_end.min(base + 10),
+                    bytes: Bytes::from(vec![0]),
+                    records: records.map(info).collect(),
+                }
+            });
         ReadResult::Batches(batches.collect())
     }
 
@@ -210,7 +260,11 @@ impl World {
         let now = self.coordinator.now();
         self.queue.want(now, now.monotonic);
         self.settle();
-        let limits = AcquireLimits { records_max, bytes_max: usize::MAX, is_strict: true };
+        let limits = AcquireLimits {
+            records_max,
+            bytes_max: usize::MAX,
+            is_strict: true,
+        };
         let ranges = self.queue.acquire(now, Holder(holder), limits).ranges;
         self.settle();
         ranges
@@ -219,10 +273,19 @@ impl World {
             .collect()
     }
 
-    fn acknowledge(&mut self, holder: u64, all: &[(RangeInclusive<u64>, Verdict)]) -> Result<(), Code> {
-        let all: Vec<_> =
-            all.iter().cloned().map(|(offsets, verdict)| Acknowledgement { offsets, verdict }).collect();
-        let result = self.queue.acknowledge(self.coordinator.now(), Holder(holder), &all);
+    fn acknowledge(
+        &mut self,
+        holder: u64,
+        all: &[(RangeInclusive<u64>, Verdict)],
+    ) -> Result<(), Code> {
+        let all: Vec<_> = all
+            .iter()
+            .cloned()
+            .map(|(offsets, verdict)| Acknowledgement { offsets, verdict })
+            .collect();
+        let result = self
+            .queue
+            .acknowledge(self.coordinator.now(), Holder(holder), &all);
         self.settle();
         result.map_err(|failure| failure.code())
     }
@@ -235,38 +298,69 @@ impl World {
 }
 
 fn open(coordinator: &mut Coordinator, owner: u64, settings: &Arc<ShareSettings>) -> Queue {
-    let opened = coordinator.ask(Operation::Open(Open { partition: Some(PARTITION), owner, start: Some(0) }));
-    let Ok(Response::Progress(progress)) = opened else { panic!("{opened:?}") };
-    let mut queue =
-        Queue::open(coordinator.now(), PARTITION, &progress, Arc::clone(settings), Arc::default()).unwrap();
+    let opened = coordinator.ask(Operation::Open(Open {
+        partition: Some(PARTITION),
+        owner,
+        start: Some(0),
+    }));
+    let Ok(Response::Progress(progress)) = opened else {
+        panic!("{opened:?}")
+    };
+    let mut queue = Queue::open(
+        coordinator.now(),
+        PARTITION,
+        &progress,
+        Arc::clone(settings),
+        Arc::default(),
+    )
+    .unwrap();
     queue.tick(coordinator.now(), Expiry::Allowed);
     queue
 }
 
 fn next_write(queue: &mut Queue, now: Now) -> Write {
-    let write = |task| if let Task::Write(write) = task { Some(write) } else { None };
-    std::iter::from_fn(|| queue.next_task(now, 1 << 20)).find_map(write).unwrap()
+    let write = |task| {
+        if let Task::Write(write) = task {
+            Some(write)
+        } else {
+            None
+        }
+    };
+    std::iter::from_fn(|| queue.next_task(now, 1 << 20))
+        .find_map(write)
+        .unwrap()
 }
 
 #[test]
 fn half_of_a_batch_stays_accepted_after_a_leader_change() {
     let mut world = World::new(10, &[]);
     assert_eq!(world.fetch(1, 100).len(), 10);
-    world.acknowledge(1, &[(0..=2, Verdict::Accept), (4..=7, Verdict::Accept)]).unwrap();
+    world
+        .acknowledge(1, &[(0..=2, Verdict::Accept), (4..=7, Verdict::Accept)])
+        .unwrap();
     world.fail_over();
-    assert_eq!(world.acknowledge(1, &[(3..=3, Verdict::Accept)]), Err(Code::InvalidRecordState));
+    assert_eq!(
+        world.acknowledge(1, &[(3..=3, Verdict::Accept)]),
+        Err(Code::InvalidRecordState)
+    );
     assert_eq!(world.fetch(2, 100), [(3, 2), (8, 2), (9, 2)]);
 }
 
 #[test]
 fn only_the_holder_can_acknowledge_and_a_request_applies_whole() {
     let mut world = World::new(4, &[]);
-    assert_eq!((world.fetch(1, 2), world.fetch(2, 2)), (vec![(0, 1), (1, 1)], vec![(2, 1), (3, 1)]));
+    assert_eq!(
+        (world.fetch(1, 2), world.fetch(2, 2)),
+        (vec![(0, 1), (1, 1)], vec![(2, 1), (3, 1)])
+    );
     assert_eq!(
         world.acknowledge(1, &[(0..=0, Verdict::Accept), (2..=2, Verdict::Accept)]),
         Err(Code::InvalidRecordState)
     );
-    assert_eq!(world.acknowledge(2, &[(2..=u64::MAX, Verdict::Accept)]), Err(Code::InvalidRecordState));
+    assert_eq!(
+        world.acknowledge(2, &[(2..=u64::MAX, Verdict::Accept)]),
+        Err(Code::InvalidRecordState)
+    );
     assert_eq!(
         world.acknowledge(1, &[(1..=1, Verdict::Accept), (0..=0, Verdict::Accept)]),
         Err(Code::InvalidRequest)
@@ -291,11 +385,20 @@ fn a_deposed_leader_cannot_commit() {
     world.fetch(1, 2);
     let (mut deposed, now) = (world.fail_over(), world.coordinator.now());
     deposed
-        .acknowledge(now, Holder(1), &[Acknowledgement { offsets: 0..=1, verdict: Verdict::Accept }])
+        .acknowledge(
+            now,
+            Holder(1),
+            &[Acknowledgement {
+                offsets: 0..=1,
+                verdict: Verdict::Accept,
+            }],
+        )
         .unwrap();
     assert!(deposed.pending_write() > deposed.committed());
     assert_eq!(
-        world.coordinator.ask(Operation::Write(next_write(&mut deposed, now))),
+        world
+            .coordinator
+            .ask(Operation::Write(next_write(&mut deposed, now))),
         Err(Code::FencedStateEpoch)
     );
     assert_eq!(world.fetch(2, 2), [(0, 2), (1, 2)]);
@@ -308,11 +411,24 @@ fn a_failed_write_can_be_repeated_and_a_late_copy_changes_nothing() {
     let now = world.coordinator.now();
     world
         .queue
-        .acknowledge(now, Holder(1), &[Acknowledgement { offsets: 0..=0, verdict: Verdict::Accept }])
+        .acknowledge(
+            now,
+            Holder(1),
+            &[Acknowledgement {
+                offsets: 0..=0,
+                verdict: Verdict::Accept,
+            }],
+        )
         .unwrap();
     let write = Operation::Write(next_write(&mut world.queue, now));
-    let start =
-        |world: &World| world.coordinator.machine.head("workers", PARTITION.topic(), 0).unwrap().start;
+    let start = |world: &World| {
+        world
+            .coordinator
+            .machine
+            .head("workers", PARTITION.topic(), 0)
+            .unwrap()
+            .start
+    };
     world.coordinator.is_full = true;
     assert_eq!(
         (world.coordinator.ask(write.clone()), start(&world)),
@@ -332,28 +448,59 @@ fn one_slow_record_does_not_stall_the_queue() {
     assert_eq!(world.fetch(1, 1), [(0, 1)]);
     for first in (1..5000).step_by(99) {
         let last = 4999.min(first + 98);
-        assert_eq!(world.fetch(2, 500).last(), Some(&(last, 1)), "the limit counts the slow record");
-        world.acknowledge(2, &[(first..=last, Verdict::Accept)]).unwrap();
+        assert_eq!(
+            world.fetch(2, 500).last(),
+            Some(&(last, 1)),
+            "the limit counts the slow record"
+        );
+        world
+            .acknowledge(2, &[(first..=last, Verdict::Accept)])
+            .unwrap();
     }
-    assert_eq!((world.queue.head().start, world.queue.head().end), (0, 5000));
+    assert_eq!(
+        (world.queue.head().start, world.queue.head().end),
+        (0, 5000)
+    );
 }
 
 #[test]
 fn back_off_grows_survives_a_leader_change_and_ends_in_a_dead_letter() {
-    let backoff =
-        [("raftline.retry.backoff.ms", "100"), ("raftline.retry.backoff.max.ms", "300"), DEAD_LETTERS];
+    let backoff = [
+        ("raftline.retry.backoff.ms", "100"),
+        ("raftline.retry.backoff.max.ms", "300"),
+        DEAD_LETTERS,
+    ];
     let mut world = World::new(1, &backoff);
     assert_eq!(world.fetch(1, 1), [(0, 1)]);
-    for (delay, expected, delivery) in [(None, 100, 2), (None, 200, 3), (Some(50), 50, 4), (None, 300, 5)] {
-        world.acknowledge(1, &[(0..=0, Verdict::Release(delay.map(Duration::from_millis)))]).unwrap();
+    for (delay, expected, delivery) in [
+        (None, 100, 2),
+        (None, 200, 3),
+        (Some(50), 50, 4),
+        (None, 300, 5),
+    ] {
+        world
+            .acknowledge(
+                1,
+                &[(0..=0, Verdict::Release(delay.map(Duration::from_millis)))],
+            )
+            .unwrap();
         world.fail_over();
         world.wait(expected);
         assert_eq!(world.fetch(1, 1), [], "the clock may have been truncated");
         world.wait(1);
         assert_eq!(world.fetch(1, 1), [(0, delivery)]);
     }
-    world.acknowledge(1, &[(0..=0, Verdict::Release(None))]).unwrap();
-    assert_eq!(world.dead_letters, [DeadLetter { offset: 0, deliveries: 5, cause: Cause::DeliveryLimit }]);
+    world
+        .acknowledge(1, &[(0..=0, Verdict::Release(None))])
+        .unwrap();
+    assert_eq!(
+        world.dead_letters,
+        [DeadLetter {
+            offset: 0,
+            deliveries: 5,
+            cause: Cause::DeliveryLimit
+        }]
+    );
 }
 
 #[test]
@@ -369,7 +516,14 @@ fn due_times_and_the_age_limit_wait_for_a_trusted_clock() {
     assert_eq!(world.fetch(1, 10), [(0, 1)]);
     world.wait(6000);
     assert_eq!(world.fetch(1, 10), []);
-    assert_eq!(world.dead_letters, [DeadLetter { offset: 2, deliveries: 0, cause: Cause::AgeLimit }]);
+    assert_eq!(
+        world.dead_letters,
+        [DeadLetter {
+            offset: 2,
+            deliveries: 0,
+            cause: Cause::AgeLimit
+        }]
+    );
 }
 
 #[test]
@@ -379,18 +533,37 @@ fn a_dead_letter_waits_for_its_commit_and_for_its_topic() {
     let now = world.coordinator.now();
     world
         .queue
-        .acknowledge(now, Holder(1), &[Acknowledgement { offsets: 0..=0, verdict: Verdict::Reject }])
+        .acknowledge(
+            now,
+            Holder(1),
+            &[Acknowledgement {
+                offsets: 0..=0,
+                verdict: Verdict::Reject,
+            }],
+        )
         .unwrap();
-    let Some(Task::Write(write)) = world.queue.next_task(now, 0) else { panic!("the write comes first") };
+    let Some(Task::Write(write)) = world.queue.next_task(now, 0) else {
+        panic!("the write comes first")
+    };
     assert_eq!(world.queue.next_task(now, 0), None);
     world.coordinator.ask(Operation::Write(write)).unwrap();
 
     world.accepts_dead_letters = false;
     world.fail_over();
-    assert_eq!((world.fetch(1, 1), world.queue.head().archiving), (Vec::new(), 1));
+    assert_eq!(
+        (world.fetch(1, 1), world.queue.head().archiving),
+        (Vec::new(), 1)
+    );
     world.accepts_dead_letters = true;
     world.settle();
-    assert_eq!(world.dead_letters, [DeadLetter { offset: 0, deliveries: 1, cause: Cause::Rejected }]);
+    assert_eq!(
+        world.dead_letters,
+        [DeadLetter {
+            offset: 0,
+            deliveries: 1,
+            cause: Cause::Rejected
+        }]
+    );
     assert_eq!(world.queue.head().start, 1);
 }
 
@@ -398,13 +571,21 @@ fn a_dead_letter_waits_for_its_commit_and_for_its_topic() {
 fn retention_and_compaction_finish_the_records_that_they_remove() {
     let mut world = World::new(40, &[]);
     world.fetch(1, 30);
-    world.acknowledge(1, &[(1..=29, Verdict::Release(Some(Duration::from_secs(1))))]).unwrap();
+    world
+        .acknowledge(
+            1,
+            &[(1..=29, Verdict::Release(Some(Duration::from_secs(1))))],
+        )
+        .unwrap();
     world.log_start = 20;
     world.log.retain(|offset, _| [25, 39].contains(offset));
     world.wait(5000);
     assert_eq!(world.fetch(2, 100), [(25, 2), (39, 1)]);
     world.acknowledge(1, &[(0..=0, Verdict::Accept)]).unwrap();
-    assert_eq!((world.queue.head().start, world.queue.head().unfinished), (25, 2));
+    assert_eq!(
+        (world.queue.head().start, world.queue.head().unfinished),
+        (25, 2)
+    );
 }
 
 #[test]
@@ -415,7 +596,11 @@ fn a_late_report_of_retention_does_not_rewind_the_queue() {
     let verdicts = [(0..=0, Verdict::Release(None)), (1..=19, Verdict::Accept)];
     world
         .queue
-        .acknowledge(now, Holder(1), &verdicts.map(|(offsets, verdict)| Acknowledgement { offsets, verdict }))
+        .acknowledge(
+            now,
+            Holder(1),
+            &verdicts.map(|(offsets, verdict)| Acknowledgement { offsets, verdict }),
+        )
         .unwrap();
     let write = next_write(&mut world.queue, now);
     world.coordinator.ask(Operation::Write(write)).unwrap();
@@ -423,7 +608,9 @@ fn a_late_report_of_retention_does_not_rewind_the_queue() {
     let Some(Task::Read(read)) = world.queue.next_task(now, 1 << 20) else {
         panic!("offset 0 is read again")
     };
-    world.queue.read_finished(&read, ReadResult::OutOfRange { start: 5, end: 10 });
+    world
+        .queue
+        .read_finished(&read, ReadResult::OutOfRange { start: 5, end: 10 });
     assert_eq!(world.fetch(2, 20), []);
 }
 
@@ -432,7 +619,10 @@ fn writes_stay_small_and_pages_few_among_many_delayed_records() {
     let mut world = World::new(20_000, &[("share.partition.max.record.locks", "20000")]);
     // Multiplying by a prime shuffles the due times.
     let due = |offset: u64| 2000 + offset * 7919 % 20_000;
-    world.log.iter_mut().for_each(|(offset, time)| *time = Some(due(*offset).cast_signed()));
+    world
+        .log
+        .iter_mut()
+        .for_each(|(offset, time)| *time = Some(due(*offset).cast_signed()));
     assert_eq!(world.fetch(1, 1), []);
     while world.queue.head().end < 20_000 {
         world.fetch(1, 1);
@@ -452,33 +642,60 @@ fn writes_stay_small_and_pages_few_among_many_delayed_records() {
             .collect();
         assert_eq!(
             world.fetch(1, 20_000),
-            expected.iter().map(|offset| (*offset, 1)).collect::<Vec<_>>(),
+            expected
+                .iter()
+                .map(|offset| (*offset, 1))
+                .collect::<Vec<_>>(),
             "round {round}"
         );
         world
             .acknowledge(
                 1,
-                &expected.iter().map(|offset| (*offset..=*offset, Verdict::Accept)).collect::<Vec<_>>(),
+                &expected
+                    .iter()
+                    .map(|offset| (*offset..=*offset, Verdict::Accept))
+                    .collect::<Vec<_>>(),
             )
             .unwrap();
     }
     assert_eq!(world.queue.head().unfinished, 199);
-    assert!(world.coordinator.log.len() < 12, "{} keys", world.coordinator.log.len());
+    assert!(
+        world.coordinator.log.len() < 12,
+        "{} keys",
+        world.coordinator.log.len()
+    );
 }
 
 #[test]
 fn a_reset_needs_an_empty_group_and_fences_the_queue() {
     let mut world = World::new(10, &[]);
     world.fetch(1, 3);
-    let reset = Operation::Reset(Reset { starts: vec![Start { partition: Some(PARTITION), offset: 8 }] });
-    assert_eq!(world.coordinator.ask(reset.clone()), Err(Code::NonEmptyGroup));
+    let reset = Operation::Reset(Reset {
+        starts: vec![Start {
+            partition: Some(PARTITION),
+            offset: 8,
+        }],
+    });
+    assert_eq!(
+        world.coordinator.ask(reset.clone()),
+        Err(Code::NonEmptyGroup)
+    );
     world.coordinator.millis += 1000;
-    world.coordinator.with(|machine, now, outputs| machine.tick(now, Expiry::Allowed, outputs));
-    assert_eq!(world.coordinator.heartbeat(1), Err(Code::UnknownMemberId), "the session has expired");
+    world
+        .coordinator
+        .with(|machine, now, outputs| machine.tick(now, Expiry::Allowed, outputs));
+    assert_eq!(
+        world.coordinator.heartbeat(1),
+        Err(Code::UnknownMemberId),
+        "the session has expired"
+    );
     world.coordinator.ask(reset).unwrap();
     world.queue.check_owner();
     let write = next_write(&mut world.queue, world.coordinator.now());
-    assert_eq!(world.coordinator.ask(Operation::Write(write)), Err(Code::FencedStateEpoch));
+    assert_eq!(
+        world.coordinator.ask(Operation::Write(write)),
+        Err(Code::FencedStateEpoch)
+    );
     world.fail_over();
     assert_eq!(world.fetch(1, 10), [(8, 1), (9, 1)]);
     world.coordinator.ask(Operation::Delete(Empty {})).unwrap();
@@ -489,21 +706,39 @@ fn a_reset_needs_an_empty_group_and_fences_the_queue() {
 fn new_partitions_and_recreated_topics_start_at_their_first_record() {
     let mut coordinator = Coordinator::start(BTreeMap::new(), 0);
     let joined = coordinator.heartbeat(0).unwrap();
-    assert_eq!((joined.unprepared, joined.member_epoch), (vec![PARTITION], 1));
+    assert_eq!(
+        (joined.unprepared, joined.member_epoch),
+        (vec![PARTITION], 1)
+    );
     assert_eq!(coordinator.heartbeat(1).unwrap().assignment, None);
     assert_eq!(coordinator.heartbeat(2), Err(Code::FencedMemberEpoch));
     let start = |coordinator: &Coordinator, id, index| {
-        coordinator.machine.head("workers", TopicId(id), index).map(|head| head.start)
+        coordinator
+            .machine
+            .head("workers", TopicId(id), index)
+            .map(|head| head.start)
     };
 
     coordinator.set_topic(Some((7, 2)));
-    assert_eq!(coordinator.heartbeat(1).unwrap().assignment.unwrap().topics[0].partitions, 2);
-    assert_eq!([start(&coordinator, 7, 0), start(&coordinator, 7, 1)], [None, Some(0)]);
+    assert_eq!(
+        coordinator.heartbeat(1).unwrap().assignment.unwrap().topics[0].partitions,
+        2
+    );
+    assert_eq!(
+        [start(&coordinator, 7, 0), start(&coordinator, 7, 1)],
+        [None, Some(0)]
+    );
     coordinator.set_topic(None);
     assert!(coordinator.heartbeat(1).unwrap().awaits_topic);
     coordinator.set_topic(Some((8, 1)));
-    assert_eq!(coordinator.heartbeat(1).unwrap().assignment.unwrap().topics[0].id(), TopicId(8));
-    assert_eq!([start(&coordinator, 7, 1), start(&coordinator, 8, 0)], [None, Some(0)]);
+    assert_eq!(
+        coordinator.heartbeat(1).unwrap().assignment.unwrap().topics[0].id(),
+        TopicId(8)
+    );
+    assert_eq!(
+        [start(&coordinator, 7, 1), start(&coordinator, 8, 0)],
+        [None, Some(0)]
+    );
 }
 
 /// These bytes are on users' disks, so later versions must still read them.
@@ -513,11 +748,26 @@ fn the_stored_format_is_stable() {
     world.accepts_dead_letters = false;
     world.fetch(1, 3);
     world
-        .acknowledge(1, &[(1..=1, Verdict::Release(Some(Duration::from_secs(1)))), (2..=2, Verdict::Reject)])
+        .acknowledge(
+            1,
+            &[
+                (1..=1, Verdict::Release(Some(Duration::from_secs(1)))),
+                (2..=2, Verdict::Reject),
+            ],
+        )
         .unwrap();
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    let stored: Vec<_> =
-        world.coordinator.log.iter().map(|(key, value)| format!("{} {}", hex(key), hex(value))).collect();
+    let hex = |bytes: &[u8]| {
+        bytes
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect::<String>()
+    };
+    let stored: Vec<_> = world
+        .coordinator
+        .log
+        .iter()
+        .map(|(key, value)| format!("{} {}", hex(key), hex(value)))
+        .collect();
     assert_eq!(
         stored,
         [

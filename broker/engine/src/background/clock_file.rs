@@ -37,13 +37,22 @@ impl ClockVerdict {
     fn decode(text: &str, machine_start: &str) -> Option<Self> {
         let mut words = checked_line::decode(text)?.split_whitespace();
         let (start, right) = (words.next()?, words.next()?);
-        let right = if right == "?" { None } else { Some(right.parse().ok()?) };
+        let right = if right == "?" {
+            None
+        } else {
+            Some(right.parse().ok()?)
+        };
         let right = right.filter(|_| start == machine_start && !start.is_empty());
-        Some(Self { right, is_doubted: words.next() == Some(DOUBTED) })
+        Some(Self {
+            right,
+            is_doubted: words.next() == Some(DOUBTED),
+        })
     }
 
     fn encode(&self, machine_start: &str) -> String {
-        let right = self.right.map_or_else(|| "?".to_owned(), |right| right.to_string());
+        let right = self
+            .right
+            .map_or_else(|| "?".to_owned(), |right| right.to_string());
         let doubted = if self.is_doubted { DOUBTED } else { "" };
         checked_line::encode(&format!("{machine_start} {right} {doubted}"))
     }
@@ -60,11 +69,18 @@ impl ClockVerdict {
 impl ClockFile {
     /// Reads the clock file in `data_dir`. A missing or unreadable file counts as empty.
     pub fn read(data_dir: &Path) -> Self {
-        let machine_start = std::fs::read_to_string(BOOT_ID_PATH).unwrap_or_default().trim().to_owned();
+        let machine_start = std::fs::read_to_string(BOOT_ID_PATH)
+            .unwrap_or_default()
+            .trim()
+            .to_owned();
         let file = data_dir.join(NAME);
         let text = std::fs::read_to_string(&file).unwrap_or_default();
         let noted = ClockVerdict::decode(&text, &machine_start).unwrap_or_default();
-        Self { file, boot_id: machine_start, noted }
+        Self {
+            file,
+            boot_id: machine_start,
+            noted,
+        }
     }
 
     /// Returns the reason to distrust the wall clock, if there is one: the clock has jumped, or it was found wrong
@@ -72,9 +88,8 @@ impl ClockFile {
     pub fn doubt(&self, ahead: i64) -> Option<ClockDoubt> {
         let ClockVerdict { right, is_doubted } = self.noted;
         match right.map(|right| ahead.saturating_sub(right)) {
-            Some(off) => {
-                (off.saturating_abs() > limits::CLOCK_JUMP_MS).then_some(ClockDoubt { ahead: Some(off) })
-            }
+            Some(off) => (off.saturating_abs() > limits::CLOCK_JUMP_MS)
+                .then_some(ClockDoubt { ahead: Some(off) }),
             None => is_doubted.then_some(ClockDoubt { ahead: None }),
         }
     }
@@ -90,10 +105,20 @@ impl ClockFile {
                 Some(doubt) => {
                     was_doubted = true;
                     let right = doubt.ahead.map(|off| ahead.saturating_sub(off));
-                    self = self.write(ClockVerdict { right, is_doubted: true }).await;
+                    self = self
+                        .write(ClockVerdict {
+                            right,
+                            is_doubted: true,
+                        })
+                        .await;
                 }
                 None if std::mem::take(&mut was_doubted) || self.doubt(ahead).is_none() => {
-                    self = self.write(ClockVerdict { right: Some(ahead), is_doubted: false }).await;
+                    self = self
+                        .write(ClockVerdict {
+                            right: Some(ahead),
+                            is_doubted: false,
+                        })
+                        .await;
                 }
                 // The clock has just jumped, and the view is about to report a doubt.
                 None => {}
@@ -151,18 +176,33 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let first = ClockFile::read(directory.path());
         assert_eq!(off(&first, 8 * DAY), None, "nothing is known yet");
-        drop(first.write(ClockVerdict { right: Some(5000), is_doubted: false }).await);
+        drop(
+            first
+                .write(ClockVerdict {
+                    right: Some(5000),
+                    is_doubted: false,
+                })
+                .await,
+        );
         let next = ClockFile::read(directory.path());
         assert!(off(&next, 5000 + 59_000).is_none() && off(&next, -54_000).is_none());
         assert_eq!(off(&next, 5000 + 8 * DAY), Some(Some(8 * DAY)));
         assert_eq!(off(&next, 5000 - 8 * DAY), Some(Some(-8 * DAY)));
         let file = directory.path().join(NAME);
         let text = std::fs::read_to_string(&file).unwrap();
-        for other in
-            ["", "5000", "another-start 5000\n", &text.replace("5000", "x"), &text.replace(" 5000", " 7000")]
-        {
+        for other in [
+            "",
+            "5000",
+            "another-start 5000\n",
+            &text.replace("5000", "x"),
+            &text.replace(" 5000", " 7000"),
+        ] {
             std::fs::write(&file, other).unwrap();
-            assert_eq!(off(&ClockFile::read(directory.path()), 8 * DAY), None, "{other:?}");
+            assert_eq!(
+                off(&ClockFile::read(directory.path()), 8 * DAY),
+                None,
+                "{other:?}"
+            );
         }
     }
 
@@ -171,14 +211,29 @@ mod tests {
     #[tokio::test]
     async fn wrong_clock_stays_doubted_until_it_is_corrected() {
         let directory = tempfile::tempdir().unwrap();
-        let doubted = |right| ClockVerdict { right, is_doubted: true };
-        drop(ClockFile::read(directory.path()).write(doubted(Some(5000))).await);
+        let doubted = |right| ClockVerdict {
+            right,
+            is_doubted: true,
+        };
+        drop(
+            ClockFile::read(directory.path())
+                .write(doubted(Some(5000)))
+                .await,
+        );
         let next = ClockFile::read(directory.path());
         assert_eq!(off(&next, 5000 + DAY), Some(Some(DAY)));
         assert_eq!(off(&next, 5100), None, "the clock was corrected");
         drop(next.write(doubted(None)).await);
-        assert_eq!(off(&ClockFile::read(directory.path()), 5000), Some(None), "the correct time is unknown");
+        assert_eq!(
+            off(&ClockFile::read(directory.path()), 5000),
+            Some(None),
+            "the correct time is unknown"
+        );
         std::fs::write(directory.path().join(NAME), "another-start 5000 doubted\n").unwrap();
-        assert_eq!(off(&ClockFile::read(directory.path()), 5000), Some(None), "the machine rebooted");
+        assert_eq!(
+            off(&ClockFile::read(directory.path()), 5000),
+            Some(None),
+            "the machine rebooted"
+        );
     }
 }

@@ -36,7 +36,9 @@ impl DiskProbe {
     ) -> io::Result<Self> {
         let (stop, stopped) = mpsc::channel();
         let path = data_dir.join(NAME);
-        let builder = Builder::new().name("disk-probe".into()).stack_size(limits::SMALL_STACK_BYTES);
+        let builder = Builder::new()
+            .name("disk-probe".into())
+            .stack_size(limits::SMALL_STACK_BYTES);
         builder.spawn(move || {
             let mut file = None;
             let mut last = clock.monotonic();
@@ -64,7 +66,13 @@ impl DiskProbe {
 fn probe(path: &PathBuf, file: &mut Option<File>) -> io::Result<()> {
     let file = match file {
         Some(file) => file,
-        None => file.insert(OpenOptions::new().create(true).truncate(false).write(true).open(path)?),
+        None => file.insert(
+            OpenOptions::new()
+                .create(true)
+                .truncate(false)
+                .write(true)
+                .open(path)?,
+        ),
     };
     file.write_all_at(b"?", 0)?;
     file.sync_data()

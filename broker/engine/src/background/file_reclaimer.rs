@@ -37,8 +37,10 @@ impl FileReclaimer {
     /// then are found again when the broker next starts.
     pub(crate) fn spawn(self) -> io::Result<(mpsc::Sender<Trash<RealDisk>>, JoinHandle<()>)> {
         let (sender, receiver) = mpsc::channel();
-        let thread =
-            Builder::new().name("free".into()).stack_size(limits::SMALL_STACK_BYTES).spawn(move || {
+        let thread = Builder::new()
+            .name("free".into())
+            .stack_size(limits::SMALL_STACK_BYTES)
+            .spawn(move || {
                 let _guard = AbortOnPanic;
                 self.run(&receiver);
             })?;
@@ -51,7 +53,10 @@ impl FileReclaimer {
         loop {
             let received = if queue.is_empty() {
                 let received = receiver.recv();
-                queue = TrashQueue { appended: appended(), ..TrashQueue::default() };
+                queue = TrashQueue {
+                    appended: appended(),
+                    ..TrashQueue::default()
+                };
                 received.map_err(RecvTimeoutError::from)
             } else {
                 receiver.recv_timeout(next_step.since(self.clock.monotonic()))
@@ -63,8 +68,11 @@ impl FileReclaimer {
                 Ok(Trash::Nameless(file)) => drop(file),
                 Err(RecvTimeoutError::Disconnected) => return,
                 Err(RecvTimeoutError::Timeout) => {
-                    let room =
-                        self.disk.free_bytes(&self.data_dir).unwrap_or(0).saturating_sub(self.reserve_bytes);
+                    let room = self
+                        .disk
+                        .free_bytes(&self.data_dir)
+                        .unwrap_or(0)
+                        .saturating_sub(self.reserve_bytes);
                     if let Err(error) = queue.step(&self.disk, now) {
                         // The kernel reports the error only once, so the log's next fsync of that directory would
                         // wrongly succeed.
@@ -104,7 +112,11 @@ struct TrashPath {
 
 impl TrashPath {
     const fn new(path: PathBuf, since: Monotonic) -> Self {
-        Self { path, since, is_prepared: false }
+        Self {
+            path,
+            since,
+            is_prepared: false,
+        }
     }
 }
 
@@ -125,20 +137,30 @@ impl TrashQueue {
     /// an fsync fails.
     fn step(&mut self, disk: &RealDisk, now: Monotonic) -> io::Result<()> {
         let due = self.in_use.partition_point(|(at, _)| *at <= now);
-        self.paths.extend(self.in_use.drain(..due).map(|(_, trash)| trash));
-        let Some(mut trash) = self.paths.pop_front() else { return Ok(()) };
-        let Ok(facts) = fs::symlink_metadata(&trash.path) else { return Ok(()) };
+        self.paths
+            .extend(self.in_use.drain(..due).map(|(_, trash)| trash));
+        let Some(mut trash) = self.paths.pop_front() else {
+            return Ok(());
+        };
+        let Ok(facts) = fs::symlink_metadata(&trash.path) else {
+            return Ok(());
+        };
         if facts.is_dir() && !trash.is_prepared {
             self.queue_files(disk, trash);
             return Ok(());
         }
-        let shrinking = if facts.is_file() && facts.nlink() == 1 && facts.len() > limits::FREE_STEP_BYTES {
-            shrink(&mut trash, facts.len() - limits::FREE_STEP_BYTES)?
-        } else if facts.is_dir() && disk.list(&trash.path).map_or(true, |names| !names.is_empty()) {
-            ShrinkOutcome::InUse
-        } else {
-            ShrinkOutcome::Refused
-        };
+        let shrinking =
+            if facts.is_file() && facts.nlink() == 1 && facts.len() > limits::FREE_STEP_BYTES {
+                shrink(&mut trash, facts.len() - limits::FREE_STEP_BYTES)?
+            } else if facts.is_dir()
+                && disk
+                    .list(&trash.path)
+                    .map_or(true, |names| !names.is_empty())
+            {
+                ShrinkOutcome::InUse
+            } else {
+                ShrinkOutcome::Refused
+            };
         match shrinking {
             ShrinkOutcome::Done => {
                 self.owed_bytes = self.owed_bytes.saturating_sub(limits::FREE_STEP_BYTES);
@@ -159,9 +181,14 @@ impl TrashQueue {
 
     /// Puts a directory's files at the front of the queue, followed by the directory.
     fn queue_files(&mut self, disk: &RealDisk, TrashPath { path, since, .. }: TrashPath) {
-        self.paths.push_front(TrashPath { path: path.clone(), since, is_prepared: true });
+        self.paths.push_front(TrashPath {
+            path: path.clone(),
+            since,
+            is_prepared: true,
+        });
         for name in disk.list(&path).unwrap_or_default() {
-            self.paths.push_front(TrashPath::new(path.join(name), since));
+            self.paths
+                .push_front(TrashPath::new(path.join(name), since));
         }
     }
 
@@ -174,7 +201,10 @@ impl TrashQueue {
         self.owed_bytes += 2 * (appended - std::mem::replace(&mut self.appended, appended));
         let Some(next) = self.paths.front() else {
             self.owed_bytes = 0;
-            return self.in_use.front().map_or(Duration::ZERO, |(at, _)| at.since(now));
+            return self
+                .in_use
+                .front()
+                .map_or(Duration::ZERO, |(at, _)| at.since(now));
         };
         let is_behind =
             self.owed_bytes > limits::FREE_STEP_BYTES || now >= next.since + limits::FREE_WAIT_MAX;
@@ -191,7 +221,9 @@ fn shrink(trash: &mut TrashPath, len: u64) -> io::Result<ShrinkOutcome> {
     if !trash.is_prepared
         && let Some(origin) = origin_of(&trash.path)
     {
-        let Ok(directory) = File::open(origin) else { return Ok(ShrinkOutcome::Refused) };
+        let Ok(directory) = File::open(origin) else {
+            return Ok(ShrinkOutcome::Refused);
+        };
         directory.sync_all()?;
     }
     trash.is_prepared = true;
@@ -222,9 +254,23 @@ mod tests {
         let (disk, file) = (RealDisk::new(dir.path()).unwrap(), dir.path().join(name));
         disk.create_dir_all(file.parent().unwrap()).unwrap();
         disk.create_dir_all(&dir.path().join("7")).unwrap();
-        disk.create(&file).unwrap().write_at(&[io::IoSlice::new(b"last")], 2 * STEP).unwrap();
-        let first = TrashPath::new(dir.path().join(name.split('/').next().unwrap()), Monotonic::ZERO);
-        (dir, disk, TrashQueue { paths: [first].into(), ..TrashQueue::default() }, file)
+        disk.create(&file)
+            .unwrap()
+            .write_at(&[io::IoSlice::new(b"last")], 2 * STEP)
+            .unwrap();
+        let first = TrashPath::new(
+            dir.path().join(name.split('/').next().unwrap()),
+            Monotonic::ZERO,
+        );
+        (
+            dir,
+            disk,
+            TrashQueue {
+                paths: [first].into(),
+                ..TrashQueue::default()
+            },
+            file,
+        )
     }
 
     /// Frees everything, and returns the file's successive lengths.
@@ -252,7 +298,12 @@ mod tests {
     #[test]
     fn mapped_or_linked_file_is_not_truncated() {
         let (_dir, disk, queue, file) = trash("7.1.deleted/1.segment");
-        let slice = disk.open(&file).unwrap().read_in_memory(2 * STEP, 2 * STEP + 4).unwrap().unwrap();
+        let slice = disk
+            .open(&file)
+            .unwrap()
+            .read_in_memory(2 * STEP, 2 * STEP + 4)
+            .unwrap()
+            .unwrap();
         assert_eq!(lengths(&disk, queue, &file), [2 * STEP + 4]);
         assert_eq!(slice, "last");
         let (dir, disk, queue, file) = trash("7.1.deleted");
@@ -265,9 +316,15 @@ mod tests {
         let (_dir, disk, mut queue, _) = trash("7.1.deleted");
         let (now, took) = (Monotonic::ZERO, Duration::from_millis(1));
         assert_eq!(queue.pause(now, took, 0, 0), Duration::ZERO);
-        assert_eq!(queue.pause(now + limits::FREE_WAIT_MAX, took, 0, u64::MAX), Duration::ZERO);
+        assert_eq!(
+            queue.pause(now + limits::FREE_WAIT_MAX, took, 0, u64::MAX),
+            Duration::ZERO
+        );
         assert_eq!(queue.pause(now, took, STEP, u64::MAX), Duration::ZERO);
         queue.step(&disk, now).unwrap();
-        assert_eq!(queue.pause(now, took, STEP, u64::MAX), took * limits::FREE_PAUSE_FACTOR);
+        assert_eq!(
+            queue.pause(now, took, STEP, u64::MAX),
+            took * limits::FREE_PAUSE_FACTOR
+        );
     }
 }

@@ -56,7 +56,11 @@ pub struct Allocations<D: Disk> {
 impl<D: Disk> Clone for Allocations<D> {
     fn clone(&self) -> Self {
         let until_look = Arc::clone(&self.bytes_until_check);
-        Self { jobs: self.jobs.clone(), awaited: self.awaited.clone(), bytes_until_check: until_look }
+        Self {
+            jobs: self.jobs.clone(),
+            awaited: self.awaited.clone(),
+            bytes_until_check: until_look,
+        }
     }
 }
 
@@ -69,9 +73,18 @@ struct ShardAllocation<D: Disk> {
 
 impl<D: Disk> ShardAllocation<D> {
     fn run(self) -> PreallocatorEvent<D> {
-        let Self { shard, group, allocation } = self;
+        let Self {
+            shard,
+            group,
+            allocation,
+        } = self;
         let result = allocation.run();
-        PreallocatorEvent::Allocated { shard, group, allocation, result }
+        PreallocatorEvent::Allocated {
+            shard,
+            group,
+            allocation,
+            result,
+        }
     }
 }
 
@@ -104,7 +117,11 @@ impl<D: Disk> Preallocator<D> {
             bytes_until_check: Arc::clone(&until_look),
             tell: Arc::clone(&tell),
         };
-        let builder = |name: &str| Builder::new().name(name.into()).stack_size(limits::SMALL_STACK_BYTES);
+        let builder = |name: &str| {
+            Builder::new()
+                .name(name.into())
+                .stack_size(limits::SMALL_STACK_BYTES)
+        };
         let filler = builder("preallocator").spawn(move || {
             let _guard = AbortOnPanic;
             worker.run();
@@ -116,7 +133,11 @@ impl<D: Disk> Preallocator<D> {
             }
         })?;
         Ok(Self {
-            allocations: Allocations { jobs, awaited, bytes_until_check: until_look },
+            allocations: Allocations {
+                jobs,
+                awaited,
+                bytes_until_check: until_look,
+            },
             threads: [filler, taker],
         })
     }
@@ -130,14 +151,20 @@ impl<D: Disk> Preallocator<D> {
     /// Waits for the threads to exit, which they do once every other [`Allocations`] is dropped.
     pub fn stop(self) {
         drop(self.allocations);
-        self.threads.into_iter().for_each(|thread| drop(thread.join()));
+        self.threads
+            .into_iter()
+            .for_each(|thread| drop(thread.join()));
     }
 }
 
 impl<D: Disk> Allocations<D> {
     /// Queues an allocation.
     pub fn submit(&self, shard: usize, group: GroupId, allocation: Allocation<D>) {
-        let asked = ShardAllocation { shard, group, allocation };
+        let asked = ShardAllocation {
+            shard,
+            group,
+            allocation,
+        };
         if asked.allocation.can_wait() {
             self.send(PreallocatorJob::Allocate(asked));
         } else {
@@ -228,7 +255,10 @@ impl SpaceWatch {
     /// Creates a detector for free disk space falling below `reserve_bytes`. It initially assumes enough free space.
     #[must_use]
     pub const fn new(reserve_bytes: u64) -> Self {
-        Self { reserve_bytes, level: Level::Enough }
+        Self {
+            reserve_bytes,
+            level: Level::Enough,
+        }
     }
 
     /// Records a reading, and returns the new state if a threshold was crossed.
@@ -236,7 +266,9 @@ impl SpaceWatch {
         let reserve_bytes = self.reserve_bytes;
         let (half, gap) = (reserve_bytes / 2, reserve_bytes / 8);
         let level = match self.level {
-            Level::Low | Level::Half if free_bytes >= reserve_bytes.saturating_add(gap) => Level::Enough,
+            Level::Low | Level::Half if free_bytes >= reserve_bytes.saturating_add(gap) => {
+                Level::Enough
+            }
             Level::Enough if free_bytes >= reserve_bytes => Level::Enough,
             Level::Half if free_bytes < half + gap => Level::Half,
             Level::Enough | Level::Low if free_bytes < half => Level::Half,
@@ -247,7 +279,10 @@ impl SpaceWatch {
         }
         Some(match level {
             Level::Enough => DiskSpace::Enough,
-            Level::Low | Level::Half => DiskSpace::Low { free_bytes, reserve_bytes },
+            Level::Low | Level::Half => DiskSpace::Low {
+                free_bytes,
+                reserve_bytes,
+            },
         })
     }
 
@@ -269,7 +304,12 @@ mod tests {
     fn threshold_crossings_are_reported_once_without_flapping() {
         let mut watch = SpaceWatch::new(800);
         assert_eq!(watch.observe(801), None);
-        let low = |free_bytes| Some(DiskSpace::Low { free_bytes, reserve_bytes: 800 });
+        let low = |free_bytes| {
+            Some(DiskSpace::Low {
+                free_bytes,
+                reserve_bytes: 800,
+            })
+        };
         assert_eq!(watch.observe(799), low(799));
         assert_eq!(watch.observe(400), None);
         assert_eq!(watch.observe(399), low(399), "half of it is gone");
@@ -300,10 +340,16 @@ mod tests {
         while allocations.bytes_until_check.load(Ordering::Relaxed) <= 0 {
             std::thread::yield_now();
         }
-        assert_eq!(allocations.bytes_until_check.load(Ordering::Relaxed), 90 * (1 << 20) / 4);
+        assert_eq!(
+            allocations.bytes_until_check.load(Ordering::Relaxed),
+            90 * (1 << 20) / 4
+        );
         disk.set_capacity(Some(5 * MIB));
         allocations.spent(30 * MIB);
-        let low = DiskSpace::Low { free_bytes: 5 * MIB, reserve_bytes: 10 * MIB };
+        let low = DiskSpace::Low {
+            free_bytes: 5 * MIB,
+            reserve_bytes: 10 * MIB,
+        };
         assert_eq!(findings.recv().unwrap(), low);
         drop(allocations);
         preallocator.stop();

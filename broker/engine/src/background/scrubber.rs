@@ -41,22 +41,28 @@ impl Scrubber {
     ) -> io::Result<Self> {
         let (stop, stopped) = mpsc::channel();
         let mut scrub = Scrub::new(disk.clone(), groups_dir.clone());
-        let builder = Builder::new().name("scrub".into()).stack_size(limits::SMALL_STACK_BYTES);
+        let builder = Builder::new()
+            .name("scrub".into())
+            .stack_size(limits::SMALL_STACK_BYTES);
         let thread = builder.spawn(move || {
             let _guard = AbortOnPanic;
-            let (mut until_step, mut until_listing) = (limits::SCRUB_INTERVAL, limits::LISTING_INTERVAL);
+            let (mut until_step, mut until_listing) =
+                (limits::SCRUB_INTERVAL, limits::LISTING_INTERVAL);
             let mut pass = Pass::first();
             loop {
                 let wait = until_step.min(until_listing);
                 if stopped.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
                     return;
                 }
-                (until_step, until_listing) =
-                    (until_step.saturating_sub(wait), until_listing.saturating_sub(wait));
+                (until_step, until_listing) = (
+                    until_step.saturating_sub(wait),
+                    until_listing.saturating_sub(wait),
+                );
                 if until_listing.is_zero() {
                     let listing = SegmentListing::of(&disk, &groups_dir);
                     let groups = u32::try_from(listing.groups()).unwrap_or(u32::MAX);
-                    until_listing = limits::LISTING_INTERVAL.max(limits::LISTING_PAUSE_PER_LOG * groups);
+                    until_listing =
+                        limits::LISTING_INTERVAL.max(limits::LISTING_PAUSE_PER_LOG * groups);
                     tell(ScrubEvent::Files(Arc::new(listing)));
                 }
                 if until_step.is_zero() {
@@ -88,7 +94,10 @@ fn scrub_step<D: Disk>(
         match scrub.step(bytes_left) {
             Ok(seen) if seen.is_end => return ControlFlow::Break(()),
             Ok(seen) => {
-                seen.suspect.into_iter().map(ScrubEvent::Suspect).for_each(tell);
+                seen.suspect
+                    .into_iter()
+                    .map(ScrubEvent::Suspect)
+                    .for_each(tell);
                 bytes_left = bytes_left.saturating_sub(seen.bytes);
             }
             Err(error) => {
@@ -121,17 +130,29 @@ impl Pass {
     /// Returns the rate limits for the first checksum scan after startup. Later scans slow down after
     /// `SCRUB_FAST_BYTES`, but this one does not, because startup does not verify the entries of sealed segments.
     const fn first() -> Self {
-        Self { fast_bytes_left: u64::MAX, fast: Duration::ZERO, slow: Duration::ZERO }
+        Self {
+            fast_bytes_left: u64::MAX,
+            fast: Duration::ZERO,
+            slow: Duration::ZERO,
+        }
     }
 
     const fn step_bytes(&self) -> u64 {
-        if self.fast_bytes_left > 0 { limits::SCRUB_FAST_STEP_BYTES } else { limits::SCRUB_STEP_BYTES }
+        if self.fast_bytes_left > 0 {
+            limits::SCRUB_FAST_STEP_BYTES
+        } else {
+            limits::SCRUB_STEP_BYTES
+        }
     }
 
     /// Records that one step of the checksum scan has read `bytes`, and returns how long to pause before the next step.
     fn stepped(&mut self, bytes: u64) -> Duration {
         let was_fast = self.fast_bytes_left > 0 && bytes >= limits::SCRUB_FAST_STEP_BYTES;
-        *if was_fast { &mut self.fast } else { &mut self.slow } += limits::SCRUB_INTERVAL;
+        *if was_fast {
+            &mut self.fast
+        } else {
+            &mut self.slow
+        } += limits::SCRUB_INTERVAL;
         self.fast_bytes_left = self.fast_bytes_left.saturating_sub(bytes);
         limits::SCRUB_INTERVAL
     }
@@ -140,7 +161,10 @@ impl Pass {
     fn ended(&mut self) -> Duration {
         let rest = (self.slow * 4).clamp(limits::SCRUB_PERIOD_MIN, limits::SCRUB_PAUSE_MAX);
         let rest = rest.saturating_sub(self.fast).max(limits::SCRUB_INTERVAL);
-        *self = Self { fast_bytes_left: limits::SCRUB_FAST_BYTES, ..Self::first() };
+        *self = Self {
+            fast_bytes_left: limits::SCRUB_FAST_BYTES,
+            ..Self::first()
+        };
         rest
     }
 }
@@ -165,7 +189,10 @@ mod tests {
     #[test]
     fn one_gibibyte_is_scrubbed_every_forty_seconds_and_more_data_at_a_low_rate() {
         let mut pass = Pass::first();
-        assert!(period(&mut pass, 20 << 30) < Duration::from_secs(520), "the first pass is fast throughout");
+        assert!(
+            period(&mut pass, 20 << 30) < Duration::from_secs(520),
+            "the first pass is fast throughout"
+        );
         for stored in [1 << 20, 100 << 20, 1 << 30, (1 << 30) + (16 << 20)] {
             let seconds = period(&mut pass, stored).as_secs();
             assert!((40..=41).contains(&seconds), "{stored} bytes: {seconds} s");
@@ -187,7 +214,12 @@ mod tests {
         };
         let scrubber = Scrubber::start(disk, "/data/groups".into(), tell).expect("a thread");
         let mut groups: Vec<_> = (0..20)
-            .map(|_| suspects.recv_timeout(Duration::from_secs(60)).expect("the end of a file").group)
+            .map(|_| {
+                suspects
+                    .recv_timeout(Duration::from_secs(60))
+                    .expect("the end of a file")
+                    .group
+            })
             .collect();
         groups.dedup();
         assert_eq!(groups.len(), 20);

@@ -47,7 +47,10 @@ impl<D: Disk> SyncPool<D> {
             error: Mutex::new(None),
             round: Mutex::new(Some(round)),
         });
-        self.threads.submit(parts.into_iter().map(|part| SyncJob { part, flight: Arc::clone(&flight) }));
+        self.threads.submit(parts.into_iter().map(|part| SyncJob {
+            part,
+            flight: Arc::clone(&flight),
+        }));
     }
 
     /// Finishes the queued fsyncs and waits for the threads to exit.
@@ -97,7 +100,9 @@ mod tests {
     fn every_round_completes_once_with_its_shard_number() {
         let (sender, receiver) = mpsc::channel();
         let done = move |shard, round: SyncRound<_>, result: io::Result<()>| {
-            sender.send((shard, round.groups().count(), result.is_ok())).unwrap();
+            sender
+                .send((shard, round.groups().count(), result.is_ok()))
+                .unwrap();
         };
         let pool = SyncPool::start(3, Arc::new(done)).unwrap();
         let disk = raftline_storage::SimDisk::new();

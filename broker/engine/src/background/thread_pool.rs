@@ -36,7 +36,12 @@ impl<J: Send + 'static> ThreadPool<J> {
         threads_max: usize,
         run: impl Fn(J) + Send + Sync + 'static,
     ) -> io::Result<Self> {
-        let state = Jobs { jobs: VecDeque::new(), idle: 0, stopping: false, threads: Vec::new() };
+        let state = Jobs {
+            jobs: VecDeque::new(),
+            idle: 0,
+            stopping: false,
+            threads: Vec::new(),
+        };
         let shared = Arc::new(SharedJobs {
             name,
             threads_max: threads_max.max(1),
@@ -123,13 +128,16 @@ impl<J: Send + 'static> SharedJobs<J> {
     fn start_thread(self: &Arc<Self>, state: &mut Jobs<J>) -> io::Result<()> {
         let shared = Arc::clone(self);
         let name = format!("{}-{}", self.name, state.threads.len());
-        let thread = Builder::new().name(name).stack_size(limits::SMALL_STACK_BYTES).spawn(move || {
-            let _guard = AbortOnPanic;
-            while let Some(job) = shared.next_job() {
-                (shared.run)(job);
-                shared.state.lock().idle += 1;
-            }
-        })?;
+        let thread = Builder::new()
+            .name(name)
+            .stack_size(limits::SMALL_STACK_BYTES)
+            .spawn(move || {
+                let _guard = AbortOnPanic;
+                while let Some(job) = shared.next_job() {
+                    (shared.run)(job);
+                    shared.state.lock().idle += 1;
+                }
+            })?;
         state.threads.push(thread);
         state.idle += 1;
         Ok(())
@@ -190,7 +198,9 @@ mod tests {
         let threads = ThreadPool::start("test", 1, run).unwrap();
         threads.submit([1, 2, 3]);
         assert_eq!(starts.recv().unwrap(), 1);
-        let stopper = Builder::new().spawn(move || threads.stop(Queued::Drop)).unwrap();
+        let stopper = Builder::new()
+            .spawn(move || threads.stop(Queued::Drop))
+            .unwrap();
         // `stop` empties the queue before it waits for the running job. Release that job so that `stop` returns.
         drop(release);
         stopper.join().unwrap();

@@ -33,8 +33,8 @@ pub(crate) type Exemplars = BTreeMap<usize, (u128, Duration)>;
 
 /// The upper bounds of the buckets in microseconds, from 100 µs to 10 s.
 pub(crate) const BOUNDS: [u64; 16] = [
-    100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
-    2_500_000, 5_000_000, 10_000_000,
+    100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000,
+    1_000_000, 2_500_000, 5_000_000, 10_000_000,
 ];
 
 /// A snapshot of a histogram.
@@ -51,7 +51,10 @@ impl DistributionSnapshot {
     pub fn merge(&mut self, other: &Self) {
         self.seconds += other.seconds;
         self.count += other.count;
-        self.buckets.iter_mut().zip(&other.buckets).for_each(|((_, count), (_, more))| *count += more);
+        self.buckets
+            .iter_mut()
+            .zip(&other.buckets)
+            .for_each(|((_, count), (_, more))| *count += more);
         self.exemplars.extend(&other.exemplars);
     }
 }
@@ -74,16 +77,26 @@ impl Distribution {
     pub(crate) fn add_many(&self, took: Duration, count: u64) -> usize {
         let microseconds = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         // A linear search is fastest, because most samples fall into the first buckets.
-        let bucket = BOUNDS.iter().position(|bound| microseconds <= *bound).unwrap_or(BOUNDS.len());
+        let bucket = BOUNDS
+            .iter()
+            .position(|bound| microseconds <= *bound)
+            .unwrap_or(BOUNDS.len());
         self.buckets[bucket].fetch_add(count, Ordering::Relaxed);
-        self.microseconds.fetch_add(microseconds.saturating_mul(count), Ordering::Relaxed);
+        self.microseconds
+            .fetch_add(microseconds.saturating_mul(count), Ordering::Relaxed);
         bucket
     }
 
     #[allow(clippy::cast_precision_loss, reason = "metrics need no exact values")]
     pub fn snapshot(&self) -> DistributionSnapshot {
-        let counts = self.buckets.each_ref().map(|count| count.load(Ordering::Relaxed));
-        let bounds = BOUNDS.iter().map(|bound| *bound as f64 / 1e6).chain([f64::INFINITY]);
+        let counts = self
+            .buckets
+            .each_ref()
+            .map(|count| count.load(Ordering::Relaxed));
+        let bounds = BOUNDS
+            .iter()
+            .map(|bound| *bound as f64 / 1e6)
+            .chain([f64::INFINITY]);
         DistributionSnapshot {
             seconds: self.microseconds.load(Ordering::Relaxed) as f64 / 1e6,
             count: counts.iter().sum(),
@@ -105,7 +118,14 @@ mod tests {
         }
         let measured = distribution.snapshot();
         assert_eq!((measured.count, measured.seconds), (5, 3602.000201));
-        let filled: Vec<_> = measured.buckets.into_iter().filter(|(_, count)| *count > 0).collect();
-        assert_eq!(filled, [(0.0001, 2), (0.00025, 1), (2.5, 1), (f64::INFINITY, 1)]);
+        let filled: Vec<_> = measured
+            .buckets
+            .into_iter()
+            .filter(|(_, count)| *count > 0)
+            .collect();
+        assert_eq!(
+            filled,
+            [(0.0001, 2), (0.00025, 1), (2.5, 1), (f64::INFINITY, 1)]
+        );
     }
 }

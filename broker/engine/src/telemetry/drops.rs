@@ -61,6 +61,9 @@ mod tests {
         drops.count(Counters::default(), counted(2, 1));
         drops.count(Counters::default(), counted(10, 0));
         drops.count(counted(2, 1), counted(5, 1));
-        assert_eq!((drops.to_unknown_groups(), drops.to_closed_groups()), (15, 1));
+        assert_eq!(
+            (drops.to_unknown_groups(), drops.to_closed_groups()),
+            (15, 1)
+        );
     }
 }

@@ -55,11 +55,16 @@ impl UnfetchedBatches {
                 return;
             }
             // Merge the shortest adjacent pair, so that all runs stay about equally long.
-            let first =
-                (0..UNFETCHED_MAX - 1).min_by_key(|at| runs[*at].batches + runs[at + 1].batches).unwrap_or(0);
+            let first = (0..UNFETCHED_MAX - 1)
+                .min_by_key(|at| runs[*at].batches + runs[at + 1].batches)
+                .unwrap_or(0);
             runs[first].batches += runs.remove(first + 1).map_or(0, |second| second.batches);
         }
-        runs.push_back(BatchRun { offset, arrived, batches: 1 });
+        runs.push_back(BatchRun {
+            offset,
+            arrived,
+            batches: 1,
+        });
     }
 }
 
@@ -76,14 +81,19 @@ impl BatchTimer {
         if let OutReply::Shard(Reply::Produced(Ok(produced))) = reply
             && !produced.duplicate
         {
-            self.partition.committed(produced.base_offset, self.arrived, self.trace_id);
+            self.partition
+                .committed(produced.base_offset, self.arrived, self.trace_id);
         }
     }
 }
 
 impl PartitionLatency {
     pub fn new(topic: Arc<TopicLatency>, clock: Clock) -> Self {
-        Self { topic, clock, unfetched: Mutex::default() }
+        Self {
+            topic,
+            clock,
+            unfetched: Mutex::default(),
+        }
     }
 
     fn committed(&self, offset: Offset, arrived: Monotonic, trace_id: Option<u128>) {
@@ -101,11 +111,18 @@ impl PartitionLatency {
     pub fn fetched(&self, offsets: RangeInclusive<Offset>) {
         let mut unfetched = self.unfetched.lock();
         unfetched.fetched_through = unfetched.fetched_through.max(Some(*offsets.end()));
-        while let Some(BatchRun { offset, arrived, batches }) =
-            unfetched.arrivals.pop_front_if(|run| run.offset <= *offsets.end())
+        while let Some(BatchRun {
+            offset,
+            arrived,
+            batches,
+        }) = unfetched
+            .arrivals
+            .pop_front_if(|run| run.offset <= *offsets.end())
         {
             if offsets.contains(&offset) {
-                self.topic.fetched.add_many(self.clock.monotonic().since(arrived), batches);
+                self.topic
+                    .fetched
+                    .add_many(self.clock.monotonic().since(arrived), batches);
             }
         }
     }

@@ -71,7 +71,12 @@ impl EngineMetrics {
             .map(|(group, nodes)| (nodes.iter().map(|(_, entries)| *entries).max(), *group))
             .collect();
         groups.sort_unstable();
-        groups.into_iter().rev().take(count).map(|(_, group)| group).collect()
+        groups
+            .into_iter()
+            .rev()
+            .take(count)
+            .map(|(_, group)| group)
+            .collect()
     }
 
     /// Returns each peer's total replication lag in entries, summed over the Raft groups for which `led` returns true.
@@ -81,7 +86,9 @@ impl EngineMetrics {
         self.behind.write().retain(|group, nodes| {
             let is_led = led(*group);
             if is_led {
-                nodes.iter().for_each(|(node, entries)| *lacking.entry(*node).or_default() += entries);
+                nodes
+                    .iter()
+                    .for_each(|(node, entries)| *lacking.entry(*node).or_default() += entries);
             }
             is_led
         });

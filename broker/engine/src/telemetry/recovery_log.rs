@@ -15,11 +15,20 @@ pub(crate) fn log_recoveries(before: &MetadataImage, image: &MetadataImage) {
              are still there"
         );
     }
-    for topic in image.topics.changed_since(&before.topics).into_iter().filter_map(|id| image.topics.get(id))
+    for topic in image
+        .topics
+        .changed_since(&before.topics)
+        .into_iter()
+        .filter_map(|id| image.topics.get(id))
     {
         for (index, partition) in topic.partitions.iter().enumerate() {
-            let Some(UnsafeRecovery { epoch, .. }) = partition.recovery() else { continue };
-            let known = before.topics.get(topic.id).and_then(|known| known.partitions.get(index)?.recovery());
+            let Some(UnsafeRecovery { epoch, .. }) = partition.recovery() else {
+                continue;
+            };
+            let known = before
+                .topics
+                .get(topic.id)
+                .and_then(|known| known.partitions.get(index)?.recovery());
             if known.is_none_or(|known| known.epoch < epoch) {
                 let partition = format!("{}/{index}", topic.name);
                 tracing::warn!(

@@ -28,7 +28,10 @@ impl Refusals {
     /// Counts the reply if it is a rejection.
     pub(crate) fn count(&self, reply: &Reply) {
         let Some(reason) = reason(reply) else { return };
-        let known = REASONS.iter().zip(&self.0).find(|(known, _)| **known == reason);
+        let known = REASONS
+            .iter()
+            .zip(&self.0)
+            .find(|(known, _)| **known == reason);
         debug_assert!(known.is_some(), "{reason} is missing from REASONS");
         if let Some((_, count)) = known {
             count.add(1);
@@ -60,7 +63,9 @@ fn reason(reply: &Reply) -> Option<&'static str> {
         Reply::Fetched(Err(error)) | Reply::Offset(Err(error)) => match error {
             FetchError::UnknownGroup => "unknown_partition",
             FetchError::NotLeader { .. } => "not_leader",
-            FetchError::OffsetOutOfRange { .. } | FetchError::UnknownTerm { .. } => "offset_out_of_range",
+            FetchError::OffsetOutOfRange { .. } | FetchError::UnknownTerm { .. } => {
+                "offset_out_of_range"
+            }
             FetchError::NotYet => return None,
             FetchError::Busy => "busy",
             FetchError::Storage(_) => "storage",
@@ -87,11 +92,16 @@ mod tests {
     fn only_rejections_are_counted_by_reason() {
         let refusals = Refusals::default();
         refusals.count(&Reply::Produced(Err(ProduceError::TimedOut)));
-        refusals.count(&Reply::RecordsDeleted(Err(DeleteError::LeadershipLost { leader: None })));
+        refusals.count(&Reply::RecordsDeleted(Err(DeleteError::LeadershipLost {
+            leader: None,
+        })));
         refusals.count(&Reply::Fetched(Err(FetchError::Storage("torn".to_owned()))));
         refusals.count(&Reply::Offset(Err(FetchError::NotYet)));
         refusals.count(&Reply::Offset(Ok(Offset(7))));
-        let told: Vec<_> = refusals.by_reason().filter(|(_, count)| *count > 0).collect();
+        let told: Vec<_> = refusals
+            .by_reason()
+            .filter(|(_, count)| *count > 0)
+            .collect();
         assert_eq!(told, [("outcome_unknown", 2), ("storage", 1)]);
     }
 }

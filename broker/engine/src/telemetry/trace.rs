@@ -50,7 +50,14 @@ impl Trace {
         listener: Option<oneshot::Sender<(u128, Vec<TraceStage>)>>,
     ) -> Arc<Self> {
         let span = tracing::info_span!(target: SPAN_TARGET, parent: None, "request", otel.name = api, otel.kind = "server", door);
-        let trace = Self { id: trace_id(&span), api, span, began: now, stages: Mutex::default(), listener };
+        let trace = Self {
+            id: trace_id(&span),
+            api,
+            span,
+            began: now,
+            stages: Mutex::default(),
+            listener,
+        };
         trace.open(API_STAGE, None, now);
         Arc::new(trace)
     }
@@ -59,19 +66,32 @@ impl Trace {
     /// follower twice.
     pub(crate) fn open(&self, name: &'static str, node: Option<NodeId>, now: Monotonic) {
         let mut stages = self.stages.lock();
-        if !stages.iter().any(|(stage, _)| (stage.name, stage.node) == (name, node)) {
+        if !stages
+            .iter()
+            .any(|(stage, _)| (stage.name, stage.node) == (name, node))
+        {
             let follower = node.map(NodeId::get);
             let span = tracing::info_span!(target: SPAN_TARGET, parent: &self.span, "stage", otel.name = name, follower);
-            stages.push((TraceStage { name, node, from: now.since(self.began), up_to: None }, Some(span)));
+            stages.push((
+                TraceStage {
+                    name,
+                    node,
+                    from: now.since(self.began),
+                    up_to: None,
+                },
+                Some(span),
+            ));
         }
     }
 
     /// Closes a stage, and returns true if it was open.
     pub(crate) fn close(&self, name: &str, node: Option<NodeId>, now: Monotonic) -> bool {
         let mut stages = self.stages.lock();
-        let open =
-            stages.iter_mut().find(|(stage, _)| (stage.name, stage.node, stage.up_to) == (name, node, None));
-        open.map(|(stage, span)| (stage.up_to, *span) = (Some(now.since(self.began)), None)).is_some()
+        let open = stages
+            .iter_mut()
+            .find(|(stage, _)| (stage.name, stage.node, stage.up_to) == (name, node, None));
+        open.map(|(stage, span)| (stage.up_to, *span) = (Some(now.since(self.began)), None))
+            .is_some()
     }
 
     /// Closes stage `from` and opens stage `to`. Returns false and does nothing if `from` is not open.
@@ -91,19 +111,36 @@ impl Trace {
     }
 
     pub(crate) fn is_complete(&self) -> bool {
-        self.stages.lock().iter().all(|(stage, _)| stage.up_to.is_some())
+        self.stages
+            .lock()
+            .iter()
+            .all(|(stage, _)| stage.up_to.is_some())
     }
 }
 
 impl Drop for Trace {
     fn drop(&mut self) {
-        let stages: Vec<TraceStage> = self.stages.get_mut().drain(..).map(|(stage, _)| stage).collect();
-        let told = stages.iter().map(|TraceStage { name, node, from, up_to }| {
-            let node = node.map(|node| format!(" ({node})")).unwrap_or_default();
-            let took = up_to
-                .map_or_else(|| "unfinished".to_owned(), |end| format!("{:?}", end.saturating_sub(*from)));
-            format!("{name}{node} {took}")
-        });
+        let stages: Vec<TraceStage> = self
+            .stages
+            .get_mut()
+            .drain(..)
+            .map(|(stage, _)| stage)
+            .collect();
+        let told = stages.iter().map(
+            |TraceStage {
+                 name,
+                 node,
+                 from,
+                 up_to,
+             }| {
+                let node = node.map(|node| format!(" ({node})")).unwrap_or_default();
+                let took = up_to.map_or_else(
+                    || "unfinished".to_owned(),
+                    |end| format!("{:?}", end.saturating_sub(*from)),
+                );
+                format!("{name}{node} {took}")
+            },
+        );
         tracing::info!(
             trace_id = format!("{:032x}", self.id),
             api = self.api,

@@ -46,10 +46,20 @@ impl<R> ColdReadPacer<R> {
     }
 
     /// Accounts for a read, and returns whether its response must go through [`ColdReadPacer::delay`].
-    pub(crate) fn charge(&mut self, ColdRead { bytes, began, ended }: ColdRead) -> bool {
+    pub(crate) fn charge(
+        &mut self,
+        ColdRead {
+            bytes,
+            began,
+            ended,
+        }: ColdRead,
+    ) -> bool {
         let took = ended.since(began.max(self.busy_until));
         self.busy_until = self.busy_until.max(ended);
-        if self.last_append.is_none_or(|at| ended >= at + limits::FLOW_MEMORY) {
+        if self
+            .last_append
+            .is_none_or(|at| ended >= at + limits::FLOW_MEMORY)
+        {
             return false;
         }
         if let Some(left) = self.allowance.checked_sub(bytes) {
@@ -71,7 +81,9 @@ impl<R> ColdReadPacer<R> {
 
     /// Takes a response whose delay has ended.
     pub(crate) fn pop_due(&mut self, now: Monotonic) -> Option<R> {
-        self.delayed.pop_front_if(|(due, _)| *due <= now).map(|(_, response)| response)
+        self.delayed
+            .pop_front_if(|(due, _)| *due <= now)
+            .map(|(_, response)| response)
     }
 }
 
@@ -85,7 +97,11 @@ mod tests {
     }
 
     fn read(began: u64, ended: u64) -> ColdRead {
-        ColdRead { bytes: 1000, began: at(began), ended: at(ended) }
+        ColdRead {
+            bytes: 1000,
+            began: at(began),
+            ended: at(ended),
+        }
     }
 
     #[test]
@@ -111,7 +127,13 @@ mod tests {
         );
         assert!(pacer.charge(read(200, 900)));
         pacer.delay("second");
-        assert_eq!([pacer.pop_due(at(900)), pacer.pop_due(at(900))], [Some("first"), None]);
-        assert_eq!(pacer.deadline(), Some(at(900) + limits::COLD_READ_PAUSE_MAX));
+        assert_eq!(
+            [pacer.pop_due(at(900)), pacer.pop_due(at(900))],
+            [Some("first"), None]
+        );
+        assert_eq!(
+            pacer.deadline(),
+            Some(at(900) + limits::COLD_READ_PAUSE_MAX)
+        );
     }
 }

@@ -20,9 +20,16 @@ pub enum Completion {
     /// An event that must not be lost.
     Event(Box<Event<Payload>>),
     /// A batch of fsyncs has finished.
-    Synced { round: SyncRound<RealDisk>, result: io::Result<()> },
+    Synced {
+        round: SyncRound<RealDisk>,
+        result: io::Result<()>,
+    },
     /// A preallocation has finished.
-    Allocated { group: GroupId, allocation: Allocation<RealDisk>, result: io::Result<()> },
+    Allocated {
+        group: GroupId,
+        allocation: Allocation<RealDisk>,
+        result: io::Result<()>,
+    },
     /// An attempt to open a log has finished.
     Opened(Box<OpenedLog<RealDisk>>),
     /// A reader thread has finished a read.

@@ -54,7 +54,12 @@ pub enum Reason {
 
 impl LocalController {
     pub fn new(shards: Shards, view: Arc<NodeView>, clock: Clock, brokers_max: usize) -> Self {
-        Self { shards, view, clock, brokers_max }
+        Self {
+            shards,
+            view,
+            clock,
+            brokers_max,
+        }
     }
 
     /// Executes the command if this broker is the controller. Waits for the other brokers to apply a change, so that
@@ -63,7 +68,11 @@ impl LocalController {
     /// # Errors
     /// Fails if another broker is the controller, or if the controller rejects the command.
     pub async fn execute(&self, command: ControllerCommand) -> Result<ControllerReply, Refused> {
-        if let ControllerCommand::CreateTopic { replication: Some(replication), .. } = command {
+        if let ControllerCommand::CreateTopic {
+            replication: Some(replication),
+            ..
+        } = command
+        {
             self.wait_for_brokers(replication).await;
         }
         // Schema changes need no wait, because schema readers confirm the metadata index themselves.
@@ -79,7 +88,11 @@ impl LocalController {
         );
         let deadline = self.clock.after(limits::METADATA_COMMIT_TIMEOUT);
         let busy = busy_text(&command);
-        let event = |request| Event::ControllerCommand { request, command, deadline };
+        let event = |request| Event::ControllerCommand {
+            request,
+            command,
+            deadline,
+        };
         let decided = match self.shards.ask(event).await {
             Ok(OutReply::Shard(Reply::Controller(decided))) => match (decided, busy) {
                 (Err(ControllerError::Busy), Some(text)) => return Err(Refused::busy(text)),
@@ -95,7 +108,9 @@ impl LocalController {
         };
         if changes_topics {
             // This broker's image already contains the change.
-            self.view.applied_everywhere(self.view.image().applied, limits::APPLIED_WAIT).await;
+            self.view
+                .applied_everywhere(self.view.image().applied, limits::APPLIED_WAIT)
+                .await;
         }
         Ok(decided)
     }
@@ -108,8 +123,9 @@ impl LocalController {
             return;
         }
         let mut changes = self.view.changes();
-        let registered =
-            async { while self.view.image().brokers.len() < wanted && changes.changed().await.is_ok() {} };
+        let registered = async {
+            while self.view.image().brokers.len() < wanted && changes.changed().await.is_ok() {}
+        };
         // After the timeout, the controller rejects the command if there are still too few brokers.
         drop(tokio::time::timeout(limits::REGISTRATION_WAIT, registered).await);
     }
@@ -131,13 +147,20 @@ const fn busy_text(command: &ControllerCommand) -> Option<&'static str> {
 
 impl Refused {
     fn busy(text: &str) -> Self {
-        Self { reason: Reason::Busy, text: text.to_owned(), leader: None }
+        Self {
+            reason: Reason::Busy,
+            text: text.to_owned(),
+            leader: None,
+        }
     }
 
     /// Returns true if a retry of the same command may succeed.
     #[must_use]
     pub const fn is_retriable(&self) -> bool {
-        matches!(self.reason, Reason::NotLeader | Reason::OutcomeUnknown | Reason::Busy)
+        matches!(
+            self.reason,
+            Reason::NotLeader | Reason::OutcomeUnknown | Reason::Busy
+        )
     }
 }
 
@@ -179,6 +202,10 @@ impl From<ControllerError> for Refused {
             ControllerError::NotLeader { leader } => leader,
             _ => None,
         };
-        Self { reason, text: found.to_string(), leader }
+        Self {
+            reason,
+            text: found.to_string(),
+            leader,
+        }
     }
 }

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use raftline_proto::ids::GroupId;
-use raftline_shard::types::{Event, FetchRequest, LogRead, ProduceRequest, RequestId, SnapshotWrite};
+use raftline_shard::types::{
+    Event, FetchRequest, LogRead, ProduceRequest, RequestId, SnapshotWrite,
+};
 use raftline_storage::Suspect;
 use tokio::sync::oneshot;
 
@@ -45,7 +47,11 @@ impl Shards {
     pub fn new(senders: Vec<Sender<Submission, Completion>>) -> Self {
         assert!(!senders.is_empty(), "a broker has at least one shard");
         let sinks = Sinks::new(senders.len());
-        Self { senders, sinks, next_request: Arc::new(AtomicU64::new(1)) }
+        Self {
+            senders,
+            sinks,
+            next_request: Arc::new(AtomicU64::new(1)),
+        }
     }
 
     /// Returns the number of shards.
@@ -84,7 +90,10 @@ impl Shards {
     /// the log is in use and intact there.
     pub async fn is_intact_at(&self, suspect: Suspect) -> bool {
         let (sender, verdict) = oneshot::channel();
-        self.notify(self.shard_of(suspect.group), Completion::Examine(suspect, sender));
+        self.notify(
+            self.shard_of(suspect.group),
+            Completion::Examine(suspect, sender),
+        );
         verdict.await.unwrap_or(false)
     }
 
@@ -132,7 +141,9 @@ impl Shards {
     /// which the caller can pass to [`Shards::submit_when_room`].
     pub fn offer(&self, event: Event<Payload>) -> Option<Event<Payload>> {
         let shard = match route(&event) {
-            Route::Group(group) if !self.sinks.is_stuck(self.shard_of(group)) => self.shard_of(group),
+            Route::Group(group) if !self.sinks.is_stuck(self.shard_of(group)) => {
+                self.shard_of(group)
+            }
             Route::Group(_) | Route::First | Route::All => return Some(event),
         };
         let (class, bytes) = weigh(&event);
@@ -193,7 +204,11 @@ impl Shards {
             return Ok(());
         }
         let (class, (_, bytes)) = (Class::Producer, weigh(&event));
-        let mut unsent = UnsentRequest { sinks: &self.sinks, shard, request: Some(request) };
+        let mut unsent = UnsentRequest {
+            sinks: &self.sinks,
+            shard,
+            request: Some(request),
+        };
         tokio::select! {
             pushed = self.senders[shard].push_when_room(Submission { event, trace }, bytes, class) => pushed.map_err(|_| Busy)?,
             // The sink has already received an error.
@@ -207,7 +222,10 @@ impl Shards {
     ///
     /// # Errors
     /// Returns [`Busy`] if the inbox is full or the process is stopping.
-    pub async fn ask(&self, make: impl FnOnce(RequestId) -> Event<Payload>) -> Result<OutReply, Busy> {
+    pub async fn ask(
+        &self,
+        make: impl FnOnce(RequestId) -> Event<Payload>,
+    ) -> Result<OutReply, Busy> {
         let (sender, receiver) = oneshot::channel();
         self.request(ReplySink::One(sender), make)?;
         receiver.await.map_err(|_| Busy)
@@ -238,7 +256,10 @@ impl Shards {
     ///
     /// # Errors
     /// Returns [`Busy`] if an inbox is full or the process is stopping.
-    pub async fn ask_all(&self, make: impl Fn(RequestId) -> Event<Payload>) -> Result<Vec<OutReply>, Busy> {
+    pub async fn ask_all(
+        &self,
+        make: impl Fn(RequestId) -> Event<Payload>,
+    ) -> Result<Vec<OutReply>, Busy> {
         let mut receivers = Vec::with_capacity(self.senders.len());
         for shard in 0..self.senders.len() {
             let (sender, receiver) = oneshot::channel();
@@ -289,7 +310,9 @@ impl Shards {
 
     fn push(&self, shard: usize, event: Event<Payload>) -> Result<(), Busy> {
         let (class, bytes) = weigh(&event);
-        self.senders[shard].push(Submission { event, trace: None }, bytes, class).map_err(|_| Busy)
+        self.senders[shard]
+            .push(Submission { event, trace: None }, bytes, class)
+            .map_err(|_| Busy)
     }
 
     fn push_request(
@@ -302,12 +325,19 @@ impl Shards {
         if !self.park(shard, request, &event, sink) {
             return Ok(());
         }
-        self.push(shard, event).inspect_err(|_| drop(self.sinks.take(shard, request)))
+        self.push(shard, event)
+            .inspect_err(|_| drop(self.sinks.take(shard, request)))
     }
 
     /// Registers the channel for the request's response. Returns false if the shard hangs, in which case the channel
     /// has already received an error.
-    fn park(&self, shard: usize, request: RequestId, event: &Event<Payload>, sink: ReplySink) -> bool {
+    fn park(
+        &self,
+        shard: usize,
+        request: RequestId,
+        event: &Event<Payload>,
+        sink: ReplySink,
+    ) -> bool {
         let kind = Kind::of(event).expect("a request");
         self.sinks.park(shard, request, sink, kind)
     }
@@ -328,7 +358,10 @@ struct UnsentRequest<'a> {
 
 impl Drop for UnsentRequest<'_> {
     fn drop(&mut self) {
-        drop(self.request.and_then(|request| self.sinks.take(self.shard, request)));
+        drop(
+            self.request
+                .and_then(|request| self.sinks.take(self.shard, request)),
+        );
     }
 }
 
@@ -343,7 +376,10 @@ enum Route {
 
 fn route(event: &Event<Payload>) -> Route {
     match event {
-        Event::Produce { produce: ProduceRequest { group, .. }, .. }
+        Event::Produce {
+            produce: ProduceRequest { group, .. },
+            ..
+        }
         | Event::Fetch(FetchRequest { group, .. })
         | Event::ListOffset { group, .. }
         | Event::PeekOffset { group, .. }
@@ -354,7 +390,9 @@ fn route(event: &Event<Payload>) -> Route {
         | Event::WriteSnapshot(SnapshotWrite { group, .. })
         | Event::ReadSnapshot { group, .. }
         | Event::Describe { group, .. }
-        | Event::Transfer { group: Some(group), .. }
+        | Event::Transfer {
+            group: Some(group), ..
+        }
         | Event::Peer { group, .. }
         | Event::Opened { group, .. }
         | Event::Replay { group, .. }
@@ -363,7 +401,14 @@ fn route(event: &Event<Payload>) -> Route {
         | Event::HardStateDurable { group, .. }
         | Event::Replicated { group, .. }
         | Event::AppendFailed { group, .. }
-        | Event::ReadShort { read: LogRead { fetch: FetchRequest { group, .. }, .. }, .. }
+        | Event::ReadShort {
+            read:
+                LogRead {
+                    fetch: FetchRequest { group, .. },
+                    ..
+                },
+            ..
+        }
         | Event::CompleteFetch { group, .. }
         | Event::DeleteRecords { group, .. }
         | Event::Surveyed { group, .. }
@@ -380,7 +425,9 @@ fn route(event: &Event<Payload>) -> Route {
         | Event::Image(_)
         | Event::GroupsKnown { .. }
         | Event::Liveness { .. } => Route::All,
-        Event::Tick | Event::ControllerCommand { .. } | Event::Transfer { group: None, .. } => Route::First,
+        Event::Tick | Event::ControllerCommand { .. } | Event::Transfer { group: None, .. } => {
+            Route::First
+        }
     }
 }
 
@@ -401,9 +448,10 @@ fn weigh(event: &Event<Payload>) -> (Class, usize) {
         | Event::ControllerCommand { .. }
         | Event::Describe { .. }
         | Event::Transfer { .. } => (Class::Client, 0),
-        Event::Peer { payload, .. } | Event::Side { payload, .. } => {
-            (Class::Peer, payload.as_ref().map_or(0, |payload| payload.bytes().len()))
-        }
+        Event::Peer { payload, .. } | Event::Side { payload, .. } => (
+            Class::Peer,
+            payload.as_ref().map_or(0, |payload| payload.bytes().len()),
+        ),
         _ => (Class::Notice, 0),
     }
 }
@@ -417,27 +465,60 @@ mod tests {
 
     #[test]
     fn fetch_completions_do_not_block_producers() {
-        let (sender, _inbox) = inbox(InboxBounds { backlog_max: 1, ..InboxBounds::default() });
+        let (sender, _inbox) = inbox(InboxBounds {
+            backlog_max: 1,
+            ..InboxBounds::default()
+        });
         let shards = Shards::new(vec![sender.clone()]);
-        shards.submit(Event::CompleteFetch { group: GroupId(1), request: RequestId(1) }).unwrap();
-        assert!(sender.push(Submission { event: Event::Tick, trace: None }, 0, Class::Producer).is_ok());
+        shards
+            .submit(Event::CompleteFetch {
+                group: GroupId(1),
+                request: RequestId(1),
+            })
+            .unwrap();
+        assert!(
+            sender
+                .push(
+                    Submission {
+                        event: Event::Tick,
+                        trace: None
+                    },
+                    0,
+                    Class::Producer
+                )
+                .is_ok()
+        );
     }
 
     #[tokio::test]
     async fn permits_are_released_by_an_unread_response_or_a_cancelled_request() {
-        let (sender, _inbox) = inbox(InboxBounds { backlog_max: 1, ..InboxBounds::default() });
+        let (sender, _inbox) = inbox(InboxBounds {
+            backlog_max: 1,
+            ..InboxBounds::default()
+        });
         let (shards, permits) = (Shards::new(vec![sender]), Arc::new(()));
         let (replies, _unread) = mpsc::unbounded_channel();
         let ask = || {
             let sink = ReplySink::Holding(
-                Box::new(ReplySink::Stream { replies: replies.clone(), tag: 0 }),
+                Box::new(ReplySink::Stream {
+                    replies: replies.clone(),
+                    tag: 0,
+                }),
                 permits.clone(),
             );
-            Box::pin(shards.request_when_room(sink, |request| Event::Describe { request, group: GroupId(1) }))
+            Box::pin(shards.request_when_room(sink, |request| Event::Describe {
+                request,
+                group: GroupId(1),
+            }))
         };
         ask().await.unwrap();
         let mut waiting = ask();
-        assert!(waiting.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        assert!(
+            waiting
+                .as_mut()
+                .poll(&mut Context::from_waker(Waker::noop()))
+                .is_pending()
+        );
         assert_eq!(Arc::strong_count(&permits), 3);
         drop(waiting);
         assert_eq!(Arc::strong_count(&permits), 2);

@@ -11,7 +11,9 @@ use std::thread::{Builder, JoinHandle};
 
 use raftline_proto::ids::{BootId, GroupId, NodeId};
 use raftline_proto::time::{Monotonic, Now};
-use raftline_shard::heartbeat::{HeartbeatAction, HeartbeatMonitor, HeartbeatPayload, ShardVitals, Vitals};
+use raftline_shard::heartbeat::{
+    HeartbeatAction, HeartbeatMonitor, HeartbeatPayload, ShardVitals, Vitals,
+};
 use raftline_shard::types::Condition;
 use raftline_shard::types::{Event, LivenessChange};
 
@@ -27,7 +29,12 @@ use raftline_identity::Recorded;
 #[derive(Debug)]
 pub enum HeartbeatEvent {
     /// A heartbeat has arrived.
-    Sign { from: NodeId, boot: BootId, sign: HeartbeatPayload, at: Now },
+    Sign {
+        from: NodeId,
+        boot: BootId,
+        sign: HeartbeatPayload,
+        at: Now,
+    },
     /// A new peer has joined the cluster.
     Joined { peer: NodeId },
     /// The connection to a peer is established.
@@ -135,7 +142,11 @@ impl AtomicTime {
 impl ShardActivity {
     pub(crate) fn new(shards: usize) -> Self {
         let shards = (0..shards).map(|_| ShardBusy::default()).collect();
-        Self { shards, synced: AtomicTime::default(), probe: AtomicTime::default() }
+        Self {
+            shards,
+            synced: AtomicTime::default(),
+            probe: AtomicTime::default(),
+        }
     }
 
     /// Records the start of an iteration of a shard's event loop.
@@ -183,7 +194,12 @@ impl ShardActivity {
             let turns = busy.turns.load(Ordering::Relaxed);
             // A shard that has had no turn is still starting, not stuck.
             let has_work = has_work && turns > 0;
-            ShardVitals { turns, turn: busy.turn.get(), sync: busy.sync.get(), has_work }
+            ShardVitals {
+                turns,
+                turn: busy.turn.get(),
+                sync: busy.sync.get(),
+                has_work,
+            }
         };
         self.shards.iter().zip(has_work).map(vitals).collect()
     }
@@ -216,17 +232,32 @@ impl<S: PeerSender> HeartbeatThread<S> {
         let mut full = false;
         let mut beats = Vec::new();
         loop {
-            match self.inbox.0.recv_timeout(self.heartbeat.deadline().since(self.clock.monotonic())) {
-                Ok(HeartbeatEvent::Sign { from, boot, sign, at }) => {
+            match self
+                .inbox
+                .0
+                .recv_timeout(self.heartbeat.deadline().since(self.clock.monotonic()))
+            {
+                Ok(HeartbeatEvent::Sign {
+                    from,
+                    boot,
+                    sign,
+                    at,
+                }) => {
                     self.heartbeat.heard(from, boot, sign, at, &mut beats);
                 }
                 Ok(HeartbeatEvent::Joined { peer }) => self.heartbeat.add_peers([peer]),
-                Ok(HeartbeatEvent::Connected { peer, at }) => self.heartbeat.connected(peer, at, &mut beats),
-                Ok(HeartbeatEvent::Disconnected { peer, at }) => self.heartbeat.disconnected(peer, at),
+                Ok(HeartbeatEvent::Connected { peer, at }) => {
+                    self.heartbeat.connected(peer, at, &mut beats)
+                }
+                Ok(HeartbeatEvent::Disconnected { peer, at }) => {
+                    self.heartbeat.disconnected(peer, at)
+                }
                 Ok(HeartbeatEvent::Refused { peer }) => self.heartbeat.refused(peer, &mut beats),
                 Ok(HeartbeatEvent::Full(now_full)) => full = now_full,
                 Ok(HeartbeatEvent::TrustClock { at }) => self.heartbeat.trust_clock(at),
-                Ok(HeartbeatEvent::Draining) => self.heartbeat.announce_stop(self.clock.monotonic()),
+                Ok(HeartbeatEvent::Draining) => {
+                    self.heartbeat.announce_stop(self.clock.monotonic())
+                }
                 Ok(HeartbeatEvent::Stop) | Err(RecvTimeoutError::Disconnected) => return,
                 Err(RecvTimeoutError::Timeout) => {}
             }
@@ -236,20 +267,36 @@ impl<S: PeerSender> HeartbeatThread<S> {
                 let shards = self.busy.shards(self.shards.have_work());
                 let (synced, probe) = (self.busy.synced.get(), self.busy.probe.get());
                 let recorded = self.recorded.sum();
-                let vitals = Vitals { shards: &shards, synced, probe, full, metadata_closed, recorded };
+                let vitals = Vitals {
+                    shards: &shards,
+                    synced,
+                    probe,
+                    full,
+                    metadata_closed,
+                    recorded,
+                };
                 self.heartbeat.tick(now, vitals, &mut beats);
                 let doubt = self.heartbeat.clock_doubt();
                 self.view.set_clock_doubt(doubt);
-                self.clock.sync_to_system(doubt.and_then(|doubt| doubt.ahead).unwrap_or(0));
+                self.clock
+                    .sync_to_system(doubt.and_then(|doubt| doubt.ahead).unwrap_or(0));
             }
             for beat in beats.drain(..) {
                 match beat {
                     HeartbeatAction::Send { to, sign } => {
                         let body = PeerBody::Alive(sign);
                         // A message that does not fit into the queue counts as lost.
-                        let _ = self.peers.send(to, PeerMessage { group: GroupId::COORDINATOR, body });
+                        let _ = self.peers.send(
+                            to,
+                            PeerMessage {
+                                group: GroupId::COORDINATOR,
+                                body,
+                            },
+                        );
                     }
-                    HeartbeatAction::RoundTrip { peer, took } => self.view.counts.note_round_trip(peer, took),
+                    HeartbeatAction::RoundTrip { peer, took } => {
+                        self.view.counts.note_round_trip(peer, took)
+                    }
                     HeartbeatAction::Notify { peer, change } => {
                         self.log(peer, &change);
                         if let LivenessChange::Condition(condition) = &change
@@ -285,13 +332,25 @@ impl<S: PeerSender> HeartbeatThread<S> {
                 partitions that it led elect new leaders if they still have a majority. Check that broker \
                 and the network")
             }
-            LivenessChange::Reset => tracing::info!(%peer, "broker {peer} restarted or reconnected"),
-            LivenessChange::Condition(Condition { stuck, full, slow, clock_off, .. })
-                if stuck.is_empty() && !full && !slow && !clock_off =>
-            {
+            LivenessChange::Reset => {
+                tracing::info!(%peer, "broker {peer} restarted or reconnected")
+            }
+            LivenessChange::Condition(Condition {
+                stuck,
+                full,
+                slow,
+                clock_off,
+                ..
+            }) if stuck.is_empty() && !full && !slow && !clock_off => {
                 tracing::info!(%peer, "broker {peer} is healthy");
             }
-            LivenessChange::Condition(Condition { stuck, full, slow, clock_off, .. }) => {
+            LivenessChange::Condition(Condition {
+                stuck,
+                full,
+                slow,
+                clock_off,
+                ..
+            }) => {
                 let ills = [
                     (!stuck.is_empty()).then_some("some of its partitions are stalled"),
                     full.then_some("its disk is full"),
@@ -348,16 +407,40 @@ mod tests {
         busy.begin_sync(1, Monotonic(0));
         busy.begin_turn(1, Monotonic(7));
         let (turn, sync) = (Some(Monotonic(7)), Some(Monotonic(0)));
-        assert_eq!(see()[1], ShardVitals { turns: 1, turn, sync, has_work: true });
-        assert!(busy.is_disk_known(Monotonic(9)), "a running fsync replaces the probe");
+        assert_eq!(
+            see()[1],
+            ShardVitals {
+                turns: 1,
+                turn,
+                sync,
+                has_work: true
+            }
+        );
+        assert!(
+            busy.is_disk_known(Monotonic(9)),
+            "a running fsync replaces the probe"
+        );
         busy.end_sync(1, Monotonic(8));
         busy.end_turn(1);
-        assert_eq!(see()[1], ShardVitals { turns: 1, has_work: true, ..idle });
+        assert_eq!(
+            see()[1],
+            ShardVitals {
+                turns: 1,
+                has_work: true,
+                ..idle
+            }
+        );
         assert!(busy.is_disk_known(Monotonic(8)) && !busy.is_disk_known(Monotonic(9)));
         busy.begin_probe(Monotonic(10));
-        assert_eq!((busy.synced.get(), busy.probe.get()), (Some(Monotonic(8)), Some(Monotonic(10))));
+        assert_eq!(
+            (busy.synced.get(), busy.probe.get()),
+            (Some(Monotonic(8)), Some(Monotonic(10)))
+        );
         busy.end_probe(Monotonic(11));
-        assert_eq!((busy.synced.get(), busy.probe.get()), (Some(Monotonic(11)), None));
+        assert_eq!(
+            (busy.synced.get(), busy.probe.get()),
+            (Some(Monotonic(11)), None)
+        );
     }
 
     #[test]

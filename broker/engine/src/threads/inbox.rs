@@ -84,8 +84,13 @@ impl Class {
 /// # Panics
 /// Panics if the bounds violate their invariants.
 #[must_use]
-pub fn inbox<T: Send + 'static, N: Send + 'static>(bounds: InboxBounds) -> (Sender<T, N>, Receiver<T, N>) {
-    assert!(bounds.queued_max < bounds.slots, "there must be fewer permits than slots");
+pub fn inbox<T: Send + 'static, N: Send + 'static>(
+    bounds: InboxBounds,
+) -> (Sender<T, N>, Receiver<T, N>) {
+    assert!(
+        bounds.queued_max < bounds.slots,
+        "there must be fewer permits than slots"
+    );
     assert!(bounds.queued_by_clients_max <= bounds.queued_max);
     // The wait strategy applies only to the crate's managed threads. A poller never waits.
     let builder = disruptor::build_multi_producer(bounds.slots, || Mutex::new(None), BusySpin);
@@ -104,7 +109,10 @@ pub fn inbox<T: Send + 'static, N: Send + 'static>(bounds: InboxBounds) -> (Send
         waiting_for_room: AtomicUsize::new(0),
         wakes: AtomicUsize::new(0),
     });
-    let sender = Sender { producer: Mutex::new(builder.build()), shared: Arc::clone(&shared) };
+    let sender = Sender {
+        producer: Mutex::new(builder.build()),
+        shared: Arc::clone(&shared),
+    };
     (sender, Receiver { poller, shared })
 }
 
@@ -116,7 +124,10 @@ pub struct Sender<T, N> {
 
 impl<T, N> Clone for Sender<T, N> {
     fn clone(&self) -> Self {
-        Self { producer: Mutex::new(self.producer.lock().clone()), shared: Arc::clone(&self.shared) }
+        Self {
+            producer: Mutex::new(self.producer.lock().clone()),
+            shared: Arc::clone(&self.shared),
+        }
     }
 }
 
@@ -130,13 +141,18 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
             return Err(value);
         }
         let mut value = Some((value, bytes, class));
-        let published = self.producer.lock().try_publish(|slot| *slot.get_mut() = value.take());
+        let published = self
+            .producer
+            .lock()
+            .try_publish(|slot| *slot.get_mut() = value.take());
         if published.is_err() {
             self.shared.give_back(1, class.backlog(), bytes);
         }
         match value {
             Some((value, ..)) => Err(value),
-            None if self.shared.bytes.load(Ordering::Relaxed) <= limits::DEFERRED_WAKE_BYTES_MAX => {
+            None if self.shared.bytes.load(Ordering::Relaxed)
+                <= limits::DEFERRED_WAKE_BYTES_MAX =>
+            {
                 self.shared.consumer_lock.wake_soon();
                 Ok(())
             }
@@ -153,7 +169,9 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
     /// # Errors
     /// Returns the value if the receiver was dropped.
     pub async fn push_when_room(&self, value: T, bytes: usize, class: Class) -> Result<(), T> {
-        let Err(mut value) = self.push(value, bytes, class) else { return Ok(()) };
+        let Err(mut value) = self.push(value, bytes, class) else {
+            return Ok(());
+        };
         let _first = match class {
             Class::Producer => Some(self.shared.first_producer.lock().await),
             Class::Client | Class::Peer | Class::Notice => None,
@@ -196,8 +214,8 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
     #[must_use]
     pub fn has_queued(&self) -> bool {
         let shared = &self.shared;
-        let is_there =
-            shared.queued.load(Ordering::Relaxed) > 0 || shared.has_completions.load(Ordering::Relaxed);
+        let is_there = shared.queued.load(Ordering::Relaxed) > 0
+            || shared.has_completions.load(Ordering::Relaxed);
         is_there && !self.is_closed()
     }
 
@@ -369,10 +387,17 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
-    const SMALL: InboxBounds =
-        InboxBounds { slots: 64, queued_max: 48, queued_by_clients_max: 32, backlog_max: 2, bytes_max: 1000 };
+    const SMALL: InboxBounds = InboxBounds {
+        slots: 64,
+        queued_max: 48,
+        queued_by_clients_max: 32,
+        backlog_max: 2,
+        bytes_max: 1000,
+    };
 
-    fn take<T: Send + 'static, N: Send + 'static>(receiver: &mut Receiver<T, N>) -> (Vec<T>, Vec<N>) {
+    fn take<T: Send + 'static, N: Send + 'static>(
+        receiver: &mut Receiver<T, N>,
+    ) -> (Vec<T>, Vec<N>) {
         let (mut values, mut completions) = (Vec::new(), Vec::new());
         receiver.take(usize::MAX, &mut values, &mut completions);
         (values, completions)
@@ -422,7 +447,9 @@ mod tests {
                 *expected += 1;
             }
         }
-        threads.into_iter().for_each(|thread| thread.join().unwrap());
+        threads
+            .into_iter()
+            .for_each(|thread| thread.join().unwrap());
         receiver.take(17, &mut values, &mut completions);
         assert!(values.is_empty());
         assert_eq!(completions.len() as u64, PRODUCERS * EACH / 1000);
@@ -439,7 +466,11 @@ mod tests {
                 let (mut values, mut completions) = (Vec::new(), Vec::new());
                 while values.last() != Some(&(PUSHES - 1)) {
                     receiver.take(64, &mut values, &mut completions);
-                    receiver.park(if values.len() as u64 == PUSHES { Duration::ZERO } else { HOUR });
+                    receiver.park(if values.len() as u64 == PUSHES {
+                        Duration::ZERO
+                    } else {
+                        HOUR
+                    });
                 }
                 receiver.wakes() as u64
             })
@@ -478,11 +509,14 @@ mod tests {
         for class in [Class::Client, Class::Client, Class::Peer, Class::Producer] {
             sender.push(0, 0, class).unwrap();
         }
-        let mut waiting = [1, 2].map(|value| Box::pin(sender.push_when_room(value, 0, Class::Producer)));
+        let mut waiting =
+            [1, 2].map(|value| Box::pin(sender.push_when_room(value, 0, Class::Producer)));
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
         let mut is_in = |number: usize| waiting[number].as_mut().poll(&mut context).is_ready();
         assert_eq!([0, 1].map(&mut is_in), [false, false]);
-        [Class::Client, Class::Peer].into_iter().for_each(|class| sender.push(0, 0, class).unwrap());
+        [Class::Client, Class::Peer]
+            .into_iter()
+            .for_each(|class| sender.push(0, 0, class).unwrap());
         assert_eq!(take(&mut receiver).0, [0; 6]);
         assert_eq!([1, 0, 1].map(&mut is_in), [false, true, true]);
         assert_eq!(take(&mut receiver).0, [1, 2]);
@@ -517,15 +551,23 @@ mod tests {
         drop(receiver);
         assert!(sender.is_closed());
         assert_eq!(sender.push(1, 0, Class::Client), Err(1));
-        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        assert_eq!(runtime.block_on(sender.push_when_room(2, 0, Class::Peer)), Err(2));
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .build()
+            .unwrap();
+        assert_eq!(
+            runtime.block_on(sender.push_when_room(2, 0, Class::Peer)),
+            Err(2)
+        );
     }
 
     #[test]
     fn all_senders_that_wait_for_space_eventually_succeed() {
         const WAITERS: u64 = 200;
         let (sender, mut receiver) = inbox::<u64, ()>(SMALL);
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).build().unwrap();
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(2)
+            .build()
+            .unwrap();
         for number in 0..WAITERS {
             let sender = sender.clone();
             runtime.spawn(async move { sender.push_when_room(number, 10, Class::Peer).await });

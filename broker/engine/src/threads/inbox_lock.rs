@@ -48,7 +48,8 @@ impl InboxLock {
     #[must_use]
     pub fn take(&self) -> bool {
         fence(Ordering::SeqCst);
-        self.is_vacant.swap(false, Ordering::AcqRel) || self.is_offered.swap(false, Ordering::AcqRel)
+        self.is_vacant.swap(false, Ordering::AcqRel)
+            || self.is_offered.swap(false, Ordering::AcqRel)
     }
 
     /// Releases the lock, and names `next` as the thread to wake for new work. That thread must call
@@ -69,7 +70,9 @@ impl InboxLock {
 pub fn with_batched_wakes<F: Future>(reader: F) -> impl Future<Output = F::Output> {
     let mut reader = Box::pin(reader);
     std::future::poll_fn(move |context| {
-        let _at_the_end = DeferredWakes { outer: DEFERRED_WAKES.replace(Some(Vec::new())) };
+        let _at_the_end = DeferredWakes {
+            outer: DEFERRED_WAKES.replace(Some(Vec::new())),
+        };
         reader.as_mut().poll(context)
     })
 }
@@ -83,7 +86,11 @@ struct DeferredWakes {
 
 impl Drop for DeferredWakes {
     fn drop(&mut self) {
-        DEFERRED_WAKES.replace(self.outer.take()).iter().flatten().for_each(|seat| seat.wake());
+        DEFERRED_WAKES
+            .replace(self.outer.take())
+            .iter()
+            .flatten()
+            .for_each(|seat| seat.wake());
     }
 }
 
@@ -95,14 +102,21 @@ mod tests {
     #[test]
     fn reader_wakes_each_shard_only_at_the_end_of_its_poll() {
         let seats = [(); 3].map(|()| Arc::new(InboxLock::default()));
-        seats.iter().for_each(|seat| seat.release(std::thread::current()));
+        seats
+            .iter()
+            .for_each(|seat| seat.release(std::thread::current()));
         let called = || seats.each_ref().map(|seat| !seat.is_vacant());
         let mut reader = Box::pin(with_batched_wakes(async {
             [0, 1, 0].iter().for_each(|shard| seats[*shard].wake_soon());
             assert_eq!(called(), [false; 3]);
             std::future::pending::<()>().await;
         }));
-        assert!(reader.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        assert!(
+            reader
+                .as_mut()
+                .poll(&mut Context::from_waker(Waker::noop()))
+                .is_pending()
+        );
         assert_eq!(called(), [true, true, false]);
         seats[2].wake_soon();
         assert_eq!(called(), [true; 3], "other callers wake at once");

@@ -94,7 +94,14 @@ impl<S: PeerSender> ShardThread<S> {
             let mut shard = Shard::new(config);
             let own = found.into_iter().filter(|group| group.0 % shards == number);
             shard.found(own, executor.followed());
-            let turn_times = links.view.counts.turns.lock().entry(links.shard).or_default().clone();
+            let turn_times = links
+                .view
+                .counts
+                .turns
+                .lock()
+                .entry(links.shard)
+                .or_default()
+                .clone();
             let thread = Self {
                 shard,
                 executor,
@@ -118,7 +125,8 @@ impl<S: PeerSender> ShardThread<S> {
         self.shard.start(&mut self.effects);
         let seat = self.inbox.consumer_lock();
         // A broker that continued without one of its shards would hang its clients.
-        let mut ended = thread_handoff::run(self, &seat).expect("a shard's second thread can be started");
+        let mut ended =
+            thread_handoff::run(self, &seat).expect("a shard's second thread can be started");
         ended.environment.peers.flush_unhurried(Monotonic(u64::MAX));
         // Lower the priority of the final checkpoint. Clients are waiting for the new leaders, which may run on the
         // same machine.
@@ -131,11 +139,18 @@ impl<S: PeerSender> ShardThread<S> {
     /// Runs one iteration of the event loop, and records its start and end so that the heartbeat thread can detect a
     /// hang.
     fn timed_turn(&mut self) {
-        self.inbox.take(limits::TURN_EVENTS_MAX, &mut self.submissions, &mut self.completions);
+        self.inbox.take(
+            limits::TURN_EVENTS_MAX,
+            &mut self.submissions,
+            &mut self.completions,
+        );
         // Read the clock after the inbox. In the other order, a pause could let a request use a lease that expired
         // before it arrived.
         let now = self.clock.now();
-        let (shard, busy) = (self.environment.links.shard, Arc::clone(&self.environment.links.busy));
+        let (shard, busy) = (
+            self.environment.links.shard,
+            Arc::clone(&self.environment.links.busy),
+        );
         busy.begin_turn(shard, now.monotonic);
         self.turn(now);
         busy.end_turn(shard);
@@ -159,29 +174,48 @@ impl<S: PeerSender> ShardThread<S> {
                 Completion::Synced { round, result } => {
                     self.environment.synced();
                     let before = self.executor.recorded();
-                    self.executor.sync_done(round, &result, &mut self.environment, &mut self.answers);
-                    self.environment.links.recorded.raise(self.executor.recorded() - before);
+                    self.executor.sync_done(
+                        round,
+                        &result,
+                        &mut self.environment,
+                        &mut self.answers,
+                    );
+                    self.environment
+                        .links
+                        .recorded
+                        .raise(self.executor.recorded() - before);
                 }
-                Completion::Allocated { group, allocation, result } => {
-                    self.executor.allocated(group, allocation, result, &mut self.environment);
+                Completion::Allocated {
+                    group,
+                    allocation,
+                    result,
+                } => {
+                    self.executor
+                        .allocated(group, allocation, result, &mut self.environment);
                 }
                 Completion::Opened(opened) => {
-                    self.executor.log_opened(*opened, &mut self.environment, &mut self.answers);
+                    self.executor
+                        .log_opened(*opened, &mut self.environment, &mut self.answers);
                 }
                 Completion::Read(done, cold) => {
-                    let is_paced = |_: &_| cold.is_some_and(|cold| self.environment.cold_reads.charge(cold));
+                    let is_paced =
+                        |_: &_| cold.is_some_and(|cold| self.environment.cold_reads.charge(cold));
                     self.environment.paced_fetch = done.fetch().filter(is_paced);
-                    self.executor.read_done(*done, &mut self.environment, &mut self.answers);
+                    self.executor
+                        .read_done(*done, &mut self.environment, &mut self.answers);
                     self.environment.paced_fetch = None;
                 }
                 Completion::Compacted(done) => {
-                    self.executor.compaction_done(*done, &mut self.environment, &mut self.answers);
+                    self.executor
+                        .compaction_done(*done, &mut self.environment, &mut self.answers);
                 }
                 Completion::FilesDone(done) => {
-                    self.executor.files_done(*done, &mut self.environment, &mut self.answers);
+                    self.executor
+                        .files_done(*done, &mut self.environment, &mut self.answers);
                 }
                 Completion::Suspect(suspect) => {
-                    self.executor.examine(suspect, &mut self.environment, &mut self.answers);
+                    self.executor
+                        .examine(suspect, &mut self.environment, &mut self.answers);
                 }
                 Completion::Examine(suspect, verdict) => {
                     let _ = verdict.send(self.executor.examine(
@@ -191,7 +225,8 @@ impl<S: PeerSender> ShardThread<S> {
                     ));
                 }
                 Completion::Listed(listing) => {
-                    self.executor.check_listed(&listing, &mut self.environment, &mut self.answers);
+                    self.executor
+                        .check_listed(&listing, &mut self.environment, &mut self.answers);
                 }
                 Completion::Readmitted(readmitted) => self.executor.readmit(readmitted),
                 Completion::Measure(asker) => drop(asker.send(ShardSizes {
@@ -204,23 +239,38 @@ impl<S: PeerSender> ShardThread<S> {
             }
         }
         if !self.tracer.is_idle() || self.submissions.iter().any(|it| it.trace.is_some()) {
-            self.tracer.begin_turn(&mut self.submissions, &self.answers, now.monotonic);
+            self.tracer
+                .begin_turn(&mut self.submissions, &self.answers, now.monotonic);
         }
-        let events = events.into_iter().chain(self.submissions.drain(..).map(|it| it.event));
+        let events = events
+            .into_iter()
+            .chain(self.submissions.drain(..).map(|it| it.event));
         self.environment.feature_level = self.shard.image().feature_level;
         let appends = |produce: &_| self.shard.may_append(produce);
-        let events = self.executor.admit(now.monotonic, events, appends, &mut self.environment);
-        self.shard.turn(now, self.answers.drain(..), events, &mut self.effects);
+        let events = self
+            .executor
+            .admit(now.monotonic, events, appends, &mut self.environment);
+        self.shard
+            .turn(now, self.answers.drain(..), events, &mut self.effects);
         if !self.tracer.is_idle() {
             self.tracer.decided(&self.effects, self.clock.monotonic());
         }
-        self.executor.perform(&mut self.effects, &mut self.environment, &mut self.answers);
+        self.executor
+            .perform(&mut self.effects, &mut self.environment, &mut self.answers);
         let appended = self.executor.take_bytes_appended();
         self.environment.bytes_gathered += appended;
-        self.executor.end_turn(now, &mut self.environment, &mut self.answers);
+        self.executor
+            .end_turn(now, &mut self.environment, &mut self.answers);
         if appended > 0 {
-            self.environment.links.view.counts.appended_bytes.add(appended);
-            self.environment.cold_reads.appended(now.monotonic, appended);
+            self.environment
+                .links
+                .view
+                .counts
+                .appended_bytes
+                .add(appended);
+            self.environment
+                .cold_reads
+                .appended(now.monotonic, appended);
         }
         self.environment.links.allocations.spent(appended);
         let lacks = self.executor.take_missing_resources();
@@ -228,11 +278,18 @@ impl<S: PeerSender> ShardThread<S> {
             self.environment.links.allocations.report_no_space();
         }
         if lacks.descriptors {
-            self.environment.links.view.note_short_of_descriptors(now.monotonic);
+            self.environment
+                .links
+                .view
+                .note_short_of_descriptors(now.monotonic);
         }
         let counters = self.shard.counters();
         if counters != self.counted {
-            self.environment.links.view.drops.count(std::mem::replace(&mut self.counted, counters), counters);
+            self.environment
+                .links
+                .view
+                .drops
+                .count(std::mem::replace(&mut self.counted, counters), counters);
         }
         self.environment.flush(now.monotonic);
         if !self.tracer.is_idle() {
@@ -252,8 +309,13 @@ impl<S: PeerSender> ShardThread<S> {
             self.environment.cold_reads.deadline(),
         ];
         let deadline = deadlines.into_iter().flatten().min();
-        let deadline = self.tracer.deadline().map_or(deadline, |own| Some(deadline.unwrap_or(own).min(own)));
-        deadline.map_or(limits::PARK_MAX, |due| due.since(self.clock.monotonic()).min(limits::PARK_MAX))
+        let deadline = self
+            .tracer
+            .deadline()
+            .map_or(deadline, |own| Some(deadline.unwrap_or(own).min(own)));
+        deadline.map_or(limits::PARK_MAX, |due| {
+            due.since(self.clock.monotonic()).min(limits::PARK_MAX)
+        })
     }
 }
 
@@ -268,7 +330,10 @@ impl<S: PeerSender> Turns for ShardThread<S> {
             self.timed_turn();
         }
         if let Some(round) = self.environment.own_round.take() {
-            let (shard, shards) = (self.environment.links.shard, Arc::clone(&self.environment.own_inbox));
+            let (shard, shards) = (
+                self.environment.links.shard,
+                Arc::clone(&self.environment.own_inbox),
+            );
             let sync = move || {
                 let result = round.run();
                 shards.notify_without_wake(shard, Completion::Synced { round, result });

@@ -113,20 +113,26 @@ impl Kind {
     /// Returns the error response for a request whose shard hangs. A write gets an unknown outcome, because it may
     /// still complete.
     fn refusal(self) -> OutReply {
-        let not_leader = || FetchError::NotLeader { leader: None, term: Term::ZERO };
+        let not_leader = || FetchError::NotLeader {
+            leader: None,
+            term: Term::ZERO,
+        };
         OutReply::Shard(match self {
             Self::Produce => Reply::Produced(Err(ProduceError::LeadershipLost { leader: None })),
             Self::Fetch => Reply::Fetched(Err(not_leader())),
             Self::Offset => Reply::Offset(Err(not_leader())),
             Self::Barrier => Reply::Assured(Err(not_leader())),
             Self::Snapshot => Reply::NoSnapshot,
-            Self::Delete => Reply::RecordsDeleted(Err(DeleteError::LeadershipLost { leader: None })),
+            Self::Delete => {
+                Reply::RecordsDeleted(Err(DeleteError::LeadershipLost { leader: None }))
+            }
             Self::Coordinate => Reply::Controller(Err(ControllerError::OutcomeUnknown)),
             Self::Describe => Reply::Described(None),
             Self::Transfer => Reply::Transferring(0),
-            Self::CheckTransaction => {
-                Reply::TransactionChecked(Err(ProduceError::NotLeader { leader: None, term: Term::ZERO }))
-            }
+            Self::CheckTransaction => Reply::TransactionChecked(Err(ProduceError::NotLeader {
+                leader: None,
+                term: Term::ZERO,
+            })),
             Self::DescribeProducers => Reply::Producers(Err(not_leader())),
         })
     }
@@ -139,7 +145,13 @@ impl Sinks {
 
     /// Stores a response channel until the shard responds. If the shard hangs, sends an error at once and returns
     /// false.
-    pub(crate) fn park(&self, shard: usize, request: RequestId, sink: ReplySink, kind: Kind) -> bool {
+    pub(crate) fn park(
+        &self,
+        shard: usize,
+        request: RequestId,
+        sink: ReplySink,
+        kind: Kind,
+    ) -> bool {
         let sinks = &self.0[shard];
         let mut waiting = sinks.waiting.lock();
         if sinks.stuck.load(Ordering::Acquire) {
@@ -153,7 +165,11 @@ impl Sinks {
 
     /// Takes a request's response channel. Returns `None` if the request already got an error because its shard hung.
     pub fn take(&self, shard: usize, request: RequestId) -> Option<ReplySink> {
-        self.0[shard].waiting.lock().remove(&request.0).map(|(sink, _)| sink)
+        self.0[shard]
+            .waiting
+            .lock()
+            .remove(&request.0)
+            .map(|(sink, _)| sink)
     }
 
     pub(crate) fn fetch_share(&self, shard: usize, request: RequestId) -> Option<FetchShare> {
@@ -260,7 +276,9 @@ mod tests {
         );
         let unknown = ControllerError::OutcomeUnknown;
         let changed = Kind::Coordinate.refusal();
-        assert!(matches!(changed, OutReply::Shard(Reply::Controller(Err(found))) if found == unknown));
+        assert!(
+            matches!(changed, OutReply::Shard(Reply::Controller(Err(found))) if found == unknown)
+        );
     }
 
     #[tokio::test]
@@ -272,7 +290,10 @@ mod tests {
         assert!(sinks.park(0, RequestId(2), ReplySink::One(sender), Kind::Produce));
         let ((), ()) = tokio::join!(sinks.until_stuck(1), async { sinks.set_stuck(&[1]) });
         assert!(lost(receiver.await.unwrap()));
-        assert!(sinks.take(1, FIRST).is_none(), "the shard's own answer comes too late");
+        assert!(
+            sinks.take(1, FIRST).is_none(),
+            "the shard's own answer comes too late"
+        );
         let (sender, receiver) = oneshot::channel();
         assert!(!sinks.park(1, RequestId(3), ReplySink::One(sender), Kind::Produce));
         assert!(lost(receiver.await.unwrap()), "at once");
@@ -284,6 +305,9 @@ mod tests {
         assert!(sinks.park(1, RequestId(4), ReplySink::One(sender), Kind::Fetch));
         let sink = sinks.take(1, RequestId(4)).expect("it is still available");
         sink.send(OutReply::Shard(Reply::Transferring(7)));
-        assert!(matches!(receiver.await.unwrap(), OutReply::Shard(Reply::Transferring(7))));
+        assert!(matches!(
+            receiver.await.unwrap(),
+            OutReply::Shard(Reply::Transferring(7))
+        ));
     }
 }

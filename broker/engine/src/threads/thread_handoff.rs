@@ -37,13 +37,21 @@ pub(crate) enum NextStep<E> {
 /// # Errors
 /// Fails before the first iteration if the second thread cannot be spawned.
 pub(crate) fn run<T: Turns>(turns: T, seat: &InboxLock) -> io::Result<T> {
-    let baton = HandoffState { turns, is_asleep_long: [false; 2], idle_sleeps: 0 };
-    let relay =
-        ThreadHandoff { state: Mutex::new(baton), inbox_lock: seat, has_ended: AtomicBool::new(false) };
+    let baton = HandoffState {
+        turns,
+        is_asleep_long: [false; 2],
+        idle_sleeps: 0,
+    };
+    let relay = ThreadHandoff {
+        state: Mutex::new(baton),
+        inbox_lock: seat,
+        has_ended: AtomicBool::new(false),
+    };
     let first = thread::current();
     thread::scope(|scope| {
-        let second =
-            Builder::new().name(first.name().unwrap_or_default().to_owned()).spawn_scoped(scope, || {
+        let second = Builder::new()
+            .name(first.name().unwrap_or_default().to_owned())
+            .spawn_scoped(scope, || {
                 let _guard = AbortOnPanic;
                 relay.run(1, &first, false);
             })?;
@@ -95,7 +103,11 @@ impl<T: Turns> ThreadHandoff<'_, T> {
                 // Blocking jobs come in bursts. Keep sleeps short during one, because a wake-up per job would cancel
                 // the saving.
                 let is_calm = baton.idle_sleeps > limits::STANDBY_SLEEPS;
-                let wait = if is_calm { wait } else { wait.min(limits::STANDBY_MAX) };
+                let wait = if is_calm {
+                    wait
+                } else {
+                    wait.min(limits::STANDBY_MAX)
+                };
                 baton.is_asleep_long[own] = wait > limits::STANDBY_MAX;
                 let has_work = baton.turns.release(thread::current());
                 drop(baton);
@@ -156,7 +168,8 @@ mod tests {
     ) -> (Sender<u64, ()>, thread::JoinHandle<()>) {
         let (sender, inbox) = inbox::inbox(InboxBounds::default());
         let (seat, turn) = (inbox.consumer_lock(), script(sender.clone()));
-        let threads = Builder::new().spawn(move || drop(run(Scripted { inbox, turn }, &seat).unwrap()));
+        let threads =
+            Builder::new().spawn(move || drop(run(Scripted { inbox, turn }, &seat).unwrap()));
         (sender, threads.unwrap())
     }
 
@@ -191,7 +204,11 @@ mod tests {
                         HOUR,
                     );
                 }
-                if next == VALUES && !is_out { NextStep::End } else { NextStep::Wait(HOUR) }
+                if next == VALUES && !is_out {
+                    NextStep::End
+                } else {
+                    NextStep::Wait(HOUR)
+                }
             }
         });
         for value in 0..VALUES {
@@ -215,7 +232,11 @@ mod tests {
                 if values == [7] {
                     release.send(()).unwrap();
                 }
-                if ended > 0 { NextStep::End } else { NextStep::Wait(HOUR) }
+                if ended > 0 {
+                    NextStep::End
+                } else {
+                    NextStep::Wait(HOUR)
+                }
             }
         });
         threads.join().unwrap();
@@ -228,7 +249,8 @@ mod tests {
             let (mut errand, release) = hanging(&sender);
             let (mut first, mut turns_of_first) = (None, 0);
             move |_: Vec<u64>, ended: usize| {
-                let is_first = *first.get_or_insert(thread::current().id()) == thread::current().id();
+                let is_first =
+                    *first.get_or_insert(thread::current().id()) == thread::current().id();
                 match (&errand, is_first) {
                     // Get the second thread to sleep for an hour, once the shard counts as idle.
                     (Some(_), true) if turns_of_first != u32::MAX => {

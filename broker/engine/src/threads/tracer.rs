@@ -70,8 +70,11 @@ impl Tracer {
                 && self.0.len() < FOLLOWED_MAX
             {
                 trace.advance(QUEUE, TURN, now);
-                let (request, group, give_up_at) =
-                    (produce.request, produce.group, produce.deadline + STRAGGLER_WAIT);
+                let (request, group, give_up_at) = (
+                    produce.request,
+                    produce.group,
+                    produce.deadline + STRAGGLER_WAIT,
+                );
                 self.0.push(FollowedBatch {
                     trace,
                     request,
@@ -87,19 +90,25 @@ impl Tracer {
     /// Observes the effects (writes, messages and replies) that the shard has decided on, before they are performed.
     pub(crate) fn decided(&mut self, effects: &[Effect<Payload>], now: Monotonic) {
         for batch in &mut self.0 {
-            effects.iter().for_each(|effect| batch.observe_effect(effect, now));
+            effects
+                .iter()
+                .for_each(|effect| batch.observe_effect(effect, now));
         }
     }
 
     /// Records that the writes and replies of this event loop iteration are done.
     pub(crate) fn flushed(&mut self, now: Monotonic) {
-        self.0.retain(|FollowedBatch { trace, give_up_at, .. }| {
-            let is_answered = trace.close(REPLY, None, now);
-            if trace.advance(APPEND, SYNC_HERE, now) && !is_answered {
-                trace.open(COMMIT, None, now);
-            }
-            !trace.is_complete() && now < *give_up_at
-        });
+        self.0.retain(
+            |FollowedBatch {
+                 trace, give_up_at, ..
+             }| {
+                let is_answered = trace.close(REPLY, None, now);
+                if trace.advance(APPEND, SYNC_HERE, now) && !is_answered {
+                    trace.open(COMMIT, None, now);
+                }
+                !trace.is_complete() && now < *give_up_at
+            },
+        );
     }
 }
 
@@ -114,7 +123,11 @@ impl FollowedBatch {
             Event::Peer {
                 from,
                 group,
-                message: Message::AppendReply { result: AppendResult::Matched { durable, .. }, .. },
+                message:
+                    Message::AppendReply {
+                        result: AppendResult::Matched { durable, .. },
+                        ..
+                    },
                 ..
             } => (group, durable, SYNC_THERE, Some(from)),
             _ => return,
@@ -126,15 +139,20 @@ impl FollowedBatch {
 
     fn observe_effect(&mut self, effect: &Effect<Payload>, now: Monotonic) {
         match effect {
-            Effect::Append { entry, payload: Some(payload) }
-                if payload.bytes().as_ptr() == self.payload.as_ptr() =>
-            {
+            Effect::Append {
+                entry,
+                payload: Some(payload),
+            } if payload.bytes().as_ptr() == self.payload.as_ptr() => {
                 self.index = Some(entry.header.id.index);
                 self.trace.advance(TURN, APPEND, now);
             }
-            Effect::Replicate { group, to, from, up_to, .. } if self.is_among(*group, from..up_to) => {
-                self.trace.open(SYNC_THERE, Some(*to), now)
-            }
+            Effect::Replicate {
+                group,
+                to,
+                from,
+                up_to,
+                ..
+            } if self.is_among(*group, from..up_to) => self.trace.open(SYNC_THERE, Some(*to), now),
             Effect::Reply { request, .. } if *request == self.request => {
                 // A rejected batch is still in the turn stage.
                 self.trace.close(TURN, None, now);

@@ -13,7 +13,8 @@ impl NodeView {
     /// waiters in [`NodeView::current`].
     pub async fn catch_up(&self, own: NodeId, wait: Duration) {
         let mut changes = self.changes();
-        let caught_up = async { while !self.has_caught_up(own) && changes.changed().await.is_ok() {} };
+        let caught_up =
+            async { while !self.has_caught_up(own) && changes.changed().await.is_ok() {} };
         if tokio::time::timeout(wait, caught_up).await.is_err() {
             tracing::warn!(
                 "this broker has no contact with the controller: clients may receive outdated topic \
@@ -28,7 +29,11 @@ impl NodeView {
     /// subscribes by pattern would drop it.
     pub async fn current(&self) {
         // The sender lives as long as this view.
-        let _ = self.is_current.subscribe().wait_for(|is_current| *is_current).await;
+        let _ = self
+            .is_current
+            .subscribe()
+            .wait_for(|is_current| *is_current)
+            .await;
     }
 
     /// Returns true if a topic unknown to broker `own` may still exist, because the broker has not yet applied all
@@ -42,7 +47,12 @@ impl NodeView {
     /// Returns true if this broker has applied an entry of the current controller's term, and everything that the
     /// controller has reported as applied.
     fn has_caught_up(&self, own: NodeId) -> bool {
-        let Some(GroupLeader { term, leader: Some(leader), .. }) = self.leader(GroupId::COORDINATOR) else {
+        let Some(GroupLeader {
+            term,
+            leader: Some(leader),
+            ..
+        }) = self.leader(GroupId::COORDINATOR)
+        else {
             return false;
         };
         let image = self.image();
@@ -64,13 +74,20 @@ mod tests {
         let view = NodeView::default();
         let (own, peer) = (NodeId(1), NodeId(2));
         let knows = |applied, term| {
-            let image =
-                MetadataImage { applied: Index(applied), term: Term(term), ..MetadataImage::default() };
+            let image = MetadataImage {
+                applied: Index(applied),
+                term: Term(term),
+                ..MetadataImage::default()
+            };
             view.set_image(Arc::new(image));
             view.has_caught_up(own)
         };
         let led_by = |leader, term| {
-            let leader = GroupLeader { term: Term(term), leader, role: Role::Follower };
+            let leader = GroupLeader {
+                term: Term(term),
+                leader,
+                role: Role::Follower,
+            };
             view.set_leader(GroupId::COORDINATOR, leader);
         };
         assert!(!knows(9, 3));

@@ -29,7 +29,9 @@ pub async fn broadcast(view: Arc<NodeView>, own: NodeId, mut peers: impl PeerSen
             changes.changed().await
         } else {
             // A peer's queue was full.
-            tokio::time::timeout(RETRY_INTERVAL, changes.changed()).await.unwrap_or(Ok(()))
+            tokio::time::timeout(RETRY_INTERVAL, changes.changed())
+                .await
+                .unwrap_or(Ok(()))
         };
         if changed.is_err() {
             return;
@@ -96,7 +98,9 @@ impl Announced {
         let later = self.peers.values_mut().filter(|told| told.epoch > visit);
         let leaderships = view.leaderships();
         for told in later {
-            let led = leaderships.groups().filter(|group| leaderships.last_leader(*group) == Some(gone));
+            let led = leaderships
+                .groups()
+                .filter(|group| leaderships.last_leader(*group) == Some(gone));
             told.of_others.extend(led);
         }
     }
@@ -116,8 +120,17 @@ impl AnnouncedPeer {
             leader.is_none_or(|leader| leader != own && !visits.contains_key(&leader))
         };
         let is_its_own = |group: &GroupId| leaderships.last_leader(*group) == Some(peer);
-        let of_others = leaderships.groups().filter(|it| is_out_of_reach(it) || is_its_own(it)).collect();
-        Self { epoch: visit, through: 0, of_others, closed: None, applied: None }
+        let of_others = leaderships
+            .groups()
+            .filter(|it| is_out_of_reach(it) || is_its_own(it))
+            .collect();
+        Self {
+            epoch: visit,
+            through: 0,
+            of_others,
+            closed: None,
+            applied: None,
+        }
     }
 
     /// Sends this peer's pending leadership updates, as many as its queue accepts. Returns true if all were sent.
@@ -128,9 +141,15 @@ impl AnnouncedPeer {
         (closed, applied): (&[GroupId], Index),
         sender: &mut impl PeerSender,
     ) -> bool {
-        let mut send = |group, body| sender.send(peer, PeerMessage { group, body }) == SendOutcome::Sent;
+        let mut send =
+            |group, body| sender.send(peer, PeerMessage { group, body }) == SendOutcome::Sent;
         if self.closed.as_deref() != Some(closed) {
-            if !send(GroupId::COORDINATOR, PeerBody::Closed { groups: closed.to_vec() }) {
+            if !send(
+                GroupId::COORDINATOR,
+                PeerBody::Closed {
+                    groups: closed.to_vec(),
+                },
+            ) {
                 return false;
             }
             self.closed = Some(closed.to_vec());
@@ -152,7 +171,9 @@ impl AnnouncedPeer {
             left -= 1;
         }
         while let Some(group) = self.of_others.pop() {
-            let Some(news) = leaderships.news_of(group) else { continue };
+            let Some(news) = leaderships.news_of(group) else {
+                continue;
+            };
             if left == 0 || !send(group, PeerBody::Leads(news)) {
                 self.of_others.push(group);
                 return false;
@@ -213,7 +234,8 @@ mod tests {
                     self.news.push((to.0, message.group.0, news.term.0, leader));
                 }
                 PeerBody::Closed { groups } => {
-                    self.closed.push((to.0, groups.iter().map(|group| group.0).collect()));
+                    self.closed
+                        .push((to.0, groups.iter().map(|group| group.0).collect()));
                 }
                 PeerBody::Applied(index) => self.applied.push((to.0, index.0)),
                 other => panic!("{other:?}"),
@@ -233,12 +255,19 @@ mod tests {
     }
 
     fn leads(view: &NodeView, group: u64, term: u64) {
-        let leader = GroupLeader { term: Term(term), leader: Some(OWN), role: Role::Leader };
+        let leader = GroupLeader {
+            term: Term(term),
+            leader: Some(OWN),
+            role: Role::Leader,
+        };
         view.set_leader(GroupId(group), leader);
     }
 
     fn broadcast(told: &mut Announced, view: &NodeView, full: bool) -> (bool, Sent) {
-        let mut sent = Sent { full, ..Sent::default() };
+        let mut sent = Sent {
+            full,
+            ..Sent::default()
+        };
         let all = told.broadcast(view, OWN, &mut sent);
         (all, sent)
     }
@@ -258,24 +287,46 @@ mod tests {
         assert_eq!(news(false), (true, [led(2), led(3)].concat()));
         assert_eq!(news(false), (true, vec![]), "once");
         leads(&view, 1, 6);
-        assert_eq!(news(false), (true, vec![(2, 1, 6, Some(1)), (3, 1, 6, Some(1))]), "a new term");
+        assert_eq!(
+            news(false),
+            (true, vec![(2, 1, 6, Some(1)), (3, 1, 6, Some(1))]),
+            "a new term"
+        );
         view.set_in_sync(GroupId(2), Term(5), vec![OWN]);
         assert_eq!(news(false).1.len(), 2, "the in-sync replicas changed");
-        let deposed = GroupLeader { term: Term(6), leader: None, role: Role::Follower };
+        let deposed = GroupLeader {
+            term: Term(6),
+            leader: None,
+            role: Role::Follower,
+        };
         view.set_leader(GroupId(1), deposed);
-        assert_eq!(news(false).1, [(2, 1, 6, None), (3, 1, 6, None)], "the leader resigned");
+        assert_eq!(
+            news(false).1,
+            [(2, 1, 6, None), (3, 1, 6, None)],
+            "the leader resigned"
+        );
         view.set_liveness(NodeId(3), &LivenessChange::Down, Monotonic::ZERO);
         view.set_liveness(NodeId(3), &LivenessChange::Up, Monotonic::ZERO);
-        let again: Vec<u64> =
-            news(false).1.iter().map(|(to, group, ..)| u64::from(*to) * 100 + group).collect();
-        assert_eq!(again, [302, 301, 301], "a reconnected peer gets everything again");
+        let again: Vec<u64> = news(false)
+            .1
+            .iter()
+            .map(|(to, group, ..)| u64::from(*to) * 100 + group)
+            .collect();
+        assert_eq!(
+            again,
+            [302, 301, 301],
+            "a reconnected peer gets everything again"
+        );
     }
 
     #[test]
     fn reconnected_peer_learns_of_unreachable_leaders() {
         let (view, mut told) = (view(), Announced::default());
-        let news =
-            |leader| LeaderAnnouncement { term: Term(9), leader: Some(NodeId(leader)), in_sync: Vec::new() };
+        let news = |leader| LeaderAnnouncement {
+            term: Term(9),
+            leader: Some(NodeId(leader)),
+            in_sync: Vec::new(),
+        };
         view.record_announcement(GroupId(5), news(4), NodeId(4));
         view.record_announcement(GroupId(6), news(3), NodeId(3));
         let mut all = broadcast(&mut told, &view, false).1.news;
@@ -287,14 +338,22 @@ mod tests {
             "node 3 gets its own leadership so that it can deny it"
         );
         view.record_announcement(GroupId(7), news(4), NodeId(4));
-        assert_eq!(broadcast(&mut told, &view, false).1.news, [], "only on reconnection");
+        assert_eq!(
+            broadcast(&mut told, &view, false).1.news,
+            [],
+            "only on reconnection"
+        );
         view.set_liveness(NodeId(2), &LivenessChange::Down, Monotonic::ZERO);
         assert_eq!(broadcast(&mut told, &view, false).1.news, []);
         view.set_liveness(NodeId(2), &LivenessChange::Up, Monotonic::ZERO);
         broadcast(&mut told, &view, false);
         view.set_liveness(NodeId(3), &LivenessChange::Down, Monotonic::ZERO);
         let passed_on = broadcast(&mut told, &view, false).1.news;
-        assert_eq!(passed_on, [(2, 6, 9, Some(3))], "node 3 may have failed before announcing to node 2");
+        assert_eq!(
+            passed_on,
+            [(2, 6, 9, Some(3))],
+            "node 3 may have failed before announcing to node 2"
+        );
     }
 
     #[test]
@@ -307,18 +366,30 @@ mod tests {
         );
         view.set_closed(GroupId(8), "its log is damaged".to_owned());
         assert_eq!(broadcast(&mut told, &view, true).1.closed, []);
-        assert_eq!(broadcast(&mut told, &view, false).1.closed, [(2, vec![8]), (3, vec![8])]);
+        assert_eq!(
+            broadcast(&mut told, &view, false).1.closed,
+            [(2, vec![8]), (3, vec![8])]
+        );
         assert_eq!(broadcast(&mut told, &view, false).1.closed, [], "once");
     }
 
     #[test]
     fn applied_index_is_announced_when_it_changes() {
         let (view, mut told) = (view(), Announced::default());
-        assert_eq!(broadcast(&mut told, &view, false).1.applied, [(2, 0), (3, 0)]);
-        let image = MetadataImage { applied: Index(4), ..MetadataImage::default() };
+        assert_eq!(
+            broadcast(&mut told, &view, false).1.applied,
+            [(2, 0), (3, 0)]
+        );
+        let image = MetadataImage {
+            applied: Index(4),
+            ..MetadataImage::default()
+        };
         view.set_image(Arc::new(image));
         assert_eq!(broadcast(&mut told, &view, true).1.applied, []);
-        assert_eq!(broadcast(&mut told, &view, false).1.applied, [(2, 4), (3, 4)]);
+        assert_eq!(
+            broadcast(&mut told, &view, false).1.applied,
+            [(2, 4), (3, 4)]
+        );
         assert_eq!(broadcast(&mut told, &view, false).1.applied, [], "once");
     }
 }

@@ -38,7 +38,10 @@ impl LeaderChangeLog {
     /// Takes the collected changes if they are due to be logged.
     pub(crate) fn due(&self, now: Monotonic) -> Option<BTreeMap<GroupId, NodeId>> {
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if waiting.since.is_none_or(|since| now.since(since) < COLLECT_INTERVAL) {
+        if waiting
+            .since
+            .is_none_or(|since| now.since(since) < COLLECT_INTERVAL)
+        {
             return None;
         }
         waiting.since = None;
@@ -47,10 +50,16 @@ impl LeaderChangeLog {
 }
 
 /// Formats the changes, for example as `node 2 leads t/0, t/1 and 12 more; node 3 leads u/4`.
-pub(crate) fn line(leaders: &BTreeMap<GroupId, NodeId>, names: &HashMap<GroupId, String>) -> String {
+pub(crate) fn line(
+    leaders: &BTreeMap<GroupId, NodeId>,
+    names: &HashMap<GroupId, String>,
+) -> String {
     let mut led: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
     for (group, leader) in leaders {
-        let name = names.get(group).cloned().unwrap_or_else(|| format!("Raft group {group}"));
+        let name = names
+            .get(group)
+            .cloned()
+            .unwrap_or_else(|| format!("Raft group {group}"));
         led.entry(*leader).or_default().push(name);
     }
     let mut text = String::new();
@@ -80,7 +89,9 @@ mod tests {
         lines.note(GroupId(5), NodeId(3), at(70));
         assert_eq!(lines.due(at(900)), None);
         let due = lines.due(at(1010)).expect("a second after the first");
-        let names = (1..=4).map(|group| (GroupId(group), format!("t/{group}"))).collect();
+        let names = (1..=4)
+            .map(|group| (GroupId(group), format!("t/{group}")))
+            .collect();
         assert_eq!(
             line(&due, &names),
             "broker 2 leads t/1, t/2, t/3 and 1 more; broker 3 leads Raft group 5"

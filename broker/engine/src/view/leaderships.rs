@@ -62,7 +62,10 @@ impl Leaderships {
                     && own.leader.is_none()
                     && self.own_led_terms.get(&group) != Some(&own.term) =>
             {
-                Some(GroupLeader { role: own.role, ..heard })
+                Some(GroupLeader {
+                    role: own.role,
+                    ..heard
+                })
             }
             (own, heard) => own.or(heard),
         }
@@ -80,22 +83,36 @@ impl Leaderships {
     /// 3. The client treats all metadata of term 2 as stale, and never finds a leader.
     pub fn led_term(&self, group: GroupId) -> Term {
         let own = self.own_led_terms.get(&group).copied();
-        own.max(self.announced.get(&group).map(|news| news.term)).unwrap_or_default()
+        own.max(self.announced.get(&group).map(|news| news.term))
+            .unwrap_or_default()
     }
 
     /// Returns the leader that peers last named, which may be unreachable now. Returns `None` if the local replica
     /// knows a later term.
     pub fn last_leader(&self, group: GroupId) -> Option<NodeId> {
         let heard = self.announced.get(&group)?;
-        heard.leader.filter(|_| self.own.get(&group).is_none_or(|own| own.term <= heard.term))
+        heard.leader.filter(|_| {
+            self.own
+                .get(&group)
+                .is_none_or(|own| own.term <= heard.term)
+        })
     }
 
     /// Returns the in-sync replicas according to the latest known leader, or `None` if no leader has reported them.
     pub fn in_sync(&self, group: GroupId) -> Option<&[NodeId]> {
-        let own = self.in_sync.get(&group).map(|(term, nodes)| (*term, nodes.as_slice()));
-        let heard = self.announced.get(&group).map(|news| (news.term, news.in_sync.as_slice()));
+        let own = self
+            .in_sync
+            .get(&group)
+            .map(|(term, nodes)| (*term, nodes.as_slice()));
+        let heard = self
+            .announced
+            .get(&group)
+            .map(|news| (news.term, news.in_sync.as_slice()));
         // On equal terms the last element wins, so the leader's own list overrides one that a peer forwarded.
-        let known = heard.into_iter().chain(own).filter(|(_, nodes)| !nodes.is_empty());
+        let known = heard
+            .into_iter()
+            .chain(own)
+            .filter(|(_, nodes)| !nodes.is_empty());
         known.max_by_key(|(term, _)| *term).map(|(_, nodes)| nodes)
     }
 
@@ -128,7 +145,11 @@ impl Leaderships {
         let term = self.own_led_terms.remove(&group).unwrap_or_default();
         if self.own.remove(&group).is_some() {
             // Keep the replica's term as if a peer had announced it.
-            let news = LeaderAnnouncement { term, leader: None, in_sync: Vec::new() };
+            let news = LeaderAnnouncement {
+                term,
+                leader: None,
+                in_sync: Vec::new(),
+            };
             self.merge(group, news, None);
         }
     }
@@ -140,7 +161,12 @@ impl Leaderships {
     }
 
     /// Records a peer's statement of who leads a group. Returns true if it contained new information.
-    pub fn record_announcement(&mut self, group: GroupId, news: LeaderAnnouncement, from: NodeId) -> bool {
+    pub fn record_announcement(
+        &mut self,
+        group: GroupId,
+        news: LeaderAnnouncement,
+        from: NodeId,
+    ) -> bool {
         self.merge(group, news, Some(from))
     }
 
@@ -150,12 +176,24 @@ impl Leaderships {
     pub fn deny_stale_leadership(&mut self, group: GroupId, news: LeaderAnnouncement) {
         let is_known = |own: &GroupLeader| own.role == Role::Leader && own.term >= news.term;
         if !self.own.get(&group).is_some_and(is_known) {
-            self.merge(group, LeaderAnnouncement { leader: None, ..news }, None);
+            self.merge(
+                group,
+                LeaderAnnouncement {
+                    leader: None,
+                    ..news
+                },
+                None,
+            );
             self.note_change(group);
         }
     }
 
-    fn merge(&mut self, group: GroupId, mut news: LeaderAnnouncement, from: Option<NodeId>) -> bool {
+    fn merge(
+        &mut self,
+        group: GroupId,
+        mut news: LeaderAnnouncement,
+        from: Option<NodeId>,
+    ) -> bool {
         if let Some(known) = self.announced.get(&group) {
             let is_of_leader = from.is_some() && (from == news.leader || from == known.leader);
             let is_late = news.term < known.term || (news.term == known.term && !is_of_leader);
@@ -190,7 +228,8 @@ impl Leaderships {
     /// Forgets the leaders learned from peers for all groups that are not in `there`.
     pub fn retain_heard(&mut self, there: &BTreeSet<GroupId>) {
         self.announced.retain(|group, _| there.contains(group));
-        self.settled.retain(|group| there.contains(group) || self.own.contains_key(group));
+        self.settled
+            .retain(|group| there.contains(group) || self.own.contains_key(group));
     }
 
     /// Forgets what this broker's own replica knew about the group, after that replica was deleted or moved. Keeps the
@@ -198,7 +237,11 @@ impl Leaderships {
     pub fn remove(&mut self, group: GroupId) {
         self.close_own(group);
         self.in_sync.remove(&group);
-        if self.announced.get(&group).is_none_or(|news| news.leader.is_none()) {
+        if self
+            .announced
+            .get(&group)
+            .is_none_or(|news| news.leader.is_none())
+        {
             self.settled.remove(&group);
         }
         if let Some(change) = self.changed_at.remove(&group) {
@@ -208,7 +251,10 @@ impl Leaderships {
 
     /// Returns the leadership updates to broadcast for the changes after sequence number `after`, in order and each
     /// with its sequence number.
-    pub fn news(&self, after: u64) -> impl Iterator<Item = (u64, GroupId, LeaderAnnouncement)> + '_ {
+    pub fn news(
+        &self,
+        after: u64,
+    ) -> impl Iterator<Item = (u64, GroupId, LeaderAnnouncement)> + '_ {
         let later = self.changes.range(after.saturating_add(1)..);
         later.filter_map(|(change, group)| Some((*change, *group, self.news_of(*group)?)))
     }
@@ -217,12 +263,19 @@ impl Leaderships {
     pub fn news_of(&self, group: GroupId) -> Option<LeaderAnnouncement> {
         let known = self.leader(group)?;
         let in_sync = self.in_sync(group).unwrap_or_default().to_vec();
-        Some(LeaderAnnouncement { term: self.led_term(group), leader: known.leader, in_sync })
+        Some(LeaderAnnouncement {
+            term: self.led_term(group),
+            leader: known.leader,
+            in_sync,
+        })
     }
 
     /// Returns all groups with any known state.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> + '_ {
-        let heard = self.announced.keys().filter(|group| !self.own.contains_key(group));
+        let heard = self
+            .announced
+            .keys()
+            .filter(|group| !self.own.contains_key(group));
         self.own.keys().chain(heard).copied()
     }
 
@@ -242,19 +295,31 @@ mod tests {
     const GROUP: GroupId = GroupId(7);
 
     fn own(term: u64, leader: Option<u32>, role: Role) -> GroupLeader {
-        GroupLeader { term: Term(term), leader: leader.map(NodeId), role }
+        GroupLeader {
+            term: Term(term),
+            leader: leader.map(NodeId),
+            role,
+        }
     }
 
     fn news(term: u64, leader: Option<u32>, in_sync: &[u32]) -> LeaderAnnouncement {
         let in_sync = in_sync.iter().copied().map(NodeId).collect();
-        LeaderAnnouncement { term: Term(term), leader: leader.map(NodeId), in_sync }
+        LeaderAnnouncement {
+            term: Term(term),
+            leader: leader.map(NodeId),
+            in_sync,
+        }
     }
 
     /// Returns the term, leader and in-sync replicas that this broker would report to clients.
     fn told(known: &Leaderships) -> (u64, Option<u32>, Vec<u32>) {
         let leader = known.leader(GROUP).unwrap();
         let in_sync = known.in_sync(GROUP).unwrap_or_default();
-        (leader.term.0, leader.leader.map(|node| node.0), in_sync.iter().map(|node| node.0).collect())
+        (
+            leader.term.0,
+            leader.leader.map(|node| node.0),
+            in_sync.iter().map(|node| node.0).collect(),
+        )
     }
 
     #[test]
@@ -264,11 +329,18 @@ mod tests {
         assert!(known.record_announcement(GROUP, news(4, Some(2), &[2, 3]), NodeId(2)));
         assert_eq!(told(&known), (4, Some(2), vec![2, 3]));
         assert!(!known.record_announcement(GROUP, news(3, Some(3), &[3]), NodeId(3)));
-        assert!(!known.record_announcement(GROUP, news(4, Some(2), &[2, 3]), NodeId(2)), "known already");
+        assert!(
+            !known.record_announcement(GROUP, news(4, Some(2), &[2, 3]), NodeId(2)),
+            "known already"
+        );
         known.set_own(GROUP, own(3, None, Role::Follower));
         assert_eq!(told(&known).0, 4, "a replica that is behind");
         known.set_own(GROUP, own(5, None, Role::Follower));
-        assert_eq!(told(&known), (5, None, vec![2, 3]), "the in-sync replicas are kept");
+        assert_eq!(
+            told(&known),
+            (5, None, vec![2, 3]),
+            "the in-sync replicas are kept"
+        );
         known.record_announcement(GROUP, news(6, Some(3), &[3]), NodeId(3));
         assert_eq!(told(&known), (6, Some(3), vec![3]));
     }
@@ -316,7 +388,11 @@ mod tests {
         let mut known = Leaderships::default();
         known.set_own(GROUP, own(1, None, Role::Follower));
         known.record_announcement(GROUP, news(1, Some(2), &[2]), NodeId(2));
-        assert_eq!(told(&known), (1, Some(2), vec![2]), "its first append is on the way");
+        assert_eq!(
+            told(&known),
+            (1, Some(2), vec![2]),
+            "its first append is on the way"
+        );
         known.set_own(GROUP, own(1, Some(2), Role::Follower));
         known.set_own(GROUP, own(1, None, Role::PreCandidate));
         assert_eq!(told(&known).1, None, "it is silent");
@@ -327,7 +403,10 @@ mod tests {
         let mut known = Leaderships::default();
         known.set_own(GROUP, own(4, None, Role::Follower));
         known.deny_stale_leadership(GROUP, news(4, Some(1), &[1, 2]));
-        assert_eq!(known.news(0).map(|(.., news)| news).collect::<Vec<_>>(), [news(4, None, &[1, 2])]);
+        assert_eq!(
+            known.news(0).map(|(.., news)| news).collect::<Vec<_>>(),
+            [news(4, None, &[1, 2])]
+        );
         known.set_own(GROUP, own(5, Some(1), Role::Leader));
         known.deny_stale_leadership(GROUP, news(5, Some(1), &[1]));
         assert_eq!(told(&known).1, Some(1), "it does lead");
@@ -339,7 +418,10 @@ mod tests {
         known.set_own(GROUP, own(8, Some(1), Role::Leader));
         known.close_own(GROUP);
         assert_eq!(told(&known), (8, None, vec![]));
-        assert!(!known.record_announcement(GROUP, news(7, Some(3), &[]), NodeId(3)), "the term is stale");
+        assert!(
+            !known.record_announcement(GROUP, news(7, Some(3), &[]), NodeId(3)),
+            "the term is stale"
+        );
         assert!(
             known.record_announcement(GROUP, news(8, Some(2), &[2]), NodeId(2)),
             "another broker led this term"
@@ -358,8 +440,15 @@ mod tests {
         assert!(!known.awaits_first_leader(GROUP));
         known.set_own(GROUP, own(5, Some(2), Role::Follower));
         known.remove(GROUP);
-        assert_eq!(told(&known), (5, None, vec![2, 3]), "the new leader has not announced itself");
-        assert!(!known.record_announcement(GROUP, news(4, Some(3), &[]), NodeId(3)), "the term is stale");
+        assert_eq!(
+            told(&known),
+            (5, None, vec![2, 3]),
+            "the new leader has not announced itself"
+        );
+        assert!(
+            !known.record_announcement(GROUP, news(4, Some(3), &[]), NodeId(3)),
+            "the term is stale"
+        );
         assert!(known.record_announcement(GROUP, news(5, Some(2), &[2]), NodeId(2)));
         assert_eq!(told(&known), (5, Some(2), vec![2]));
     }
@@ -374,15 +463,27 @@ mod tests {
                 .collect::<Vec<_>>()
         };
         known.set_own(GROUP, own(1, Some(2), Role::Follower));
-        assert_eq!(news_after(&known, 0), [], "only local leaderships are announced");
+        assert_eq!(
+            news_after(&known, 0),
+            [],
+            "only local leaderships are announced"
+        );
         known.set_own(GROUP, own(2, Some(1), Role::Leader));
         known.set_own(GroupId(8), own(2, Some(1), Role::Leader));
         assert_eq!(news_after(&known, 0), [(1, 7, Some(1)), (2, 8, Some(1))]);
         known.set_in_sync(GROUP, Term(2), vec![NodeId(1)]);
         assert_eq!(news_after(&known, 1), [(2, 8, Some(1)), (3, 7, Some(1))]);
         known.set_own(GROUP, own(2, None, Role::Follower));
-        assert_eq!(news_after(&known, 3), [(4, 7, None)], "the resignation is announced");
+        assert_eq!(
+            news_after(&known, 3),
+            [(4, 7, None)],
+            "the resignation is announced"
+        );
         known.remove(GROUP);
-        assert_eq!(news_after(&known, 0), [(2, 8, Some(1))], "a removed replica is not announced");
+        assert_eq!(
+            news_after(&known, 0),
+            [(2, 8, Some(1))],
+            "a removed replica is not announced"
+        );
     }
 }

@@ -13,7 +13,10 @@ pub struct Reports<T> {
 
 impl<T> Default for Reports<T> {
     fn default() -> Self {
-        Self { waiting: Mutex::default(), news: Notify::new() }
+        Self {
+            waiting: Mutex::default(),
+            news: Notify::new(),
+        }
     }
 }
 

@@ -23,7 +23,11 @@ pub struct ProduceWindow {
 impl ProduceWindow {
     /// Creates the counter of uncommitted produced bytes for one Kafka connection or one gRPC produce stream.
     pub fn flow(self: &Arc<Self>) -> ProduceFlow {
-        ProduceFlow { window: Arc::clone(self), in_flight: Arc::default(), heavy_until: Monotonic::ZERO }
+        ProduceFlow {
+            window: Arc::clone(self),
+            in_flight: Arc::default(),
+            heavy_until: Monotonic::ZERO,
+        }
     }
 
     /// Records that a shard has started a batch of fsyncs that covers `bytes` of entries.
@@ -46,8 +50,10 @@ impl ProduceWindow {
 
     async fn take_in_turn(&self, bytes: u64) {
         let bell = Arc::new(Notify::new());
-        let waiter =
-            WindowWaiter { window: self, rank: self.control.lock().enqueue(bytes, Arc::clone(&bell)) };
+        let waiter = WindowWaiter {
+            window: self,
+            rank: self.control.lock().enqueue(bytes, Arc::clone(&bell)),
+        };
         loop {
             let is_first = {
                 let mut control = self.control.lock();
@@ -60,7 +66,10 @@ impl ProduceWindow {
             };
             if !is_first {
                 bell.notified().await;
-            } else if tokio::time::timeout(limits::WINDOW_STALL, bell.notified()).await.is_err() {
+            } else if tokio::time::timeout(limits::WINDOW_STALL, bell.notified())
+                .await
+                .is_err()
+            {
                 self.control.lock().stalled();
             }
         }
@@ -108,7 +117,11 @@ impl ProduceFlow {
         }
         self.in_flight.fetch_add(bytes, Ordering::Relaxed);
         let window = is_heavy.then(|| Arc::clone(&self.window));
-        WindowShare { window, of_flow: Arc::clone(&self.in_flight), bytes }
+        WindowShare {
+            window,
+            of_flow: Arc::clone(&self.in_flight),
+            bytes,
+        }
     }
 }
 
@@ -180,7 +193,10 @@ impl WindowControl {
     }
 
     fn wake_first(&self) {
-        self.waiting.values().take(1).for_each(|bell| bell.notify_one());
+        self.waiting
+            .values()
+            .take(1)
+            .for_each(|bell| bell.notify_one());
     }
 
     fn try_take(&mut self, bytes: u64) -> bool {
@@ -193,9 +209,19 @@ impl WindowControl {
     fn round_done(&mut self, now: Monotonic, bytes: u64, took: Duration) {
         self.large_rounds -= usize::from(is_large(bytes));
         // Small rounds raise the estimate slowly, because the fastest round so far may have had nothing to write.
-        let rise = if is_large(bytes) { Duration::ZERO } else { took / 256 };
-        self.round_floor = (self.round_floor + rise).min(took).min(limits::ROUND_TARGET);
-        let target = if now < self.light_until { limits::ROUND_TARGET_LIGHT } else { limits::ROUND_TARGET };
+        let rise = if is_large(bytes) {
+            Duration::ZERO
+        } else {
+            took / 256
+        };
+        self.round_floor = (self.round_floor + rise)
+            .min(took)
+            .min(limits::ROUND_TARGET);
+        let target = if now < self.light_until {
+            limits::ROUND_TARGET_LIGHT
+        } else {
+            limits::ROUND_TARGET
+        };
         let is_long = took > target + 2 * self.round_floor;
         if is_long && is_large(bytes) {
             self.resize(self.size - self.size / 4);
@@ -245,14 +271,19 @@ mod tests {
             (took, bytes as f64 / MIB as f64 / took.as_secs_f64())
         };
         let rounds: Vec<_> = (0..200).map(|_| round()).collect();
-        rounds[100..].iter().fold(rounds[100], |worst, round| (worst.0.max(round.0), worst.1.min(round.1)))
+        rounds[100..].iter().fold(rounds[100], |worst, round| {
+            (worst.0.max(round.0), worst.1.min(round.1))
+        })
     }
 
     #[test]
     fn rounds_stay_short_and_the_disk_busy_at_any_disk_speed() {
         for (sync_ms, rate) in [(1, 20), (10, 100), (1, 500), (2, 5000)] {
             let (longest, slowest) = settled(WindowControl::default(), sync_ms, rate);
-            assert!(longest < limits::ROUND_TARGET * 3 / 2, "{rate} MiB/s: {longest:?}");
+            assert!(
+                longest < limits::ROUND_TARGET * 3 / 2,
+                "{rate} MiB/s: {longest:?}"
+            );
             assert!(slowest > 0.85 * rate as f64, "{rate} MiB/s: {slowest}");
         }
     }
@@ -260,10 +291,15 @@ mod tests {
     #[test]
     fn light_connection_limits_rounds_to_a_few_fsync_times() {
         for (sync_ms, rate) in [(10, 100), (1, 500), (2, 5000)] {
-            let control =
-                WindowControl { light_until: NOW + limits::FLOW_MEMORY, ..WindowControl::default() };
+            let control = WindowControl {
+                light_until: NOW + limits::FLOW_MEMORY,
+                ..WindowControl::default()
+            };
             let (longest, slowest) = settled(control, sync_ms, rate);
-            assert!(longest < Duration::from_millis(6 + 3 * sync_ms), "{rate} MiB/s: {longest:?}");
+            assert!(
+                longest < Duration::from_millis(6 + 3 * sync_ms),
+                "{rate} MiB/s: {longest:?}"
+            );
             assert!(slowest > 0.5 * rate as f64, "{rate} MiB/s: {slowest}");
         }
     }
@@ -294,10 +330,16 @@ mod tests {
             assert!(poll(pin!(one.take(NOW, MIB / 2))).is_ready());
         }
         let mut small = pin!(one.take(NOW, MIB / 2));
-        assert!(poll(small.as_mut()).is_pending(), "it fits, but its connection has had its share");
+        assert!(
+            poll(small.as_mut()).is_pending(),
+            "it fits, but its connection has had its share"
+        );
         let passed = poll(pin!(light.take(NOW, limits::LIGHT_BYTES_MAX)));
         assert!(passed.is_ready());
-        assert!(poll(pin!(light.take(NOW, MIB))).is_pending(), "the connection is no longer light");
+        assert!(
+            poll(pin!(light.take(NOW, MIB))).is_pending(),
+            "the connection is no longer light"
+        );
         drop(most);
         assert!(poll(large).is_ready() && poll(small).is_ready());
         assert_eq!(window.control.lock().taken, 0);
@@ -307,6 +349,10 @@ mod tests {
     async fn requests_that_never_complete_do_not_block_others() {
         let window = Arc::new(ProduceWindow::default());
         let _never = window.flow().take(NOW, 60 * MIB).await;
-        assert!(tokio::time::timeout(Duration::from_secs(20), window.flow().take(NOW, MIB)).await.is_ok());
+        assert!(
+            tokio::time::timeout(Duration::from_secs(20), window.flow().take(NOW, MIB))
+                .await
+                .is_ok()
+        );
     }
 }

@@ -9,7 +9,12 @@ fn filled() -> Machine {
     let mut machine = Machine::new();
     machine.open(GROUP);
     // The largest timestamp of a batch equals its number of records.
-    machine.append(1, &(0..60).map(|nth| 20 + nth + nth * 7 % 30).collect::<Vec<_>>());
+    machine.append(
+        1,
+        &(0..60)
+            .map(|nth| 20 + nth + nth * 7 % 30)
+            .collect::<Vec<_>>(),
+    );
     machine.append(2, &(0..40).map(|nth| 90 - nth).collect::<Vec<_>>());
     machine.turn();
     machine.world.reads_elsewhere = true;
@@ -40,7 +45,9 @@ fn finish_reads(machine: &mut Machine) -> Vec<Event<Payload>> {
     let mut answers = Vec::new();
     while let Some(job) = machine.world.reads.pop() {
         assert!(machine.world.reads.len() < limits::BACKGROUND_READS_MAX);
-        machine.executor.read_done(job.run(), &mut machine.world, &mut answers);
+        machine
+            .executor
+            .read_done(job.run(), &mut machine.world, &mut answers);
     }
     answers
 }
@@ -54,16 +61,41 @@ fn recent_entries_are_sent_in_the_same_turn() {
 fn uncached_entries_are_sent_after_a_background_read() {
     let (mut machine, waiting) = behind();
     let answers = finish_reads(&mut machine);
-    assert_eq!((answers.len(), machine.world.sent.len(), machine.executor.waiting()), (waiting, waiting, 0));
+    assert_eq!(
+        (
+            answers.len(),
+            machine.world.sent.len(),
+            machine.executor.waiting()
+        ),
+        (waiting, waiting, 0)
+    );
     for (answer, sent) in answers.iter().zip(&machine.world.sent) {
-        let Event::Replicated { replicated: Replicated { from, up_to, outcome, .. }, .. } = *answer else {
+        let Event::Replicated {
+            replicated:
+                Replicated {
+                    from,
+                    up_to,
+                    outcome,
+                    ..
+                },
+            ..
+        } = *answer
+        else {
             panic!("{answer:?}")
         };
-        let PeerBody::Raft { entries, .. } = &sent.body else { panic!("{sent:?}") };
+        let PeerBody::Raft { entries, .. } = &sent.body else {
+            panic!("{sent:?}")
+        };
         assert_eq!((up_to, outcome), (from.next(), ReplicateOutcome::Sent));
         assert_eq!(
             *entries,
-            machine.executor.log(GROUP).unwrap().read_entries(from, up_to, 1).unwrap().parts
+            machine
+                .executor
+                .log(GROUP)
+                .unwrap()
+                .read_entries(from, up_to, 1)
+                .unwrap()
+                .parts
         );
     }
 }
@@ -71,9 +103,19 @@ fn uncached_entries_are_sent_after_a_background_read() {
 #[test]
 fn pending_reads_send_nothing_after_leadership_ends() {
     let (mut machine, waiting) = behind();
-    let deposed =
-        Effect::LeaderChanged { group: GROUP, term: Term(3), leader: Some(PEER), role: Role::Follower };
-    machine.effects.extend([deposed, Effect::Truncate { group: GROUP, from: Index(1) }]);
+    let deposed = Effect::LeaderChanged {
+        group: GROUP,
+        term: Term(3),
+        leader: Some(PEER),
+        role: Role::Follower,
+    };
+    machine.effects.extend([
+        deposed,
+        Effect::Truncate {
+            group: GROUP,
+            from: Index(1),
+        },
+    ]);
     machine.append_from(1, Offset(0), 3, &[1; 100]);
     assert_eq!(machine.turn().len(), waiting, "each order is answered");
     assert!(finish_reads(&mut machine).is_empty());
@@ -83,27 +125,59 @@ fn pending_reads_send_nothing_after_leadership_ends() {
 #[test]
 fn corrupt_uncached_entries_close_the_replica() {
     let (mut machine, _) = behind();
-    let file = Path::new("/data/groups/7").join(&machine.disk.list(Path::new("/data/groups/7")).unwrap()[0]);
+    let file = Path::new("/data/groups/7")
+        .join(&machine.disk.list(Path::new("/data/groups/7")).unwrap()[0]);
     machine.disk.damage(&file, 64, &vec![1; 400_000]).unwrap();
     finish_reads(&mut machine);
-    assert_eq!((&machine.world.failed[..], machine.executor.waiting()), (&[GROUP][..], 0));
+    assert_eq!(
+        (&machine.world.failed[..], machine.executor.waiting()),
+        (&[GROUP][..], 0)
+    );
 }
 
 #[test]
 fn background_searches_match_direct_searches() {
     let mut machine = filled();
     let end = machine.next.1.0;
-    let times = (0..120).step_by(7).map(|time| FindBy::AtOrAfter(Timestamp(time)));
-    for by in times.chain([FindBy::MaxTimestamp]).chain((0..3).map(|term| FindBy::EndOfTerm(Term(term)))) {
-        for (from, up_to) in [(0, end), (0, end / 3), (end / 4, end / 2), (end * 3 / 4, end)] {
+    let times = (0..120)
+        .step_by(7)
+        .map(|time| FindBy::AtOrAfter(Timestamp(time)));
+    for by in times
+        .chain([FindBy::MaxTimestamp])
+        .chain((0..3).map(|term| FindBy::EndOfTerm(Term(term))))
+    {
+        for (from, up_to) in [
+            (0, end),
+            (0, end / 3),
+            (end / 4, end / 2),
+            (end * 3 / 4, end),
+        ] {
             let (request, from, up_to) = (RequestId(1), Offset(from), Offset(up_to));
-            machine.effects.push(Effect::FindOffset { request, group: GROUP, by, from, up_to });
+            machine.effects.push(Effect::FindOffset {
+                request,
+                group: GROUP,
+                by,
+                from,
+                up_to,
+            });
             machine.turn();
             assert!(machine.world.replies.is_empty());
             finish_reads(&mut machine);
-            let search = OffsetSearch { request, by, from, up_to };
-            machine.executor.find_offset(GROUP, search, None, &mut machine.world, &mut Vec::new());
-            let replies: Vec<_> = machine.world.replies.drain(..).map(|reply| format!("{reply:?}")).collect();
+            let search = OffsetSearch {
+                request,
+                by,
+                from,
+                up_to,
+            };
+            machine
+                .executor
+                .find_offset(GROUP, search, None, &mut machine.world, &mut Vec::new());
+            let replies: Vec<_> = machine
+                .world
+                .replies
+                .drain(..)
+                .map(|reply| format!("{reply:?}"))
+                .collect();
             assert_eq!(replies[0], replies[1], "{by:?} in {from}..{up_to}");
         }
     }

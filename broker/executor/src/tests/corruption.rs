@@ -31,7 +31,10 @@ fn flip(machine: &Machine, entry: u64) {
     let bytes = machine.disk.read(&segment(GROUP)).unwrap();
     let size = 48 + world::batch_of(1).len();
     let at = 64 + usize::try_from(entry - 1).unwrap() * size + size - 3;
-    machine.disk.damage(&segment(GROUP), at as u64, &[bytes[at] ^ 0x10]).unwrap();
+    machine
+        .disk
+        .damage(&segment(GROUP), at as u64, &[bytes[at] ^ 0x10])
+        .unwrap();
 }
 
 fn failed(answers: &[Event<Payload>]) -> Vec<GroupId> {
@@ -43,7 +46,9 @@ fn failed(answers: &[Event<Payload>]) -> Vec<GroupId> {
 }
 
 fn fetch(machine: &mut Machine, from: u64) -> (OutReply, Vec<Event<Payload>>) {
-    machine.effects.push(world::read_effect(from, 20, 1, u64::MAX));
+    machine
+        .effects
+        .push(world::read_effect(from, 20, 1, u64::MAX));
     let answers = machine.turn();
     let (_, reply) = machine.world.replies.pop().expect("an answer");
     (reply, answers)
@@ -55,7 +60,10 @@ fn assert_other_group_works(machine: &mut Machine) {
     machine.append_to_at(OTHER, 21, 1);
     machine.turn();
     machine.finish_sync();
-    assert_eq!(machine.executor.log(OTHER).unwrap().durable().index, Index(21));
+    assert_eq!(
+        machine.executor.log(OTHER).unwrap().durable().index,
+        Index(21)
+    );
 }
 
 #[test]
@@ -63,9 +71,14 @@ fn fetch_returns_the_intact_prefix_and_closes_the_replica() {
     let mut machine = machine();
     flip(&machine, 10);
     let (reply, answers) = fetch(&mut machine, 0);
-    let OutReply::Fetched(fetched) = reply else { panic!("{reply:?}") };
+    let OutReply::Fetched(fetched) = reply else {
+        panic!("{reply:?}")
+    };
     assert_eq!(fetched.batches.len(), 9);
-    assert_eq!((failed(&answers), &machine.world.failed[..]), (vec![GROUP], &[GROUP][..]));
+    assert_eq!(
+        (failed(&answers), &machine.world.failed[..]),
+        (vec![GROUP], &[GROUP][..])
+    );
     assert!(machine.executor.log(GROUP).is_none());
     assert_other_group_works(&mut machine);
 }
@@ -81,7 +94,10 @@ fn fetch_of_a_corrupt_entry_fails_and_closes_the_replica() {
     assert!(reason.contains("damaged at byte"), "{reason}");
     assert_eq!(failed(&answers), [GROUP]);
     let (reply, answers) = fetch(&mut machine, 0);
-    assert!(format!("{reply:?}").contains("the replica is not online"), "{reply:?}");
+    assert!(
+        format!("{reply:?}").contains("the replica is not online"),
+        "{reply:?}"
+    );
     assert!(failed(&answers).is_empty());
     assert_other_group_works(&mut machine);
 }
@@ -103,10 +119,13 @@ fn fetches_return_one_batch_while_slow_clients_hold_too_much_data() {
     let dir = Path::new("/data/much");
     let file = machine.disk.create(dir).unwrap();
     file.allocate(0, 1 << 20).unwrap();
-    let held: Vec<_> =
-        (0..limits::READ_BYTES_HELD_MAX >> 20).map(|_| file.read(0, 1 << 20).unwrap()).collect();
+    let held: Vec<_> = (0..limits::READ_BYTES_HELD_MAX >> 20)
+        .map(|_| file.read(0, 1 << 20).unwrap())
+        .collect();
     let (reply, _) = fetch(&mut machine, 0);
-    let OutReply::Fetched(fetched) = reply else { panic!("{reply:?}") };
+    let OutReply::Fetched(fetched) = reply else {
+        panic!("{reply:?}")
+    };
     assert_eq!(fetched.batches.len(), 1);
     drop(held);
     drop(fetched);
@@ -126,10 +145,15 @@ fn scrub_finds_corruption_in_unread_data() {
             break;
         }
         if let Some(suspect) = seen.suspect {
-            machine.executor.examine(suspect, &mut machine.world, &mut answers);
+            machine
+                .executor
+                .examine(suspect, &mut machine.world, &mut answers);
         }
     }
-    assert_eq!((failed(&answers), &machine.world.failed[..]), (vec![GROUP], &[GROUP][..]));
+    assert_eq!(
+        (failed(&answers), &machine.world.failed[..]),
+        (vec![GROUP], &[GROUP][..])
+    );
     assert_other_group_works(&mut machine);
 }
 
@@ -148,7 +172,9 @@ fn fsynced_entries_are_not_truncated_after_a_kill() {
         flip(&after, entry);
         after.effects.push(world::open_effect(GROUP));
         let answers = after.turn();
-        let opened = answers.iter().any(|answer| matches!(answer, Event::Opened { .. }));
+        let opened = answers
+            .iter()
+            .any(|answer| matches!(answer, Event::Opened { .. }));
         assert_eq!(
             (opened, failed(&answers).len()),
             (kept, usize::from(!kept)),
@@ -163,16 +189,39 @@ fn metadata_log_drops_corrupt_parts_that_a_snapshot_covers() {
     let mut machine = Machine::new();
     machine.open(GroupId::COORDINATOR);
     let part = || {
-        let records = [MetadataRecord::ProducerIds { next: ProducerId(9) }].into();
-        EntryBody::Snapshot(SnapshotPart { part: 0, is_last: true, records })
+        let records = [MetadataRecord::ProducerIds {
+            next: ProducerId(9),
+        }]
+        .into();
+        EntryBody::Snapshot(SnapshotPart {
+            part: 0,
+            is_last: true,
+            records,
+        })
     };
-    let bodies = [EntryBody::NoOp, part(), EntryBody::NoOp, part(), EntryBody::NoOp];
+    let bodies = [
+        EntryBody::NoOp,
+        part(),
+        EntryBody::NoOp,
+        part(),
+        EntryBody::NoOp,
+    ];
     for (index, body) in (1..).zip(bodies) {
-        let entry =
-            EntryInfo::new(GroupId::COORDINATOR, EntryId::new(Term(1), Index(index)), Offset::ZERO, body);
-        machine.effects.push(Effect::Append { entry, payload: None });
+        let entry = EntryInfo::new(
+            GroupId::COORDINATOR,
+            EntryId::new(Term(1), Index(index)),
+            Offset::ZERO,
+            body,
+        );
+        machine.effects.push(Effect::Append {
+            entry,
+            payload: None,
+        });
     }
-    machine.effects.push(Effect::NoteCommit { group: GroupId::COORDINATOR, commit: Index(5) });
+    machine.effects.push(Effect::NoteCommit {
+        group: GroupId::COORDINATOR,
+        commit: Index(5),
+    });
     machine.turn();
     machine.finish_sync();
     machine.executor.shutdown(&mut machine.world).unwrap();
@@ -182,11 +231,26 @@ fn metadata_log_drops_corrupt_parts_that_a_snapshot_covers() {
         after.disk.damage(Path::new(&file), 90, &[0xff; 8]).unwrap();
         let (found, opened) = after.open(GroupId::COORDINATOR);
         let is_gap = |entry: &&EntryInfo| entry.body == EntryBody::Gap { offsets: 0 };
-        let seen = (found[0].header.id.index, found.iter().filter(is_gap).count(), opened.last.index);
+        let seen = (
+            found[0].header.id.index,
+            found.iter().filter(is_gap).count(),
+            opened.last.index,
+        );
         assert_eq!(seen, (Index(first), gaps, Index(5)), "segment {segment}");
     }
     let mut after = machine.after_kill();
-    after.disk.damage(Path::new("/data/groups/0/0000000000000005.segment"), 90, &[0xff; 8]).unwrap();
+    after
+        .disk
+        .damage(
+            Path::new("/data/groups/0/0000000000000005.segment"),
+            90,
+            &[0xff; 8],
+        )
+        .unwrap();
     after.effects.push(world::open_effect(GroupId::COORDINATOR));
-    assert_eq!(failed(&after.turn()), [GroupId::COORDINATOR], "no snapshot covers the last segment");
+    assert_eq!(
+        failed(&after.turn()),
+        [GroupId::COORDINATOR],
+        "no snapshot covers the last segment"
+    );
 }

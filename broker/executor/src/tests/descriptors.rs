@@ -35,8 +35,14 @@ fn three_idle_logs() -> (Machine, [GroupId; 3]) {
 fn clean_scrub_does_not_activate_idle_logs() {
     let (mut machine, groups) = three_idle_logs();
     for group in groups {
-        let end = raftline_storage::Suspect { group, sequence: 1, at: u64::MAX };
-        machine.executor.examine(end, &mut machine.world, &mut Vec::new());
+        let end = raftline_storage::Suspect {
+            group,
+            sequence: 1,
+            at: u64::MAX,
+        };
+        machine
+            .executor
+            .examine(end, &mut machine.world, &mut Vec::new());
     }
     machine.turn();
     assert_eq!(machine.executor.deadline(), None);
@@ -56,7 +62,10 @@ fn reads_fail_without_closing_the_replica() {
         machine.turn();
         machine.world.replies.pop().expect("an answer").1
     };
-    assert!(matches!(fetch(true), OutReply::Shard(Reply::Fetched(Err(FetchError::Storage(_))))));
+    assert!(matches!(
+        fetch(true),
+        OutReply::Shard(Reply::Fetched(Err(FetchError::Storage(_))))
+    ));
     assert!(matches!(fetch(false), OutReply::Fetched(_)));
     assert!(machine.world.failed.is_empty());
 }
@@ -71,30 +80,52 @@ fn appends_fail_only_for_logs_without_an_open_file() {
     // The round already holds its descriptors, including one for the new directory.
     machine.disk.set_descriptors_max(Some(0));
     let answers = machine.finish_sync();
-    assert!(matches!(answers[..], [Event::LogDurable { group: GROUP, .. }]), "{answers:?}");
+    assert!(
+        matches!(answers[..], [Event::LogDurable { group: GROUP, .. }]),
+        "{answers:?}"
+    );
     machine.append_to(OTHER, 1, &[1]);
     machine.append(1, &[1]);
     let answers = machine.turn();
-    assert!(matches!(answers[..], [Event::AppendFailed { group: OTHER, .. }]), "{answers:?}");
+    assert!(
+        matches!(answers[..], [Event::AppendFailed { group: OTHER, .. }]),
+        "{answers:?}"
+    );
     machine.finish_sync();
-    assert_eq!(machine.executor.log(GROUP).unwrap().durable().index, Index(2));
+    assert_eq!(
+        machine.executor.log(GROUP).unwrap().durable().index,
+        Index(2)
+    );
     machine.disk.set_descriptors_max(None);
     machine.append_to(OTHER, 1, &[1]);
     machine.turn();
     machine.finish_sync();
-    assert_eq!(machine.executor.log(OTHER).unwrap().durable().index, Index(1));
-    assert_eq!((machine.world.syncs_failed, machine.world.failed.len()), (0, 0));
+    assert_eq!(
+        machine.executor.log(OTHER).unwrap().durable().index,
+        Index(1)
+    );
+    assert_eq!(
+        (machine.world.syncs_failed, machine.world.failed.len()),
+        (0, 0)
+    );
 }
 
 #[test]
 fn votes_need_no_descriptor() {
     let mut machine = Machine::new();
     machine.open(GROUP);
-    let vote = |term| HardState { term: Term(term), voted_for: Some(NodeId(2)), ..HardState::default() };
+    let vote = |term| HardState {
+        term: Term(term),
+        voted_for: Some(NodeId(2)),
+        ..HardState::default()
+    };
     machine.disk.set_descriptors_max(Some(0));
     // Write enough votes to trigger a rewrite of the state file.
     for term in 1..2000 {
-        machine.effects.push(Effect::SaveHardState { group: GROUP, hard_state: vote(term) });
+        machine.effects.push(Effect::SaveHardState {
+            group: GROUP,
+            hard_state: vote(term),
+        });
         machine.turn();
         let answers = machine.finish_sync();
         assert!(
@@ -121,7 +152,12 @@ fn a_log_that_could_not_be_opened_is_opened_later() {
     after.disk.set_descriptors_max(None);
     after.wait_for_deadline();
     let answers = after.turn();
-    assert!(answers.iter().any(|answer| matches!(answer, Event::Opened { .. })), "{answers:?}");
+    assert!(
+        answers
+            .iter()
+            .any(|answer| matches!(answer, Event::Opened { .. })),
+        "{answers:?}"
+    );
     assert!(after.world.failed.is_empty());
 }
 
@@ -147,7 +183,12 @@ fn replay_is_retried_after_a_descriptor_shortage() {
             after.wait_for_deadline();
             answers = after.turn();
         }
-        assert!(answers.iter().any(|answer| matches!(answer, Event::Opened { .. })), "{more}: {answers:?}");
+        assert!(
+            answers
+                .iter()
+                .any(|answer| matches!(answer, Event::Opened { .. })),
+            "{more}: {answers:?}"
+        );
         assert!(after.world.failed.is_empty(), "{more}");
     }
     assert!((1..6).contains(&waited), "{waited}");
@@ -161,7 +202,10 @@ fn a_deleted_group_waits_for_a_descriptor() {
     machine.turn();
     machine.finish_sync();
     machine.disk.set_descriptors_max(Some(0));
-    machine.effects.push(Effect::Delete { group: GROUP, followed: Index(5) });
+    machine.effects.push(Effect::Delete {
+        group: GROUP,
+        followed: Index(5),
+    });
     machine.turn();
     machine.finish_sync();
     machine.turn();
@@ -179,11 +223,17 @@ fn failed_fsync_of_a_preallocation_stops_the_process() {
     machine.open(GROUP);
     machine.append(1, &[1; 40]);
     machine.turn();
-    let (group, allocation) = machine.world.allocations.pop().expect("a preallocation was requested");
+    let (group, allocation) = machine
+        .world
+        .allocations
+        .pop()
+        .expect("a preallocation was requested");
     machine.disk.fail_next_sync();
     let result = allocation.run();
     assert!(result.is_err());
-    machine.executor.allocated(group, allocation, result, &mut machine.world);
+    machine
+        .executor
+        .allocated(group, allocation, result, &mut machine.world);
     assert_eq!(machine.world.syncs_failed, 1);
 }
 
@@ -197,16 +247,37 @@ fn idle_log_is_truncated_without_a_free_descriptor() {
     machine.turn();
     machine.finish_sync();
     run_until_idle(&mut machine);
-    machine.disk.set_descriptors_max(Some(machine.disk.descriptors()));
-    machine.effects.push(Effect::Truncate { group: GROUP, from: Index(4) });
+    machine
+        .disk
+        .set_descriptors_max(Some(machine.disk.descriptors()));
+    machine.effects.push(Effect::Truncate {
+        group: GROUP,
+        from: Index(4),
+    });
     machine.turn();
-    assert_eq!(machine.executor.log(GROUP).expect("it is still available").last().index, Index(3));
+    assert_eq!(
+        machine
+            .executor
+            .log(GROUP)
+            .expect("it is still available")
+            .last()
+            .index,
+        Index(3)
+    );
     machine.disk.set_descriptors_max(None);
     machine.append_to_at(GROUP, 4, 2);
     machine.wait_for_deadline();
     machine.turn();
     machine.finish_sync();
-    assert_eq!(machine.executor.log(GROUP).expect("it is still available").durable().index, Index(4));
+    assert_eq!(
+        machine
+            .executor
+            .log(GROUP)
+            .expect("it is still available")
+            .durable()
+            .index,
+        Index(4)
+    );
     assert!(machine.world.failed.is_empty());
 }
 
@@ -215,11 +286,24 @@ fn idle_log_is_truncated_without_a_free_descriptor() {
 #[test]
 fn later_truncations_take_descriptors_from_other_logs() {
     let (mut machine, groups) = three_idle_logs();
-    machine.disk.set_descriptors_max(Some(machine.disk.descriptors()));
+    machine
+        .disk
+        .set_descriptors_max(Some(machine.disk.descriptors()));
     for group in groups {
-        machine.effects.push(Effect::Truncate { group, from: Index(4) });
+        machine.effects.push(Effect::Truncate {
+            group,
+            from: Index(4),
+        });
         machine.turn();
-        assert_eq!(machine.executor.log(group).expect("it is still available").last().index, Index(3));
+        assert_eq!(
+            machine
+                .executor
+                .log(group)
+                .expect("it is still available")
+                .last()
+                .index,
+            Index(3)
+        );
     }
     assert!(machine.world.failed.is_empty());
 }
@@ -230,12 +314,29 @@ fn later_truncations_take_descriptors_from_other_logs() {
 fn several_logs_are_truncated_in_one_turn_without_a_free_descriptor() {
     for more in 0..8 {
         let (mut machine, groups) = three_idle_logs();
-        machine.disk.set_descriptors_max(Some(machine.disk.descriptors() + more));
-        machine.effects.extend(groups.map(|group| Effect::Truncate { group, from: Index(4) }));
+        machine
+            .disk
+            .set_descriptors_max(Some(machine.disk.descriptors() + more));
+        machine.effects.extend(groups.map(|group| Effect::Truncate {
+            group,
+            from: Index(4),
+        }));
         machine.turn();
-        assert!(machine.world.failed.is_empty(), "{more} left: {:?}", machine.world.failed);
+        assert!(
+            machine.world.failed.is_empty(),
+            "{more} left: {:?}",
+            machine.world.failed
+        );
         for group in groups {
-            assert_eq!(machine.executor.log(group).expect("it is still available").last().index, Index(3));
+            assert_eq!(
+                machine
+                    .executor
+                    .log(group)
+                    .expect("it is still available")
+                    .last()
+                    .index,
+                Index(3)
+            );
         }
     }
 }
@@ -268,6 +369,10 @@ fn logs_stay_within_the_open_file_limit() {
     assert!((8..=24).contains(&most), "{most} descriptors for the logs");
     assert!(after.world.failed.is_empty());
     for group in (0..MANY).map(GroupId) {
-        assert_eq!(after.executor.log(group).unwrap().durable().index, Index(2), "group {group}");
+        assert_eq!(
+            after.executor.log(group).unwrap().durable().index,
+            Index(2),
+            "group {group}"
+        );
     }
 }

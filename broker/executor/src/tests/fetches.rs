@@ -20,21 +20,35 @@ fn filled() -> Machine {
 }
 
 fn fetch(machine: &mut Machine, request: u64, bytes_min: u64) -> Vec<Event<Payload>> {
-    let Effect::Read(read) = world::read_effect(0, END, bytes_min, 1 << 20) else { unreachable!() };
-    let fetch = FetchRequest { request: RequestId(request), ..read.fetch };
-    machine.effects.push(Effect::Read(LogRead { fetch, ..read }));
+    let Effect::Read(read) = world::read_effect(0, END, bytes_min, 1 << 20) else {
+        unreachable!()
+    };
+    let fetch = FetchRequest {
+        request: RequestId(request),
+        ..read.fetch
+    };
+    machine
+        .effects
+        .push(Effect::Read(LogRead { fetch, ..read }));
     machine.turn()
 }
 
 fn finish_read(machine: &mut Machine) -> Vec<Event<Payload>> {
     let (done, mut answers) = (machine.world.reads.remove(0).run(), Vec::new());
-    machine.executor.read_done(done, &mut machine.world, &mut answers);
+    machine
+        .executor
+        .read_done(done, &mut machine.world, &mut answers);
     answers
 }
 
 fn complete(machine: &mut Machine, request: u64) {
-    let event = Event::CompleteFetch { group: GROUP, request: RequestId(request) };
-    machine.executor.admit(machine.now.monotonic, [event], |_| true, &mut machine.world);
+    let event = Event::CompleteFetch {
+        group: GROUP,
+        request: RequestId(request),
+    };
+    machine
+        .executor
+        .admit(machine.now.monotonic, [event], |_| true, &mut machine.world);
 }
 
 /// Returns the request id and batch count of each response.
@@ -50,16 +64,29 @@ fn answered(machine: &mut Machine) -> Vec<(u64, u64)> {
 fn large_reads_run_in_the_background_with_bounded_concurrency() {
     let mut machine = filled();
     let requests = 0..3 * limits::BACKGROUND_READS_MAX as u64;
-    requests.clone().for_each(|request| drop(fetch(&mut machine, request, 1)));
+    requests
+        .clone()
+        .for_each(|request| drop(fetch(&mut machine, request, 1)));
     machine.append(1, &[1]);
     machine.turn();
-    assert!(matches!(machine.finish_sync()[..], [Event::LogDurable { .. }]));
-    assert_eq!((answered(&mut machine), machine.world.reads.len()), (vec![], limits::BACKGROUND_READS_MAX));
+    assert!(matches!(
+        machine.finish_sync()[..],
+        [Event::LogDurable { .. }]
+    ));
+    assert_eq!(
+        (answered(&mut machine), machine.world.reads.len()),
+        (vec![], limits::BACKGROUND_READS_MAX)
+    );
     while !machine.world.reads.is_empty() {
         assert!(machine.world.reads.len() <= limits::BACKGROUND_READS_MAX);
         finish_read(&mut machine);
     }
-    assert_eq!(answered(&mut machine), requests.map(|request| (request, BATCHES)).collect::<Vec<_>>());
+    assert_eq!(
+        answered(&mut machine),
+        requests
+            .map(|request| (request, BATCHES))
+            .collect::<Vec<_>>()
+    );
     assert_eq!(machine.executor.waiting(), 0);
 }
 
@@ -67,7 +94,10 @@ fn large_reads_run_in_the_background_with_bounded_concurrency() {
 fn short_read_is_parked_unless_its_client_stopped_waiting() {
     let mut machine = filled();
     fetch(&mut machine, 1, 1 << 20);
-    assert!(matches!(finish_read(&mut machine)[..], [Event::ReadShort { .. }]));
+    assert!(matches!(
+        finish_read(&mut machine)[..],
+        [Event::ReadShort { .. }]
+    ));
     // The client stops waiting during the read.
     fetch(&mut machine, 2, 1 << 20);
     complete(&mut machine, 2);
@@ -83,20 +113,37 @@ fn short_read_is_parked_unless_its_client_stopped_waiting() {
 fn corruption_found_by_a_background_read_closes_the_replica() {
     let mut machine = filled();
     fetch(&mut machine, 1, 1);
-    let file = Path::new("/data/groups/7").join(&machine.disk.list(Path::new("/data/groups/7")).unwrap()[0]);
+    let file = Path::new("/data/groups/7")
+        .join(&machine.disk.list(Path::new("/data/groups/7")).unwrap()[0]);
     machine.disk.damage(&file, 15_000, b"rot").unwrap();
-    assert!(matches!(finish_read(&mut machine)[..], [Event::Failed { cause: FailureCause::Damage, .. }]));
-    assert_eq!(answered(&mut machine), [(1, 1)], "the intact prefix is returned");
+    assert!(matches!(
+        finish_read(&mut machine)[..],
+        [Event::Failed {
+            cause: FailureCause::Damage,
+            ..
+        }]
+    ));
+    assert_eq!(
+        answered(&mut machine),
+        [(1, 1)],
+        "the intact prefix is returned"
+    );
 }
 
 #[test]
 fn read_of_a_deleted_replica_returns_an_error_without_a_storage_failure() {
     let mut machine = filled();
     fetch(&mut machine, 1, 1);
-    machine.effects.push(Effect::Delete { group: GROUP, followed: Index(1) });
+    machine.effects.push(Effect::Delete {
+        group: GROUP,
+        followed: Index(1),
+    });
     machine.turn();
     assert!(finish_read(&mut machine).is_empty());
-    assert!(matches!(machine.world.replies[..], [(_, OutReply::Shard(Reply::Fetched(Err(_))))]));
+    assert!(matches!(
+        machine.world.replies[..],
+        [(_, OutReply::Shard(Reply::Fetched(Err(_))))]
+    ));
     assert!(machine.world.failed.is_empty());
 }
 
@@ -115,7 +162,13 @@ fn reads_started_before_an_election_return_no_high_watermark() {
         finish_read(&mut machine);
     }
     for (_, reply) in machine.world.replies.drain(..before) {
-        assert!(matches!(reply, OutReply::Shard(Reply::Fetched(Err(FetchError::NotYet)))), "{reply:?}");
+        assert!(
+            matches!(
+                reply,
+                OutReply::Shard(Reply::Fetched(Err(FetchError::NotYet)))
+            ),
+            "{reply:?}"
+        );
     }
     assert_eq!(answered(&mut machine), [(99, BATCHES)]);
 }

@@ -12,19 +12,30 @@ fn two_logs(may_journal: bool) -> (Machine, u64) {
     let mut machine = Machine::new();
     machine.executor = machine.executor.with_laps_of(8192, limits::LAP_AGE);
     machine.world.may_journal = may_journal;
-    [GROUP, OTHER].into_iter().for_each(|group| drop(machine.open(group)));
-    let hard_state = HardState { term: Term(1), ..HardState::default() };
-    machine.effects.extend([GROUP, OTHER].map(|group| Effect::SaveHardState { group, hard_state }));
+    [GROUP, OTHER]
+        .into_iter()
+        .for_each(|group| drop(machine.open(group)));
+    let hard_state = HardState {
+        term: Term(1),
+        ..HardState::default()
+    };
+    machine
+        .effects
+        .extend([GROUP, OTHER].map(|group| Effect::SaveHardState { group, hard_state }));
     let mut journaled = 0;
     for index in 1..=2 {
-        [GROUP, OTHER].into_iter().for_each(|group| machine.append_to_at(group, index, 1));
+        [GROUP, OTHER]
+            .into_iter()
+            .for_each(|group| machine.append_to_at(group, index, 1));
         machine.turn();
         journaled = machine.world.rounds[0].journaled();
         machine.finish_sync();
     }
     for (group, allocation) in std::mem::take(&mut machine.world.allocations) {
         let result = allocation.run();
-        machine.executor.allocated(group, allocation, result, &mut machine.world);
+        machine
+            .executor
+            .allocated(group, allocation, result, &mut machine.world);
     }
     (machine, journaled)
 }
@@ -40,13 +51,18 @@ fn settle(machine: &mut Machine) {
 
 fn records_left(machine: &Machine) -> usize {
     let (data, shard) = (Path::new("/data"), Path::new("/data/shard-0"));
-    raftline_storage::journal::replay(&machine.disk.durable(), data, shard, Incarnation(1)).unwrap().records
+    raftline_storage::journal::replay(&machine.disk.durable(), data, shard, Incarnation(1))
+        .unwrap()
+        .records
 }
 
 #[test]
 fn journal_is_not_created_before_its_feature_level() {
     let (machine, journaled) = two_logs(false);
-    assert_eq!(machine.disk.list(Path::new("/data/shard-0")).unwrap(), ["floors", "state"]);
+    assert_eq!(
+        machine.disk.list(Path::new("/data/shard-0")).unwrap(),
+        ["floors", "state"]
+    );
     assert_eq!((journaled, two_logs(true).1), (0, 2));
 }
 
@@ -54,7 +70,10 @@ fn journal_is_not_created_before_its_feature_level() {
 fn restart_recovers_entries_that_only_the_journal_held() {
     let (machine, _) = two_logs(true);
     let mut after = Machine::on_shard(machine.disk.durable(), 0);
-    assert_eq!([GROUP, OTHER].map(|group| after.open(group).1.last), [id(1, 2); 2]);
+    assert_eq!(
+        [GROUP, OTHER].map(|group| after.open(group).1.last),
+        [id(1, 2); 2]
+    );
 }
 
 #[test]
@@ -64,7 +83,8 @@ fn corrupt_journal_record_marks_logs_as_torn() {
     assert!(!opened(machine.disk.durable()).torn);
     // No durable floor covers the entry, and its segment has only zeros there.
     let cut = machine.disk.durable();
-    cut.damage(Path::new("/data/shard-0/journal"), 8192 + 400, b"bad").unwrap();
+    cut.damage(Path::new("/data/shard-0/journal"), 8192 + 400, b"bad")
+        .unwrap();
     let found = opened(cut);
     assert_eq!((found.last, found.torn), (id(1, 1), true));
 }
@@ -72,7 +92,10 @@ fn corrupt_journal_record_marks_logs_as_torn() {
 #[test]
 fn recreated_replica_gets_no_journal_records_of_its_predecessor() {
     let (mut machine, _) = two_logs(true);
-    machine.effects.push(Effect::Delete { group: GROUP, followed: Index(5) });
+    machine.effects.push(Effect::Delete {
+        group: GROUP,
+        followed: Index(5),
+    });
     settle(&mut machine);
     assert_eq!(machine.executor.waiting(), 0);
     machine.effects.push(Effect::Followed { through: Index(6) });
@@ -85,10 +108,18 @@ fn recreated_replica_gets_no_journal_records_of_its_predecessor() {
 #[test]
 fn closed_log_is_repaired_only_after_its_checkpoint() {
     let (mut machine, _) = two_logs(true);
-    machine.effects.push(Effect::Repair { group: GROUP, order: RepairOrder::Discard });
+    machine.effects.push(Effect::Repair {
+        group: GROUP,
+        order: RepairOrder::Discard,
+    });
     machine.turn();
     machine.finish_sync();
-    assert!((0..4).any(|_| machine.turn().iter().any(|answer| matches!(answer, Event::Repaired { .. }))));
+    assert!((0..4).any(|_| {
+        machine
+            .turn()
+            .iter()
+            .any(|answer| matches!(answer, Event::Repaired { .. }))
+    }));
     assert_eq!(records_left(&machine), 0);
 }
 
@@ -104,7 +135,10 @@ fn shutdown_and_idleness_empty_the_journal() {
         machine.wait_for_deadline();
     }
     settle(&mut machine);
-    assert_eq!((machine.now.monotonic, records_left(&machine)), (Monotonic::ZERO + limits::LAP_AGE, 0));
+    assert_eq!(
+        (machine.now.monotonic, records_left(&machine)),
+        (Monotonic::ZERO + limits::LAP_AGE, 0)
+    );
 }
 
 #[test]

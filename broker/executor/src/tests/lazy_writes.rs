@@ -8,16 +8,28 @@ use raftline_storage::{TailBudget, TailLimits};
 /// Returns a broker whose log holds one durable entry, and then appends another in a turn that handles `events`.
 fn after_a_turn_with(is_allowed: bool, events: Vec<Event<Payload>>) -> Machine {
     let mut machine = Machine::new();
-    let limits = TailLimits { budget: TailBudget::new(1 << 20), log_bytes_max: 4096, direct_bytes_min: 4096 };
+    let limits = TailLimits {
+        budget: TailBudget::new(1 << 20),
+        log_bytes_max: 4096,
+        direct_bytes_min: 4096,
+    };
     machine.executor = machine.executor.with_tails(limits);
     machine.world.may_journal = is_allowed;
     machine.open(GROUP);
-    let hard_state = HardState { term: Term(1), ..HardState::default() };
-    machine.effects.push(Effect::SaveHardState { group: GROUP, hard_state });
+    let hard_state = HardState {
+        term: Term(1),
+        ..HardState::default()
+    };
+    machine.effects.push(Effect::SaveHardState {
+        group: GROUP,
+        hard_state,
+    });
     machine.append(1, &[1]);
     machine.turn();
     machine.finish_sync();
-    machine.executor.admit(machine.now.monotonic, events, |_| true, &mut machine.world);
+    machine
+        .executor
+        .admit(machine.now.monotonic, events, |_| true, &mut machine.world);
     machine.append(1, &[1]);
     machine.turn();
     machine
@@ -28,12 +40,21 @@ fn survives_a_kill(machine: &Machine) -> bool {
 }
 
 fn append(ack: AckWanted) -> Event<Payload> {
-    from_leader(Message::Append { term: Term(1), previous: id(1, 1), commit: Index(1), ack, round: Round(0) })
+    from_leader(Message::Append {
+        term: Term(1),
+        previous: id(1, 1),
+        commit: Index(1),
+        ack,
+        round: Round(0),
+    })
 }
 
 #[test]
 fn entries_wait_in_memory_until_their_fsync() {
-    assert!(!survives_a_kill(&after_a_turn_with(true, vec![produce(1), append(AckWanted::Durable)])));
+    assert!(!survives_a_kill(&after_a_turn_with(
+        true,
+        vec![produce(1), append(AckWanted::Durable)]
+    )));
     let mut machine = after_a_turn_with(true, vec![produce(1)]);
     machine.finish_sync();
     assert!(survives_a_kill(&machine));
@@ -41,9 +62,18 @@ fn entries_wait_in_memory_until_their_fsync() {
 
 #[test]
 fn entries_with_memory_durability_survive_a_kill_before_their_fsync() {
-    let Event::Produce { mut produce, payload } = produce(1) else { unreachable!() };
+    let Event::Produce {
+        mut produce,
+        payload,
+    } = produce(1)
+    else {
+        unreachable!()
+    };
     produce.durability = Durability::Memory;
-    for event in [Event::Produce { produce, payload }, append(AckWanted::Memory)] {
+    for event in [
+        Event::Produce { produce, payload },
+        append(AckWanted::Memory),
+    ] {
         assert!(survives_a_kill(&after_a_turn_with(true, vec![event])));
     }
 }
@@ -51,7 +81,10 @@ fn entries_with_memory_durability_survive_a_kill_before_their_fsync() {
 #[test]
 fn entries_are_written_at_once_below_the_feature_level_and_on_a_full_disk() {
     assert!(survives_a_kill(&after_a_turn_with(false, Vec::new())));
-    let low = Event::DiskSpace(DiskSpace::Low { free_bytes: 1, reserve_bytes: 2 });
+    let low = Event::DiskSpace(DiskSpace::Low {
+        free_bytes: 1,
+        reserve_bytes: 2,
+    });
     assert!(survives_a_kill(&after_a_turn_with(true, vec![low])));
 }
 

@@ -26,7 +26,10 @@ fn idle_logs_close_their_files() {
     let opens = machine.disk.counters().opens;
     machine.append(1, &[1]);
     machine.turn();
-    assert!(machine.disk.counters().opens > opens, "the file had been closed");
+    assert!(
+        machine.disk.counters().opens > opens,
+        "the file had been closed"
+    );
 }
 
 #[test]
@@ -46,8 +49,10 @@ fn large_log_is_replayed_in_bounded_chunks() {
         matches!(&first[..], [Event::Replay { entries, .. }] if entries.len() == limits::REPLAY_ENTRIES_MAX)
     );
     let second = after.turn();
-    assert!(matches!(&second[..], [Event::Replay { entries, .. }, Event::Opened { recovered, .. }]
-            if entries.len() == 10 && recovered.last.index.0 == count as u64));
+    assert!(
+        matches!(&second[..], [Event::Replay { entries, .. }, Event::Opened { recovered, .. }]
+            if entries.len() == 10 && recovered.last.index.0 == count as u64)
+    );
 }
 
 #[test]
@@ -58,8 +63,10 @@ fn a_fetch_from_the_middle_of_a_batch_gets_the_whole_batch() {
     machine.turn();
     let (batches, short) = machine.read(4, 9, 1, u64::MAX);
     assert!(!short);
-    let offsets: Vec<_> =
-        batches.iter().map(|batch| batch::check_crc(batch).unwrap().base_offset.0).collect();
+    let offsets: Vec<_> = batches
+        .iter()
+        .map(|batch| batch::check_crc(batch).unwrap().base_offset.0)
+        .collect();
     assert_eq!(offsets, [3, 6]);
     // Nothing at or above the high watermark is returned.
     let (batches, _) = machine.read(0, 3, 1, u64::MAX);
@@ -79,7 +86,10 @@ fn reads_of_a_closed_group_return_a_descriptive_error() {
     machine.effects.push(world::read_effect(0, 9, 1, 1));
     machine.turn();
     let (_, reply) = machine.world.replies.pop().unwrap();
-    assert!(format!("{reply:?}").contains("the replica is not online. Retry in a moment"), "{reply:?}");
+    assert!(
+        format!("{reply:?}").contains("the replica is not online. Retry in a moment"),
+        "{reply:?}"
+    );
     machine.effects.push(Effect::FindOffset {
         request: RequestId(1),
         group: GROUP,
@@ -92,20 +102,34 @@ fn reads_of_a_closed_group_return_a_descriptive_error() {
 }
 
 fn appraise(bytes_max: u64) -> Effect<Payload> {
-    Effect::FindExpired { group: GROUP, older_than: None, bytes_max: Some(bytes_max), up_to: Index(61) }
+    Effect::FindExpired {
+        group: GROUP,
+        older_than: None,
+        bytes_max: Some(bytes_max),
+        up_to: Index(61),
+    }
 }
 
 fn trim(below: Offset, kept_from: Option<Index>) -> Effect<Payload> {
-    let trim = Trim { below, reason: Some(TrimReason::Size), up_to: Index(60), kept_from };
+    let trim = Trim {
+        below,
+        reason: Some(TrimReason::Size),
+        up_to: Index(60),
+        kept_from,
+    };
     Effect::Trim { group: GROUP, trim }
 }
 
 #[test]
 fn retention_reports_the_new_log_start() {
     let mut machine = Machine::new();
-    machine
-        .effects
-        .push(Effect::Open { group: GROUP, config: LogConfig { segment_bytes: 4096, segment_ms: i64::MAX } });
+    machine.effects.push(Effect::Open {
+        group: GROUP,
+        config: LogConfig {
+            segment_bytes: 4096,
+            segment_ms: i64::MAX,
+        },
+    });
     machine.turn();
     for _ in 0..60 {
         machine.append(1, &[10]);
@@ -114,22 +138,40 @@ fn retention_reports_the_new_log_start() {
     machine.finish_sync();
     machine.effects.push(appraise(8192));
     let answers = machine.turn();
-    let &[Event::ExpiredFound { group: GROUP, outlived: Some(ExpiredPrefix { below, reason }) }] =
-        &answers[..]
+    let &[
+        Event::ExpiredFound {
+            group: GROUP,
+            outlived: Some(ExpiredPrefix { below, reason }),
+        },
+    ] = &answers[..]
     else {
         panic!("{answers:?}");
     };
     assert_eq!(reason, TrimReason::Size);
     machine.effects.push(trim(below, Some(Index(1))));
     let answers = machine.turn();
-    let &[Event::TrimHeld { group: GROUP, up_to: first_left }] = &answers[..] else {
+    let &[
+        Event::TrimHeld {
+            group: GROUP,
+            up_to: first_left,
+        },
+    ] = &answers[..]
+    else {
         panic!("{answers:?}");
     };
     machine.effects.push(trim(below, Some(first_left)));
-    assert_eq!(machine.turn().len(), 0, "no trim is held back, and no segment is removed yet");
+    assert_eq!(
+        machine.turn().len(),
+        0,
+        "no trim is held back, and no segment is removed yet"
+    );
     let answers = machine.finish_sync();
-    let Some(&Event::Trimmed { group: GROUP, start: LogStart { previous, offset } }) =
-        answers.iter().find(|answer| matches!(answer, Event::Trimmed { .. }))
+    let Some(&Event::Trimmed {
+        group: GROUP,
+        start: LogStart { previous, offset },
+    }) = answers
+        .iter()
+        .find(|answer| matches!(answer, Event::Trimmed { .. }))
     else {
         panic!("{answers:?}");
     };
@@ -142,9 +184,13 @@ fn retention_reports_the_new_log_start() {
 #[test]
 fn fetch_overtaken_by_retention_is_out_of_range_with_the_new_start() {
     let mut machine = Machine::new();
-    machine
-        .effects
-        .push(Effect::Open { group: GROUP, config: LogConfig { segment_bytes: 4096, segment_ms: i64::MAX } });
+    machine.effects.push(Effect::Open {
+        group: GROUP,
+        config: LogConfig {
+            segment_bytes: 4096,
+            segment_ms: i64::MAX,
+        },
+    });
     machine.turn();
     for _ in 0..60 {
         machine.append(1, &[10]);
@@ -155,7 +201,9 @@ fn fetch_overtaken_by_retention_is_out_of_range_with_the_new_start() {
     machine.effects.push(trim(Offset(300), None));
     machine.turn();
     let answers = machine.finish_sync();
-    machine.effects.push(world::read_effect(0, 600, 1, u64::MAX));
+    machine
+        .effects
+        .push(world::read_effect(0, 600, 1, u64::MAX));
     machine.turn();
     let trimmed = answers.iter().find_map(|answer| match answer {
         Event::Trimmed { start, .. } => Some(*start),
@@ -164,9 +212,18 @@ fn fetch_overtaken_by_retention_is_out_of_range_with_the_new_start() {
     let start = trimmed.unwrap();
     assert!(start.offset > Offset(0));
     let (_, reply) = machine.world.replies.pop().unwrap();
-    let OutReply::Shard(Reply::Fetched(Err(error))) = reply else { panic!("{reply:?}") };
+    let OutReply::Shard(Reply::Fetched(Err(error))) = reply else {
+        panic!("{reply:?}")
+    };
     let (asked, high_watermark) = (Offset(0), Offset(600));
-    assert_eq!(error, FetchError::OffsetOutOfRange { asked, start_offset: start.offset, high_watermark });
+    assert_eq!(
+        error,
+        FetchError::OffsetOutOfRange {
+            asked,
+            start_offset: start.offset,
+            high_watermark
+        }
+    );
     // A query by timestamp searches the remaining records.
     let by = FindBy::AtOrAfter(Timestamp(0));
     let request = RequestId(2);
@@ -193,7 +250,11 @@ fn a_term_whose_records_are_deleted_ends_where_the_log_begins() {
     machine.open(GROUP);
     machine.append(1, &[5]);
     machine.append(2, &[5]);
-    for (from, expected) in [(0, Some((Term(1), Offset(5)))), (5, Some((Term(1), Offset(5)))), (7, None)] {
+    for (from, expected) in [
+        (0, Some((Term(1), Offset(5)))),
+        (5, Some((Term(1), Offset(5)))),
+        (7, None),
+    ] {
         machine.effects.push(Effect::FindOffset {
             request: RequestId(1),
             group: GROUP,

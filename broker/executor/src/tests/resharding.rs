@@ -16,7 +16,9 @@ fn data() -> &'static Path {
 }
 
 fn groups_of(shard: u32, shards: u32) -> impl Iterator<Item = GroupId> {
-    (0..6).map(GroupId).filter(move |group| is_on(*group, shard, shards))
+    (0..6)
+        .map(GroupId)
+        .filter(move |group| is_on(*group, shard, shards))
 }
 
 /// A data directory, with the open counts of its Raft state files that its identity file would record.
@@ -38,7 +40,11 @@ impl Directory {
             let state = &mut machine.executor.state;
             for group in groups_of(shard, shards) {
                 state.note_commit(group, Index(1));
-                let vote = HardState { term: Term(1 + group.0), voted_for: Some(PEER), joining: false };
+                let vote = HardState {
+                    term: Term(1 + group.0),
+                    voted_for: Some(PEER),
+                    joining: false,
+                };
                 state.set_hard_state(group, vote);
             }
             if is_on(VOTELESS, shard, shards) {
@@ -52,11 +58,17 @@ impl Directory {
                 machine.finish_sync();
             }
         }
-        Self { disk: disk.kill(), promised: vec![1; shards as usize] }
+        Self {
+            disk: disk.kill(),
+            promised: vec![1; shards as usize],
+        }
     }
 
     fn on(&self, disk: SimDisk) -> Self {
-        Self { disk, promised: self.promised.clone() }
+        Self {
+            disk,
+            promised: self.promised.clone(),
+        }
     }
 
     /// Runs the startup steps that precede creating the executors.
@@ -70,39 +82,70 @@ impl Directory {
     /// Returns a copy of the directory from before each step of a start.
     fn steps(&self, wanted: u32) -> Vec<Self> {
         let promised = Arc::new(Mutex::new(self.promised.clone()));
-        let stepping = Stepping { disk: self.disk.kill(), promised, steps: Arc::default() };
-        assert_eq!(start_on(&stepping, &stepping.promised, wanted).unwrap(), wanted);
+        let stepping = Stepping {
+            disk: self.disk.kill(),
+            promised,
+            steps: Arc::default(),
+        };
+        assert_eq!(
+            start_on(&stepping, &stepping.promised, wanted).unwrap(),
+            wanted
+        );
         stepping.step();
         std::mem::take(&mut stepping.steps.lock())
     }
 
     /// Reads the group states as the offline tools do.
     fn states(&self) -> BTreeMap<GroupId, GroupState> {
-        shard_dirs::check_promised(&self.disk, data(), &self.promised, CopyPolicy::Refused).unwrap();
+        shard_dirs::check_promised(&self.disk, data(), &self.promised, CopyPolicy::Refused)
+            .unwrap();
         let shards = shard_dirs::count(&self.promised);
         let dir = |shard| shard_dirs::current_dir(&self.disk, data(), shard, shards);
-        (0..shards).flat_map(|shard| StateFile::inspect(&self.disk, &dir(shard), shard).unwrap()).collect()
+        (0..shards)
+            .flat_map(|shard| StateFile::inspect(&self.disk, &dir(shard), shard).unwrap())
+            .collect()
     }
 
     fn machines(&self) -> Vec<Machine> {
         let disk = self.disk.kill();
-        (0..shard_dirs::count(&self.promised)).map(|shard| Machine::on_shard(disk.clone(), shard)).collect()
+        (0..shard_dirs::count(&self.promised))
+            .map(|shard| Machine::on_shard(disk.clone(), shard))
+            .collect()
     }
 
     fn recorded(&self) -> u64 {
-        self.machines().iter().map(|machine| machine.executor.recorded()).sum()
+        self.machines()
+            .iter()
+            .map(|machine| machine.executor.recorded())
+            .sum()
     }
 
     fn lose_votes(&self, shard: u32, starts: u64, readmitted: Readmitted) {
-        readmitted.replace_state(&self.disk, data(), shard, (self.promised[shard as usize], starts)).unwrap();
+        readmitted
+            .replace_state(
+                &self.disk,
+                data(),
+                shard,
+                (self.promised[shard as usize], starts),
+            )
+            .unwrap();
     }
 }
 
-fn start_on(disk: &impl Disk, identity: &Mutex<Vec<u64>>, wanted: u32) -> Result<u32, ShardDirsError> {
+fn start_on(
+    disk: &impl Disk,
+    identity: &Mutex<Vec<u64>>,
+    wanted: u32,
+) -> Result<u32, ShardDirsError> {
     let promised = &identity.lock().clone();
     settle(disk, data(), promised)?;
-    let resharding =
-        Resharding { disk, data_dir: data(), owner: Incarnation(1), promised, copies: CopyPolicy::Refused };
+    let resharding = Resharding {
+        disk,
+        data_dir: data(),
+        owner: Incarnation(1),
+        promised,
+        copies: CopyPolicy::Refused,
+    };
     let shards = resharding.run(wanted, |generations, _| {
         *identity.lock() = generations;
         Ok::<_, ShardDirsError>(())
@@ -125,17 +168,34 @@ fn crash_at_any_step_of_resharding_loses_nothing() {
         let durable = first.on(first.disk.durable()).states();
         assert_ne!(live, durable, "the last floors are in the page cache alone");
         for (seed, step) in (0..).zip(first.steps(wanted)) {
-            let synced = if step.promised == first.promised { &durable } else { &live };
+            let synced = if step.promised == first.promised {
+                &durable
+            } else {
+                &live
+            };
             for next in 1..=3 {
                 let cut = step.disk.crash(3 * seed + u64::from(next));
-                for (disk, least) in [(step.disk.kill(), &live), (step.disk.durable(), synced), (cut, synced)]
-                {
+                for (disk, least) in [
+                    (step.disk.kill(), &live),
+                    (step.disk.durable(), synced),
+                    (cut, synced),
+                ] {
                     let case = format!("{before} to {wanted}, step {seed}, then {next}");
                     let mut directory = step.on(disk);
                     let found = directory.states();
                     for (group, state) in &live {
-                        assert!((least[group].floor..=state.floor).contains(&found[group].floor), "{case}");
-                        assert_eq!(GroupState { floor: state.floor, ..found[group] }, *state, "{case}");
+                        assert!(
+                            (least[group].floor..=state.floor).contains(&found[group].floor),
+                            "{case}"
+                        );
+                        assert_eq!(
+                            GroupState {
+                                floor: state.floor,
+                                ..found[group]
+                            },
+                            *state,
+                            "{case}"
+                        );
                     }
                     assert_eq!(directory.start(next).expect(&case), next);
                     assert_eq!(directory.states(), found, "{case}");
@@ -143,17 +203,32 @@ fn crash_at_any_step_of_resharding_loses_nothing() {
                     directory.start(next).expect(&case);
                     let mut machines = directory.machines();
                     assert_eq!(
-                        machines.iter().map(|it| it.executor.recorded()).sum::<u64>(),
+                        machines
+                            .iter()
+                            .map(|it| it.executor.recorded())
+                            .sum::<u64>(),
                         recorded,
                         "{case}"
                     );
                     for (shard, machine) in (0..).zip(&mut machines) {
                         if is_on(VOTELESS, shard, next) {
                             assert_eq!(machine.executor.followed(), Index(9), "{case}");
-                            assert!(machine.executor.vote_recovery.groups.contains_key(&VOTELESS), "{case}");
+                            assert!(
+                                machine
+                                    .executor
+                                    .vote_recovery
+                                    .groups
+                                    .contains_key(&VOTELESS),
+                                "{case}"
+                            );
                         }
                         for group in groups_of(shard, next) {
-                            let OpenedGroup { hard_state, last, torn, .. } = machine.open(group).1;
+                            let OpenedGroup {
+                                hard_state,
+                                last,
+                                torn,
+                                ..
+                            } = machine.open(group).1;
                             assert_eq!(
                                 (hard_state, last, torn),
                                 (live[&group].hard_state, id(1, 2), false),
@@ -171,15 +246,29 @@ fn crash_at_any_step_of_resharding_loses_nothing() {
 fn torn_journal_marks_its_logs_as_torn_on_their_new_shards() {
     let mut first = Directory::of(3);
     first.disk = first.disk.durable();
-    first.disk.damage(Path::new("/data/shard-2/journal"), 8192 + 400, b"bad").unwrap();
+    first
+        .disk
+        .damage(Path::new("/data/shard-2/journal"), 8192 + 400, b"bad")
+        .unwrap();
     for (seed, step) in (0..).zip(first.steps(2)) {
         for next in 1..=3 {
             let mut directory = step.on(step.disk.crash(seed));
             directory.start(next).unwrap();
-            let opened = || Machine::on_shard(directory.disk.clone(), 5 % next).open(GroupId(5)).1;
+            let opened = || {
+                Machine::on_shard(directory.disk.clone(), 5 % next)
+                    .open(GroupId(5))
+                    .1
+            };
             let found = opened();
-            assert_eq!((found.last, found.torn), (id(1, 1), true), "step {seed}, then {next}");
-            assert!(!opened().torn, "the mark lasts for one process, as without resharding");
+            assert_eq!(
+                (found.last, found.torn),
+                (id(1, 1), true),
+                "step {seed}, then {next}"
+            );
+            assert!(
+                !opened().torn,
+                "the mark lasts for one process, as without resharding"
+            );
         }
     }
 }
@@ -191,9 +280,14 @@ fn full_disk_starts_with_the_previous_number_of_shards() {
     // Begin with the space that any start needs.
     for room in (132..400).step_by(4) {
         let mut directory = first.on(first.disk.kill());
-        directory.disk.set_capacity(Some(directory.disk.used_bytes() + (room << 10)));
+        directory
+            .disk
+            .set_capacity(Some(directory.disk.used_bytes() + (room << 10)));
         started.insert(directory.start(3).unwrap());
-        assert_eq!((directory.states(), directory.recorded()), (first.states(), first.recorded()));
+        assert_eq!(
+            (directory.states(), directory.recorded()),
+            (first.states(), first.recorded())
+        );
     }
     assert_eq!(started, [1, 3].into());
 }
@@ -208,7 +302,10 @@ fn resharding_waits_for_a_shard_that_does_not_know_its_groups() {
 #[test]
 fn readmission_after_resharding_raises_the_recorded_count() {
     let mut directory = Directory::of(3);
-    let readmitted = || Readmitted { groups: BTreeMap::new(), followed: Index(9) };
+    let readmitted = || Readmitted {
+        groups: BTreeMap::new(),
+        followed: Index(9),
+    };
     (0..3).for_each(|shard| directory.lose_votes(shard, 5, readmitted()));
     directory.start(1).unwrap();
     let heard = directory.recorded() + 1_000_000;
@@ -221,15 +318,30 @@ fn resharding_rejects_outdated_or_missing_state_files() {
     let mut first = Directory::of(3);
     let mut directory = first.on(first.disk.kill());
     directory.promised[2] += 1;
-    assert!(matches!(directory.start(2), Err(ShardDirsError::Older { .. })));
-    directory.disk.remove_dir_all(&shard_dir(data(), 2)).unwrap();
-    assert!(matches!(directory.start(2), Err(ShardDirsError::Missing { .. })));
+    assert!(matches!(
+        directory.start(2),
+        Err(ShardDirsError::Older { .. })
+    ));
+    directory
+        .disk
+        .remove_dir_all(&shard_dir(data(), 2))
+        .unwrap();
+    assert!(matches!(
+        directory.start(2),
+        Err(ShardDirsError::Missing { .. })
+    ));
 
     // The identity dates from before a resharding.
     for (promised, wanted) in [(1, 1), (1, 2), (2, 2), (4, 4)] {
-        let mut directory = Directory { disk: first.disk.kill(), promised: vec![1; promised] };
+        let mut directory = Directory {
+            disk: first.disk.kill(),
+            promised: vec![1; promised],
+        };
         let refused = directory.start(wanted);
-        assert!(matches!(refused, Err(ShardDirsError::Count { .. } | ShardDirsError::Misplaced { .. })));
+        assert!(matches!(
+            refused,
+            Err(ShardDirsError::Count { .. } | ShardDirsError::Misplaced { .. })
+        ));
         assert_eq!(first.on(directory.disk).states(), first.states());
     }
 
@@ -237,7 +349,11 @@ fn resharding_rejects_outdated_or_missing_state_files() {
     first.start(2).unwrap();
     drop(StateFile::open(first.disk.clone(), &staged_dir(data(), 1, 2), 1).unwrap());
     first.start(2).unwrap();
-    assert_eq!(first.states(), states, "a restored staged directory replaces nothing");
+    assert_eq!(
+        first.states(),
+        states,
+        "a restored staged directory replaces nothing"
+    );
 }
 
 /// A disk that saves a copy of itself before each directory change and each fsync.
@@ -252,7 +368,10 @@ struct SteppingFile(Arc<SimFile>, Stepping);
 
 impl Stepping {
     fn step(&self) -> &SimDisk {
-        self.steps.lock().push(Directory { disk: self.disk.kill(), promised: self.promised.lock().clone() });
+        self.steps.lock().push(Directory {
+            disk: self.disk.kill(),
+            promised: self.promised.lock().clone(),
+        });
         &self.disk
     }
 }
@@ -269,7 +388,10 @@ impl Disk for Stepping {
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<SteppingFile>> {
-        Ok(Arc::new(SteppingFile(self.step().create(path)?, self.clone())))
+        Ok(Arc::new(SteppingFile(
+            self.step().create(path)?,
+            self.clone(),
+        )))
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<SteppingFile>> {
@@ -286,7 +408,9 @@ impl Disk for Stepping {
 
     /// Removes the files one by one, as a real disk does.
     fn remove_dir_all(&self, dir: &Path) -> io::Result<()> {
-        self.list(dir)?.iter().try_for_each(|name| self.remove(&dir.join(name)))?;
+        self.list(dir)?
+            .iter()
+            .try_for_each(|name| self.remove(&dir.join(name)))?;
         self.step().remove_dir_all(dir)
     }
 

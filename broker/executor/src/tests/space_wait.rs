@@ -19,17 +19,28 @@ pub(super) fn produce(records: u32) -> Event<Payload> {
         deadline: Monotonic::ZERO,
         precondition: Precondition::None,
     };
-    Event::Produce { produce, payload: Payload::Batch(batch) }
+    Event::Produce {
+        produce,
+        payload: Payload::Batch(batch),
+    }
 }
 
 pub(super) fn from_leader(message: Message) -> Event<Payload> {
-    Event::Peer { from: PEER, group: GROUP, message, entries: Vec::new(), payload: None }
+    Event::Peer {
+        from: PEER,
+        group: GROUP,
+        message,
+        entries: Vec::new(),
+        payload: None,
+    }
 }
 
 impl Machine {
     /// Runs a turn that appends every admitted batch, and returns their record counts.
     fn produce(&mut self, events: Vec<Event<Payload>>) -> Vec<u32> {
-        let admitted = self.executor.admit(self.now.monotonic, events, |_| true, &mut self.world);
+        let admitted = self
+            .executor
+            .admit(self.now.monotonic, events, |_| true, &mut self.world);
         let records = |event: &Event<Payload>| match event {
             Event::Produce { produce, .. } => Some(produce.batch.record_count),
             _ => None,
@@ -43,7 +54,8 @@ impl Machine {
     fn allocate_all(&mut self) {
         for (group, allocation) in std::mem::take(&mut self.world.allocations) {
             let result = allocation.run();
-            self.executor.allocated(group, allocation, result, &mut self.world);
+            self.executor
+                .allocated(group, allocation, result, &mut self.world);
         }
     }
 }
@@ -58,7 +70,13 @@ fn writes_never_allocate_space_under_any_load() {
         let segment_bytes = [20_000, 100_000, 1 << 20][random.random_range(0..3)];
         // The records of a batch are a millisecond apart.
         let segment_ms = if random.random() { i64::MAX } else { 300 };
-        machine.effects.push(Effect::Open { group: GROUP, config: LogConfig { segment_bytes, segment_ms } });
+        machine.effects.push(Effect::Open {
+            group: GROUP,
+            config: LogConfig {
+                segment_bytes,
+                segment_ms,
+            },
+        });
         machine.turn();
         machine.turn();
         let (mut sent, mut appended) = (Vec::new(), Vec::new());
@@ -85,7 +103,11 @@ fn writes_never_allocate_space_under_any_load() {
             appended.extend(machine.produce(Vec::new()));
         }
         assert_eq!(appended, sent, "seed {seed}: in order, and nothing is left");
-        assert_eq!(machine.after_kill().open(GROUP).0.len(), sent.len(), "seed {seed}");
+        assert_eq!(
+            machine.after_kill().open(GROUP).0.len(),
+            sent.len(),
+            "seed {seed}"
+        );
     }
 }
 
@@ -94,16 +116,44 @@ fn appends_wait_for_space_in_order_and_votes_bypass_them() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     let steps_down = || from_leader(Message::SteppedDown { term: Term(1) });
-    let votes = from_leader(Message::VoteReply { term: Term(2), granted: true });
+    let votes = from_leader(Message::VoteReply {
+        term: Term(2),
+        granted: true,
+    });
     let events = vec![produce(5000), steps_down(), votes];
-    let admitted = machine.executor.admit(Monotonic::ZERO, events, |_| true, &mut machine.world);
-    assert!(matches!(admitted[..], [Event::Peer { message: Message::VoteReply { .. }, .. }]), "{admitted:?}");
-    let admitted = machine.executor.admit(Monotonic::ZERO, [produce(1)], |_| true, &mut machine.world);
-    assert!(admitted.is_empty(), "a small batch overtook a large one: {admitted:?}");
+    let admitted = machine
+        .executor
+        .admit(Monotonic::ZERO, events, |_| true, &mut machine.world);
+    assert!(
+        matches!(
+            admitted[..],
+            [Event::Peer {
+                message: Message::VoteReply { .. },
+                ..
+            }]
+        ),
+        "{admitted:?}"
+    );
+    let admitted =
+        machine
+            .executor
+            .admit(Monotonic::ZERO, [produce(1)], |_| true, &mut machine.world);
+    assert!(
+        admitted.is_empty(),
+        "a small batch overtook a large one: {admitted:?}"
+    );
     machine.allocate_all();
-    let admitted = machine.executor.admit(Monotonic::ZERO, [steps_down()], |_| true, &mut machine.world);
+    let admitted = machine.executor.admit(
+        Monotonic::ZERO,
+        [steps_down()],
+        |_| true,
+        &mut machine.world,
+    );
     let is_peers = |event: &Event<Payload>| matches!(event, Event::Peer { .. });
-    assert_eq!(admitted.iter().map(is_peers).collect::<Vec<_>>(), [false, true, false, true]);
+    assert_eq!(
+        admitted.iter().map(is_peers).collect::<Vec<_>>(),
+        [false, true, false, true]
+    );
 }
 
 /// Preallocating would waste space if the batch is then rejected, because the disk is full or this broker is not the
@@ -112,7 +162,12 @@ fn appends_wait_for_space_in_order_and_votes_bypass_them() {
 fn no_space_is_preallocated_for_a_batch_that_will_be_rejected() {
     let mut machine = Machine::new();
     machine.open(GROUP);
-    let admitted = machine.executor.admit(Monotonic::ZERO, [produce(5000)], |_| false, &mut machine.world);
+    let admitted = machine.executor.admit(
+        Monotonic::ZERO,
+        [produce(5000)],
+        |_| false,
+        &mut machine.world,
+    );
     assert_eq!((admitted.len(), machine.world.allocations.len()), (1, 0));
 }
 
@@ -127,7 +182,10 @@ fn unused_file_preallocated_for_a_large_batch_is_not_a_torn_tail() {
     // The batch belongs in the next segment, which is never written.
     machine.effects.push(Effect::Configure {
         group: GROUP,
-        config: LogConfig { segment_bytes: 4096, segment_ms: i64::MAX },
+        config: LogConfig {
+            segment_bytes: 4096,
+            segment_ms: i64::MAX,
+        },
     });
     machine.turn();
     assert_eq!(machine.produce(vec![produce(60_000)]), [0; 0]);
@@ -144,7 +202,9 @@ fn entries_are_admitted_when_preallocation_fails_or_times_out() {
     machine.disk.set_capacity(Some(100_000));
     assert_eq!(machine.produce(vec![produce(5000)]), [0; 0]);
     machine.allocate_all();
-    let admitted = machine.executor.admit(Monotonic::ZERO, [], |_| true, &mut machine.world);
+    let admitted = machine
+        .executor
+        .admit(Monotonic::ZERO, [], |_| true, &mut machine.world);
     assert_eq!(admitted.len(), 1);
     // The wait also ends if the file system hangs. Other checks detect the hang.
     machine.disk.set_capacity(None);

@@ -7,8 +7,15 @@ use super::*;
 fn hard_states_are_reported_durable_after_the_sync_and_survive_a_crash() {
     let mut machine = Machine::new();
     machine.open(GROUP);
-    let hard_state = HardState { term: Term(4), voted_for: Some(NodeId(2)), ..HardState::default() };
-    machine.effects.push(Effect::SaveHardState { group: GROUP, hard_state });
+    let hard_state = HardState {
+        term: Term(4),
+        voted_for: Some(NodeId(2)),
+        ..HardState::default()
+    };
+    machine.effects.push(Effect::SaveHardState {
+        group: GROUP,
+        hard_state,
+    });
     assert!(machine.turn().is_empty());
     let answers = machine.finish_sync();
     assert!(
@@ -24,14 +31,24 @@ fn hard_states_are_reported_durable_after_the_sync_and_survive_a_crash() {
 fn vote_is_marked_as_fsynced_without_further_writes() {
     let mut machine = Machine::new();
     machine.open(GROUP);
-    let hard_state = HardState { term: Term(4), voted_for: Some(NodeId(2)), ..HardState::default() };
-    machine.effects.push(Effect::SaveHardState { group: GROUP, hard_state });
+    let hard_state = HardState {
+        term: Term(4),
+        voted_for: Some(NodeId(2)),
+        ..HardState::default()
+    };
+    machine.effects.push(Effect::SaveHardState {
+        group: GROUP,
+        hard_state,
+    });
     machine.turn();
     machine.finish_sync();
     assert!(machine.turn().is_empty());
     machine.wait_for_deadline();
     machine.turn();
-    assert!(machine.finish_sync().is_empty(), "the marker record yields no event");
+    assert!(
+        machine.finish_sync().is_empty(),
+        "the marker record yields no event"
+    );
     machine.turn();
     assert!(machine.world.rounds.is_empty(), "and no more than one");
     // Slot 0 is the header and slot 1 is the vote. Corruption there must not pass for a torn tail, which would be
@@ -39,21 +56,41 @@ fn vote_is_marked_as_fsynced_without_further_writes() {
     let path = Path::new("/data/shard-0/state");
     machine.disk.damage(path, 64, &[0; 64]).unwrap();
     let opened = StateFile::open(machine.disk.crash(1), Path::new("/data/shard-0"), 0);
-    assert!(matches!(opened, Err(StateError::Damaged { at: 64, .. })), "{:?}", opened.err());
+    assert!(
+        matches!(opened, Err(StateError::Damaged { at: 64, .. })),
+        "{:?}",
+        opened.err()
+    );
 }
 
 #[test]
 fn vote_just_before_shutdown_is_marked_as_fsynced() {
     let mut machine = Machine::new();
     machine.open(GROUP);
-    let hard_state = HardState { term: Term(4), voted_for: Some(NodeId(2)), ..HardState::default() };
-    machine.effects.push(Effect::SaveHardState { group: GROUP, hard_state });
-    machine.executor.perform(&mut machine.effects, &mut machine.world, &mut Vec::new());
+    let hard_state = HardState {
+        term: Term(4),
+        voted_for: Some(NodeId(2)),
+        ..HardState::default()
+    };
+    machine.effects.push(Effect::SaveHardState {
+        group: GROUP,
+        hard_state,
+    });
+    machine
+        .executor
+        .perform(&mut machine.effects, &mut machine.world, &mut Vec::new());
     machine.executor.shutdown(&mut machine.world).unwrap();
-    machine.disk.damage(Path::new("/data/shard-0/state"), 64, &[0; 64]).unwrap();
+    machine
+        .disk
+        .damage(Path::new("/data/shard-0/state"), 64, &[0; 64])
+        .unwrap();
     for seed in 0..20 {
         let opened = StateFile::open(machine.disk.crash(seed), Path::new("/data/shard-0"), 0);
-        assert!(matches!(opened, Err(StateError::Damaged { at: 64, .. })), "seed {seed}: {:?}", opened.err());
+        assert!(
+            matches!(opened, Err(StateError::Damaged { at: 64, .. })),
+            "seed {seed}: {:?}",
+            opened.err()
+        );
     }
 }
 
@@ -65,8 +102,15 @@ fn vote_waits_for_space_on_a_full_disk() {
     let mut hard_state = HardState::default();
     // The first votes fit into the file's preallocated space.
     for term in 1..10_000 {
-        hard_state = HardState { term: Term(term), voted_for: Some(NodeId(1)), ..HardState::default() };
-        machine.effects.push(Effect::SaveHardState { group: GROUP, hard_state });
+        hard_state = HardState {
+            term: Term(term),
+            voted_for: Some(NodeId(1)),
+            ..HardState::default()
+        };
+        machine.effects.push(Effect::SaveHardState {
+            group: GROUP,
+            hard_state,
+        });
         machine.turn();
         if machine.world.rounds.is_empty() {
             break;
@@ -101,12 +145,9 @@ fn floors_are_flushed_after_the_lazy_interval() {
     machine.turn();
     assert!(machine.world.rounds.is_empty());
     // The only remaining deadline is for closing idle files.
-    assert!(
-        machine
-            .executor
-            .deadline()
-            .is_some_and(|deadline| { deadline.since(machine.now.monotonic) > Duration::from_secs(10) })
-    );
+    assert!(machine.executor.deadline().is_some_and(|deadline| {
+        deadline.since(machine.now.monotonic) > Duration::from_secs(10)
+    }));
     // Corruption below the floor no longer counts as a torn tail.
     let path = Path::new("/data/groups/7/0000000000000001.segment");
     machine.disk.damage(path, 64 + 100, b"xx").unwrap();
@@ -124,16 +165,29 @@ fn floors_are_flushed_after_the_lazy_interval() {
 
 #[test]
 fn the_membership_where_a_log_starts_survives() {
-    for membership in [None, Some(Membership::of_voters(vec![NodeId(1), NodeId(4)]))] {
+    for membership in [
+        None,
+        Some(Membership::of_voters(vec![NodeId(1), NodeId(4)])),
+    ] {
         let mut machine = Machine::new();
         machine.open(GROUP);
-        let start = LogStart { previous: id(2, 50), offset: Offset(60) };
+        let start = LogStart {
+            previous: id(2, 50),
+            offset: Offset(60),
+        };
         let kept = membership.clone().map(Box::new);
-        machine.effects.push(Effect::Reset { group: GROUP, start, membership: kept });
+        machine.effects.push(Effect::Reset {
+            group: GROUP,
+            start,
+            membership: kept,
+        });
         machine.turn();
         machine.finish_sync();
         let mut after = machine.after_power_cut(3);
         let (_, recovered) = after.open(GROUP);
-        assert_eq!((recovered.start, recovered.start_membership), (start, membership));
+        assert_eq!(
+            (recovered.start, recovered.start_membership),
+            (start, membership)
+        );
     }
 }

@@ -7,7 +7,9 @@ use bytes::{Bytes, BytesMut};
 use raftline_proto::transactions::Isolation;
 use raftline_raft::types::Role;
 use raftline_shard::image::MetadataImage;
-use raftline_shard::types::{ControllerCommand, FetchRequest, LogRead, OpenedGroup, ServedBy, ShardAlarm};
+use raftline_shard::types::{
+    ControllerCommand, FetchRequest, LogRead, OpenedGroup, ServedBy, ShardAlarm,
+};
 use std::sync::Arc;
 
 /// The group that most tests use.
@@ -149,7 +151,8 @@ impl Machine {
 
     pub fn on_shard(disk: SimDisk, shard: u32) -> Self {
         disk.create_dir_all(Path::new("/data")).unwrap();
-        let executor = Executor::new(disk.clone(), Path::new("/data"), shard, Incarnation(1)).unwrap();
+        let executor =
+            Executor::new(disk.clone(), Path::new("/data"), shard, Incarnation(1)).unwrap();
         Self {
             disk,
             executor,
@@ -216,16 +219,27 @@ impl Machine {
             let body = EntryBody::Data(batch::validate(&batch).unwrap());
             let entry = EntryInfo::new(group, EntryId::new(Term(term), index), offset, body);
             (index, offset) = (index.next(), entry.header.next_offset());
-            self.effects.push(Effect::Append { entry, payload: Some(Payload::Batch(batch)) });
+            self.effects.push(Effect::Append {
+                entry,
+                payload: Some(Payload::Batch(batch)),
+            });
         }
         (index, offset)
     }
 
     pub fn accept(&mut self, run: &[EntryInfo], skip: usize, bytes: &Bytes) {
-        let skipped: u64 = run[..skip].iter().map(|entry| entry.header.entry_bytes()).sum();
+        let skipped: u64 = run[..skip]
+            .iter()
+            .map(|entry| entry.header.entry_bytes())
+            .sum();
         let entries: Vec<EntryHeader> = run[skip..].iter().map(|entry| entry.header).collect();
         let payload = Payload::Entries(bytes.clone());
-        self.effects.push(Effect::Accept { group: GROUP, entries, skip_bytes: skipped, payload });
+        self.effects.push(Effect::Accept {
+            group: GROUP,
+            entries,
+            skip_bytes: skipped,
+            payload,
+        });
     }
 
     /// Accepts a repeated append without new entries.
@@ -237,8 +251,10 @@ impl Machine {
     /// Performs the queued effects, ends the turn, and returns the answers.
     pub fn turn(&mut self) -> Vec<Event<Payload>> {
         let mut answers = Vec::new();
-        self.executor.perform(&mut self.effects, &mut self.world, &mut answers);
-        self.executor.end_turn(self.now, &mut self.world, &mut answers);
+        self.executor
+            .perform(&mut self.effects, &mut self.world, &mut answers);
+        self.executor
+            .end_turn(self.now, &mut self.world, &mut answers);
         answers
     }
 
@@ -247,7 +263,8 @@ impl Machine {
         let mut answers = Vec::new();
         let round = self.world.rounds.pop().expect("a round is in flight");
         let result = round.run();
-        self.executor.sync_done(round, &result, &mut self.world, &mut answers);
+        self.executor
+            .sync_done(round, &result, &mut self.world, &mut answers);
         answers
     }
 
@@ -264,26 +281,43 @@ impl Machine {
         bytes_max: u64,
         term: u64,
     ) -> (ReplicateOutcome, u64, Bytes) {
-        self.effects.push(replicate_effect((Index(from), Index(up_to)), bytes_max, Term(term)));
+        self.effects.push(replicate_effect(
+            (Index(from), Index(up_to)),
+            bytes_max,
+            Term(term),
+        ));
         let mut answers = Vec::new();
-        self.executor.perform(&mut self.effects, &mut self.world, &mut answers);
+        self.executor
+            .perform(&mut self.effects, &mut self.world, &mut answers);
         let outcome = answers.iter().find_map(|answer| match answer {
             Event::Replicated { replicated, .. } => Some((replicated.outcome, replicated.up_to)),
             _ => None,
         });
         let (outcome, up_to) = outcome.unwrap_or_else(|| panic!("{answers:?}"));
         let mut all = BytesMut::new();
-        if let Some(PeerMessage { body: PeerBody::Raft { entries, .. }, .. }) = self.world.sent.pop() {
+        if let Some(PeerMessage {
+            body: PeerBody::Raft { entries, .. },
+            ..
+        }) = self.world.sent.pop()
+        {
             entries.iter().for_each(|part| all.extend_from_slice(part));
         }
         (outcome, up_to.0, all.freeze())
     }
 
     /// Fetches, and returns the batches and whether the read was too short.
-    pub fn read(&mut self, from: u64, up_to: u64, bytes_min: u64, bytes_max: u64) -> (Vec<Bytes>, bool) {
-        self.effects.push(read_effect(from, up_to, bytes_min, bytes_max));
+    pub fn read(
+        &mut self,
+        from: u64,
+        up_to: u64,
+        bytes_min: u64,
+        bytes_max: u64,
+    ) -> (Vec<Bytes>, bool) {
+        self.effects
+            .push(read_effect(from, up_to, bytes_min, bytes_max));
         let mut answers = Vec::new();
-        self.executor.perform(&mut self.effects, &mut self.world, &mut answers);
+        self.executor
+            .perform(&mut self.effects, &mut self.world, &mut answers);
         let short = matches!(answers[..], [Event::ReadShort { .. }]);
         match self.world.replies.pop() {
             Some((_, OutReply::Fetched(fetched))) => {
@@ -297,11 +331,21 @@ impl Machine {
 }
 
 pub fn open_effect(group: GroupId) -> Effect<Payload> {
-    Effect::Open { group, config: LogConfig { segment_bytes: 64 << 20, segment_ms: i64::MAX } }
+    Effect::Open {
+        group,
+        config: LogConfig {
+            segment_bytes: 64 << 20,
+            segment_ms: i64::MAX,
+        },
+    }
 }
 
 /// Returns the effect that sends a range of entries to [`PEER`].
-pub fn replicate_effect((from, up_to): (Index, Index), bytes_max: u64, term: Term) -> Effect<Payload> {
+pub fn replicate_effect(
+    (from, up_to): (Index, Index),
+    bytes_max: u64,
+    term: Term,
+) -> Effect<Payload> {
     let message = Message::Append {
         term,
         previous: EntryId::ZERO,
@@ -351,7 +395,9 @@ pub fn batch_of(records: u32) -> Bytes {
     let mut builder = Builder::new(Codec::None);
     for number in 0..records {
         let value = vec![b'v'; 100];
-        builder.push(Timestamp(i64::from(number)), None, Some(&value), &[]).unwrap();
+        builder
+            .push(Timestamp(i64::from(number)), None, Some(&value), &[])
+            .unwrap();
     }
     builder.build()
 }

@@ -1,6 +1,8 @@
 //! The Fetch response. It is encoded as a list of buffers, so that record batches are sent without being copied.
 
-use super::{DIVERGENCE_FROM, LOG_START_FROM, NODE_ENDPOINTS_FROM, RACK_FROM, SESSIONS_FROM, TOPIC_IDS_FROM};
+use super::{
+    DIVERGENCE_FROM, LOG_START_FROM, NODE_ENDPOINTS_FROM, RACK_FROM, SESSIONS_FROM, TOPIC_IDS_FROM,
+};
 use crate::api::Api;
 use crate::error::ErrorCode;
 use crate::leader::{Leader, NodeEndpoint};
@@ -134,7 +136,8 @@ impl Encoder {
         }
         self.output.size(Some(answer.topics.len()));
         for topic in answer.topics {
-            self.output.topic(self.version, TOPIC_IDS_FROM, &topic.name, topic.id);
+            self.output
+                .topic(self.version, TOPIC_IDS_FROM, &topic.name, topic.id);
             self.output.size(Some(topic.partitions.len()));
             for partition in topic.partitions {
                 self.partition(partition);
@@ -150,7 +153,11 @@ impl Encoder {
     }
 
     fn partition(&mut self, partition: FetchPartitionResponse) {
-        debug_assert!(partition.error.fetch_allowed(), "{} would crash a Java consumer", partition.error);
+        debug_assert!(
+            partition.error.fetch_allowed(),
+            "{} would crash a Java consumer",
+            partition.error
+        );
         let output = &mut self.output;
         output.i32(partition.index);
         output.i16(partition.error.code());
@@ -173,8 +180,12 @@ impl Encoder {
         self.records.push((output.len(), partition.records));
         if self.version >= DIVERGENCE_FROM {
             output.tags(&[
-                partition.diverging_epoch.map(|end| (DIVERGING_EPOCH_TAG, end.encode())),
-                partition.current_leader.map(|leader| (CURRENT_LEADER_TAG, leader.encode())),
+                partition
+                    .diverging_epoch
+                    .map(|end| (DIVERGING_EPOCH_TAG, end.encode())),
+                partition
+                    .current_leader
+                    .map(|leader| (CURRENT_LEADER_TAG, leader.encode())),
             ]);
         }
     }

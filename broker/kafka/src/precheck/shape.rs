@@ -64,7 +64,11 @@ impl Shape {
     /// # Panics
     /// At compile time, if the nesting exceeds `NESTING_MAX` or an array element can exceed `DECODED_FACTOR_MAX`.
     pub(crate) const fn of<T>(name: &'static str, fields: &'static [Field]) -> Self {
-        let shape = Self { name, fields, decoded_bytes: size_of::<T>() };
+        let shape = Self {
+            name,
+            fields,
+            decoded_bytes: size_of::<T>(),
+        };
         assert!(shape.nesting() <= NESTING_MAX);
         let mut at = 0;
         while at < fields.len() {
@@ -89,7 +93,8 @@ impl Shape {
         let mut deepest = 0;
         let mut at = 0;
         while at < self.fields.len() {
-            if let Kind::Array(Element::Structure(shape)) | Kind::Optional(shape) = self.fields[at].kind
+            if let Kind::Array(Element::Structure(shape)) | Kind::Optional(shape) =
+                self.fields[at].kind
                 && shape.nesting() > deepest
             {
                 deepest = shape.nesting();
@@ -118,7 +123,13 @@ impl Shape {
 
 impl Field {
     const fn new(name: &'static str, kind: Kind) -> Self {
-        Self { name, first: 0, last: i16::MAX, kind, null: Null::Refused }
+        Self {
+            name,
+            first: 0,
+            last: i16::MAX,
+            kind,
+            null: Null::Refused,
+        }
     }
 
     /// Describes an 8-bit integer or a boolean.
@@ -176,7 +187,10 @@ impl Field {
 
     /// Makes the field nullable.
     pub(crate) const fn or_null(self) -> Self {
-        Self { null: Null::Allowed, ..self }
+        Self {
+            null: Null::Allowed,
+            ..self
+        }
     }
 
     /// Restricts the field to version `first` and later.
@@ -208,7 +222,9 @@ impl Field {
     }
 
     const fn assert_factor(&self) {
-        let Kind::Array(element) = self.kind else { return };
+        let Kind::Array(element) = self.kind else {
+            return;
+        };
         let mut version = self.first;
         while version <= VERSION_MAX && version <= self.last {
             let bytes_min = element.bytes_min(version, Encoding::Flexible);
@@ -226,7 +242,8 @@ impl Kind {
     const fn bytes_min(self, encoding: Encoding) -> usize {
         match (self, encoding) {
             (Self::Fixed(bytes), _) => bytes,
-            (Self::Optional(_), _) | (Self::Text | Self::Bytes | Self::Array(_), Encoding::Flexible) => 1,
+            (Self::Optional(_), _)
+            | (Self::Text | Self::Bytes | Self::Array(_), Encoding::Flexible) => 1,
             (Self::Text, Encoding::Fixed) => size_of::<i16>(),
             (Self::Bytes | Self::Array(_), Encoding::Fixed) => size_of::<i32>(),
         }

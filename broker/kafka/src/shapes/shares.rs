@@ -16,17 +16,26 @@ pub(crate) const SHARE_GROUP_HEARTBEAT: Shape = Shape::of::<m::ShareGroupHeartbe
 
 pub(crate) const SHARE_GROUP_DESCRIBE: Shape = Shape::of::<m::ShareGroupDescribeRequest>(
     "ShareGroupDescribe",
-    &[Field::texts("group_ids"), Field::i8("include_authorized_operations")],
+    &[
+        Field::texts("group_ids"),
+        Field::i8("include_authorized_operations"),
+    ],
 );
 
 pub(crate) const ALTER_SHARE_GROUP_OFFSETS: Shape = Shape::of::<m::AlterShareGroupOffsetsRequest>(
     "AlterShareGroupOffsets",
-    &[Field::text("group_id"), Field::array("topics", &ALTERED_TOPIC)],
+    &[
+        Field::text("group_id"),
+        Field::array("topics", &ALTERED_TOPIC),
+    ],
 );
 const ALTERED_TOPIC: Shape =
     Shape::of::<m::alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic>(
         "AlterShareGroupOffsetsTopic",
-        &[Field::text("topic_name"), Field::array("partitions", &ALTERED_PARTITION)],
+        &[
+            Field::text("topic_name"),
+            Field::array("partitions", &ALTERED_PARTITION),
+        ],
     );
 const ALTERED_PARTITION: Shape =
     Shape::of::<m::alter_share_group_offsets_request::AlterShareGroupOffsetsRequestPartition>(
@@ -36,7 +45,10 @@ const ALTERED_PARTITION: Shape =
 
 pub(crate) const DELETE_SHARE_GROUP_OFFSETS: Shape = Shape::of::<m::DeleteShareGroupOffsetsRequest>(
     "DeleteShareGroupOffsets",
-    &[Field::text("group_id"), Field::array("topics", &DELETED_TOPIC)],
+    &[
+        Field::text("group_id"),
+        Field::array("topics", &DELETED_TOPIC),
+    ],
 );
 const DELETED_TOPIC: Shape = Shape::of::<
     m::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic,

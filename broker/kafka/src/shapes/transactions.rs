@@ -69,17 +69,21 @@ pub(crate) const TXN_OFFSET_COMMIT: Shape = Shape::of::<m::TxnOffsetCommitReques
 );
 const COMMITTED_TOPIC: Shape = Shape::of::<m::txn_offset_commit_request::TxnOffsetCommitRequestTopic>(
     "TxnOffsetCommitTopic",
-    &[Field::text("name"), Field::array("partitions", &COMMITTED_PARTITION)],
-);
-const COMMITTED_PARTITION: Shape = Shape::of::<m::txn_offset_commit_request::TxnOffsetCommitRequestPartition>(
-    "TxnOffsetCommitPartition",
     &[
-        Field::i32("partition_index"),
-        Field::i64("committed_offset"),
-        Field::i32("committed_leader_epoch").since(2),
-        Field::text("committed_metadata").or_null(),
+        Field::text("name"),
+        Field::array("partitions", &COMMITTED_PARTITION),
     ],
 );
+const COMMITTED_PARTITION: Shape =
+    Shape::of::<m::txn_offset_commit_request::TxnOffsetCommitRequestPartition>(
+        "TxnOffsetCommitPartition",
+        &[
+            Field::i32("partition_index"),
+            Field::i64("committed_offset"),
+            Field::i32("committed_leader_epoch").since(2),
+            Field::text("committed_metadata").or_null(),
+        ],
+    );
 
 pub(crate) const DESCRIBE_PRODUCERS: Shape = Shape::of::<m::DescribeProducersRequest>(
     "DescribeProducers",
@@ -90,8 +94,10 @@ const DESCRIBED_TOPIC: Shape = Shape::of::<m::describe_producers_request::TopicR
     &[Field::text("name"), Field::i32s("partition_indexes")],
 );
 
-pub(crate) const DESCRIBE_TRANSACTIONS: Shape =
-    Shape::of::<m::DescribeTransactionsRequest>("DescribeTransactions", &[Field::texts("transactional_ids")]);
+pub(crate) const DESCRIBE_TRANSACTIONS: Shape = Shape::of::<m::DescribeTransactionsRequest>(
+    "DescribeTransactions",
+    &[Field::texts("transactional_ids")],
+);
 
 pub(crate) const LIST_TRANSACTIONS: Shape = Shape::of::<m::ListTransactionsRequest>(
     "ListTransactions",

@@ -56,8 +56,9 @@ impl ShareOffsetsRequest {
     /// [`WireError`] if the body is malformed. The caller must close the connection.
     pub fn decode(body: &Bytes) -> Result<Self, WireError> {
         let input = &mut Input::new(body, Encoding::Flexible, REQUEST_ELEMENTS_MAX);
-        let groups =
-            (0..input.count(ELEMENT_BYTES_MIN)?).map(|_| decode_group(input)).collect::<Result<_, _>>()?;
+        let groups = (0..input.count(ELEMENT_BYTES_MIN)?)
+            .map(|_| decode_group(input))
+            .collect::<Result<_, _>>()?;
         input.skip_tags()?;
         input.finish()?;
         Ok(Self { groups })
@@ -67,21 +68,30 @@ impl ShareOffsetsRequest {
 fn decode_group(input: &mut Input<'_>) -> Result<RequestedGroup, WireError> {
     let group_id = input.text()?;
     let count = input.optional_count(ELEMENT_BYTES_MIN)?;
-    let topics = count.map(|count| (0..count).map(|_| decode_topic(input)).collect()).transpose()?;
+    let topics = count
+        .map(|count| (0..count).map(|_| decode_topic(input)).collect())
+        .transpose()?;
     input.skip_tags()?;
     Ok(RequestedGroup { group_id, topics })
 }
 
 fn decode_topic(input: &mut Input<'_>) -> Result<(StrBytes, Vec<i32>), WireError> {
     let name = input.text()?;
-    let partitions = (0..input.count(size_of::<i32>())?).map(|_| input.i32()).collect::<Result<_, _>>()?;
+    let partitions = (0..input.count(size_of::<i32>())?)
+        .map(|_| input.i32())
+        .collect::<Result<_, _>>()?;
     input.skip_tags()?;
     Ok((name, partitions))
 }
 
 /// Encodes the response frame.
 #[must_use]
-pub fn encode(version: i16, correlation_id: i32, throttle_ms: i32, groups: &[GroupOffsets]) -> Bytes {
+pub fn encode(
+    version: i16,
+    correlation_id: i32,
+    throttle_ms: i32,
+    groups: &[GroupOffsets],
+) -> Bytes {
     let mut output = FrameWriter::frame(Encoding::Flexible, 0);
     output.i32(correlation_id);
     output.no_tags();

@@ -19,7 +19,10 @@ pub struct ShareError {
 
 impl ShareError {
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
-        Self { code: code.code(), message: Some(message.into()) }
+        Self {
+            code: code.code(),
+            message: Some(message.into()),
+        }
     }
 
     pub(super) fn encode(&self, output: &mut FrameWriter) {
@@ -64,12 +67,19 @@ impl ShareResponse {
     /// Creates the response to a request that failed as a whole.
     #[must_use]
     pub fn of_error(error: ShareError) -> Self {
-        Self { error, ..Self::default() }
+        Self {
+            error,
+            ..Self::default()
+        }
     }
 
     /// Returns a partition's result, which starts as an empty success.
     pub fn partition(&mut self, topic_id: Uuid, index: i32) -> &mut SharePartitionResponse {
-        self.topics.entry(topic_id).or_default().entry(index).or_default()
+        self.topics
+            .entry(topic_id)
+            .or_default()
+            .entry(index)
+            .or_default()
     }
 
     /// Encodes the frame for a ShareFetch or a ShareAcknowledge, as non-empty buffers to be sent in order.
@@ -97,7 +107,10 @@ impl ShareResponse {
                     partition.fetch_error.encode(&mut output);
                 }
                 partition.acknowledge_error.encode(&mut output);
-                partition.current_leader.unwrap_or(Leader { id: -1, epoch: -1 }).write(&mut output);
+                partition
+                    .current_leader
+                    .unwrap_or(Leader { id: -1, epoch: -1 })
+                    .write(&mut output);
                 if is_fetch {
                     output.size(Some(partition.records.iter().map(Bytes::len).sum()));
                     records.push((output.len(), partition.records));

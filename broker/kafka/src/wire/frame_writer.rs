@@ -61,7 +61,9 @@ impl FrameWriter {
         match self.encoding {
             Encoding::Flexible => self.compact_size(text.map(str::len)),
             Encoding::Fixed => {
-                let size = text.map_or(-1, |text| i16::try_from(text.len()).expect("cut to 15 bits above"));
+                let size = text.map_or(-1, |text| {
+                    i16::try_from(text.len()).expect("cut to 15 bits above")
+                });
                 self.bytes.put_i16(size);
             }
         }
@@ -74,12 +76,18 @@ impl FrameWriter {
 
     /// Writes the topic's name or, in version `ids_from` and later, its id.
     pub(crate) fn topic(&mut self, version: i16, ids_from: i16, name: &str, id: Uuid) {
-        if version >= ids_from { self.uuid(id) } else { self.text(name) }
+        if version >= ids_from {
+            self.uuid(id)
+        } else {
+            self.text(name)
+        }
     }
 
     /// Writes an offset, or -1 for `None`.
     pub(crate) fn offset(&mut self, offset: Option<Offset>) {
-        self.i64(offset.map_or(-1, |offset| i64::try_from(offset.get()).expect("an offset fits 63 bits")));
+        self.i64(offset.map_or(-1, |offset| {
+            i64::try_from(offset.get()).expect("an offset fits 63 bits")
+        }));
     }
 
     /// Writes the length of an array or a byte field.
@@ -87,8 +95,9 @@ impl FrameWriter {
         match self.encoding {
             Encoding::Flexible => self.compact_size(size),
             Encoding::Fixed => {
-                let size =
-                    size.map_or(-1, |size| i32::try_from(size).expect("a response's size fits in 31 bits"));
+                let size = size.map_or(-1, |size| {
+                    i32::try_from(size).expect("a response's size fits in 31 bits")
+                });
                 self.bytes.put_i32(size);
             }
         }
@@ -103,19 +112,28 @@ impl FrameWriter {
 
     /// Writes the tagged fields that are `Some`. They must be sorted by tag, and the encoding must be flexible.
     pub(crate) fn tags(&mut self, tags: &[Option<(u32, Self)>]) {
-        debug_assert_eq!(self.encoding, Encoding::Flexible, "only flexible versions have tagged fields");
+        debug_assert_eq!(
+            self.encoding,
+            Encoding::Flexible,
+            "only flexible versions have tagged fields"
+        );
         let present = tags.iter().flatten();
         self.varint(u32::try_from(present.clone().count()).expect("a handful"));
         for (tag, value) in present {
             self.varint(*tag);
-            self.varint(u32::try_from(value.bytes.len()).expect("a response's size fits in 31 bits"));
+            self.varint(
+                u32::try_from(value.bytes.len()).expect("a response's size fits in 31 bits"),
+            );
             self.bytes.put_slice(&value.bytes);
         }
     }
 
     /// Encodes the value of a tagged field into a separate buffer.
     pub(crate) fn tag(write: impl FnOnce(&mut Self)) -> Self {
-        let mut output = Self { bytes: BytesMut::new(), encoding: Encoding::Flexible };
+        let mut output = Self {
+            bytes: BytesMut::new(),
+            encoding: Encoding::Flexible,
+        };
         write(&mut output);
         output
     }
@@ -136,10 +154,19 @@ impl FrameWriter {
 
     /// Returns the frame as non-empty buffers, with each list of record batches inserted at its position.
     pub(crate) fn finish_with_records(self, records: Vec<(usize, Vec<Bytes>)>) -> Vec<Bytes> {
-        let mut rest = self.finish(records.iter().flat_map(|(_, batches)| batches).map(Bytes::len).sum());
+        let mut rest = self.finish(
+            records
+                .iter()
+                .flat_map(|(_, batches)| batches)
+                .map(Bytes::len)
+                .sum(),
+        );
         let mut pieces = Vec::with_capacity(2 * records.len() + 1);
         let mut written = 0;
-        for (position, batches) in records.into_iter().filter(|(_, batches)| !batches.is_empty()) {
+        for (position, batches) in records
+            .into_iter()
+            .filter(|(_, batches)| !batches.is_empty())
+        {
             pieces.push(rest.split_to(position - written));
             written = position;
             pieces.extend(batches);
@@ -150,7 +177,9 @@ impl FrameWriter {
     }
 
     fn compact_size(&mut self, size: Option<usize>) {
-        let raw = size.map_or(0, |size| u32::try_from(size).expect("a response's size fits in 31 bits") + 1);
+        let raw = size.map_or(0, |size| {
+            u32::try_from(size).expect("a response's size fits in 31 bits") + 1
+        });
         self.varint(raw);
     }
 }

@@ -11,9 +11,12 @@ fn read<A: Response + Decodable>(mut frame: Bytes, version: i16) -> A {
     let size = usize::try_from(frame.get_i32()).expect("a size");
     assert_eq!(size, frame.len());
     let api = m::ApiKey::try_from(A::API.key()).expect("a key of Kafka's");
-    let header =
-        m::ResponseHeader::decode(&mut frame, api.response_header_version(version)).expect("a header");
-    assert_eq!((header.correlation_id, header.unknown_tagged_fields.len()), (7, 0));
+    let header = m::ResponseHeader::decode(&mut frame, api.response_header_version(version))
+        .expect("a header");
+    assert_eq!(
+        (header.correlation_id, header.unknown_tagged_fields.len()),
+        (7, 0)
+    );
     let answer = A::decode(&mut frame, version).expect("a body");
     assert!(frame.is_empty(), "{} {version}", A::API);
     answer
@@ -24,9 +27,15 @@ fn check<A: Response + Decodable + Default + PartialEq + core::fmt::Debug>() -> 
     let mut written = 0;
     for version in A::API.first_version()..=A::API.last_version() {
         let mut answer = A::default();
-        let Ok(frame) = encode(version, 7, &answer) else { continue };
+        let Ok(frame) = encode(version, 7, &answer) else {
+            continue;
+        };
         answer.set_throttle_time(5);
-        assert!(encode(version, 7, &answer).is_ok(), "{} {version} cannot be throttled", A::API);
+        assert!(
+            encode(version, 7, &answer).is_ok(),
+            "{} {version} cannot be throttled",
+            A::API
+        );
         let read: A = read(frame.clone(), version);
         assert_eq!(encode(version, 7, &read), Ok(frame), "{} {version}", A::API);
         written += 1;
@@ -68,7 +77,8 @@ fn every_response_round_trips_in_every_version() {
         AlterShareGroupOffsetsResponse DeleteShareGroupOffsetsResponse
     );
     let has_shape = |api: &Api| raftline_kafka::messages::shape(*api).is_some();
-    let versions = |api: Api| usize::try_from(api.last_version() - api.first_version() + 1).expect("some");
+    let versions =
+        |api: Api| usize::try_from(api.last_version() - api.first_version() + 1).expect("some");
     assert_eq!(
         written,
         Api::all().filter(has_shape).map(versions).sum::<usize>(),
@@ -79,11 +89,24 @@ fn every_response_round_trips_in_every_version() {
 #[test]
 fn unencodable_response_returns_a_typed_error() {
     let answer = m::HeartbeatResponse::default().with_throttle_time_ms(5);
-    assert!(encode(0, 7, &answer).is_ok(), "a throttle time may be left out");
+    assert!(
+        encode(0, 7, &answer).is_ok(),
+        "a throttle time may be left out"
+    );
     let too_long = "x".repeat(usize::from(u16::MAX));
     let answer = m::FindCoordinatorResponse::default().with_host(StrBytes::from_string(too_long));
     let refused = encode(0, 7, &answer).expect_err("a 64 KiB host does not fit before version 3");
-    assert!(matches!(refused, EncodeError { api: Api::FindCoordinator, version: 0, .. }), "{refused}");
+    assert!(
+        matches!(
+            refused,
+            EncodeError {
+                api: Api::FindCoordinator,
+                version: 0,
+                ..
+            }
+        ),
+        "{refused}"
+    );
 }
 
 /// This crate writes only a response's size prefix and header; `kafka-protocol` encodes the body.

@@ -8,8 +8,8 @@ use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use proptest::prelude::*;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::fetch::{
-    AbortedTransaction, EpochEnd, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicResponse,
-    Isolation,
+    AbortedTransaction, EpochEnd, FetchPartitionResponse, FetchRequest, FetchResponse,
+    FetchTopicResponse, Isolation,
 };
 use raftline_kafka::leader::{Leader, NodeEndpoint};
 use raftline_kafka::limits::REQUEST_ELEMENTS_MAX;
@@ -21,7 +21,9 @@ const VERSIONS: core::ops::RangeInclusive<i16> = 4..=18;
 
 fn encode(message: &impl Encodable, version: i16) -> Bytes {
     let mut output = BytesMut::new();
-    message.encode(&mut output, version).expect("a message of its version");
+    message
+        .encode(&mut output, version)
+        .expect("a message of its version");
     output.freeze()
 }
 
@@ -34,18 +36,33 @@ fn assert_same(ours: &FetchRequest, theirs: &m::FetchRequest) {
         (ours.wait_ms_max, ours.bytes_min, ours.bytes_max),
         (theirs.max_wait_ms, theirs.min_bytes, theirs.max_bytes)
     );
-    assert_eq!(ours.isolation == Isolation::ReadCommitted, theirs.isolation_level == 1);
-    assert_eq!((ours.session_id, ours.session_epoch), (theirs.session_id, theirs.session_epoch));
+    assert_eq!(
+        ours.isolation == Isolation::ReadCommitted,
+        theirs.isolation_level == 1
+    );
+    assert_eq!(
+        (ours.session_id, ours.session_epoch),
+        (theirs.session_id, theirs.session_epoch)
+    );
     assert_eq!(ours.rack_id, theirs.rack_id);
     assert_eq!(ours.topics.len(), theirs.topics.len());
     for (ours, theirs) in ours.topics.iter().zip(&theirs.topics) {
         assert_eq!((&ours.name, ours.id), (&theirs.topic.0, theirs.topic_id));
         assert_eq!(ours.partitions.len(), theirs.partitions.len());
         for (ours, theirs) in ours.partitions.iter().zip(&theirs.partitions) {
-            assert_eq!((ours.index, ours.bytes_max), (theirs.partition, theirs.partition_max_bytes));
-            assert_eq!(ours.current_leader_epoch, known(theirs.current_leader_epoch));
+            assert_eq!(
+                (ours.index, ours.bytes_max),
+                (theirs.partition, theirs.partition_max_bytes)
+            );
+            assert_eq!(
+                ours.current_leader_epoch,
+                known(theirs.current_leader_epoch)
+            );
             assert_eq!(ours.last_fetched_epoch, known(theirs.last_fetched_epoch));
-            assert_eq!(ours.fetch_offset, u64::try_from(theirs.fetch_offset).ok().map(Offset));
+            assert_eq!(
+                ours.fetch_offset,
+                u64::try_from(theirs.fetch_offset).ok().map(Offset)
+            );
         }
     }
     assert_eq!(ours.forgotten.len(), theirs.forgotten_topics_data.len());
@@ -68,8 +85,16 @@ fn optional<T>(rng: &mut Random, some: impl FnOnce(&mut Random) -> T) -> Option<
 /// Generates a random response that uses every field of `version`.
 fn answer(rng: &mut Random, version: i16) -> FetchResponse {
     let topics = rng.many(|rng| FetchTopicResponse {
-        name: if version < 13 { rng.str_bytes() } else { StrBytes::new() },
-        id: if version < 13 { Uuid::nil() } else { Uuid::from_bytes(rng.bytes()) },
+        name: if version < 13 {
+            rng.str_bytes()
+        } else {
+            StrBytes::new()
+        },
+        id: if version < 13 {
+            Uuid::nil()
+        } else {
+            Uuid::from_bytes(rng.bytes())
+        },
         partitions: rng.many(|rng| partition(rng, version)),
     });
     let endpoint = |rng: &mut Random| NodeEndpoint {
@@ -80,16 +105,27 @@ fn answer(rng: &mut Random, version: i16) -> FetchResponse {
     };
     FetchResponse {
         throttle_ms: rng.i32(),
-        error: if version >= 7 { ErrorCode::InvalidFetchSessionEpoch } else { ErrorCode::None },
+        error: if version >= 7 {
+            ErrorCode::InvalidFetchSessionEpoch
+        } else {
+            ErrorCode::None
+        },
         session_id: if version >= 7 { rng.i32() } else { 0 },
         topics,
-        node_endpoints: if version >= 16 { rng.many(endpoint) } else { Vec::new() },
+        node_endpoints: if version >= 16 {
+            rng.many(endpoint)
+        } else {
+            Vec::new()
+        },
     }
 }
 
 fn partition(rng: &mut Random, version: i16) -> FetchPartitionResponse {
-    let errors: Vec<ErrorCode> =
-        ErrorCode::ALL.iter().copied().filter(|error| error.fetch_allowed()).collect();
+    let errors: Vec<ErrorCode> = ErrorCode::ALL
+        .iter()
+        .copied()
+        .filter(|error| error.fetch_allowed())
+        .collect();
     let mut answer = FetchPartitionResponse::of_error(rng.i32(), errors[rng.below(errors.len())]);
     answer.high_watermark = optional(rng, offset);
     answer.last_stable_offset = optional(rng, offset);
@@ -97,17 +133,24 @@ fn partition(rng: &mut Random, version: i16) -> FetchPartitionResponse {
         answer.log_start_offset = optional(rng, offset);
     }
     answer.aborted_transactions = optional(rng, |rng| {
-        rng.many(|rng| AbortedTransaction { producer_id: rng.i64(), first_offset: offset(rng) })
+        rng.many(|rng| AbortedTransaction {
+            producer_id: rng.i64(),
+            first_offset: offset(rng),
+        })
     });
     if version >= 11 {
         answer.preferred_read_replica = optional(rng, |rng| rng.i32() & 0xffff);
     }
     answer.records = rng.many(|rng| Bytes::from(rng.blob()));
     if version >= 12 {
-        answer.diverging_epoch =
-            optional(rng, |rng| EpochEnd { epoch: rng.i32() & 0xffff, end_offset: offset(rng) });
-        answer.current_leader =
-            optional(rng, |rng| Leader { id: rng.i32() & 0xffff, epoch: rng.i32() & 0xffff });
+        answer.diverging_epoch = optional(rng, |rng| EpochEnd {
+            epoch: rng.i32() & 0xffff,
+            end_offset: offset(rng),
+        });
+        answer.current_leader = optional(rng, |rng| Leader {
+            id: rng.i32() & 0xffff,
+            epoch: rng.i32() & 0xffff,
+        });
     }
     answer
 }
@@ -172,13 +215,19 @@ fn partition_as_theirs(partition: &FetchPartitionResponse) -> theirs::PartitionD
 
 /// Checks the size, correlation id 7 and the header's tagged fields, and returns the response body.
 fn body(pieces: &[Bytes], version: i16) -> Bytes {
-    assert!(pieces.iter().all(|piece| !piece.is_empty()), "sockets are not given empty pieces");
+    assert!(
+        pieces.iter().all(|piece| !piece.is_empty()),
+        "sockets are not given empty pieces"
+    );
     let mut frame = Bytes::from(pieces.concat());
     let size = usize::try_from(frame.get_i32()).expect("a size");
     assert_eq!(size, frame.len());
     let header_version = if version >= 12 { 1 } else { 0 };
     let header = m::ResponseHeader::decode(&mut frame, header_version).expect("a header");
-    assert_eq!((header.correlation_id, header.unknown_tagged_fields.len()), (7, 0));
+    assert_eq!(
+        (header.correlation_id, header.unknown_tagged_fields.len()),
+        (7, 0)
+    );
     frame
 }
 
@@ -250,12 +299,22 @@ proptest! {
 fn fetch_with_too_many_topics_is_rejected() {
     let request = |topics: usize| {
         // Replica id -1, three limits and the isolation level, then topics with no name and no partitions.
-        let before = [&[0xff; 4][..], &[0; 13], &i32::try_from(topics).expect("few").to_be_bytes()];
+        let before = [
+            &[0xff; 4][..],
+            &[0; 13],
+            &i32::try_from(topics).expect("few").to_be_bytes(),
+        ];
         FetchRequest::decode(4, &[before.concat(), vec![0; 6 * topics]].concat().into())
     };
     assert!(request(REQUEST_ELEMENTS_MAX).is_ok());
     let max = REQUEST_ELEMENTS_MAX as u64;
-    assert_eq!(request(REQUEST_ELEMENTS_MAX + 1), Err(WireError::TooMany { found: max + 1, max }));
+    assert_eq!(
+        request(REQUEST_ELEMENTS_MAX + 1),
+        Err(WireError::TooMany {
+            found: max + 1,
+            max
+        })
+    );
 }
 
 #[test]
@@ -264,7 +323,10 @@ fn fetched_records_are_not_copied() {
     let mut partition = FetchPartitionResponse::of_error(0, ErrorCode::None);
     partition.records = records.to_vec();
     let empty = FetchPartitionResponse::of_error(1, ErrorCode::None);
-    let topic = FetchTopicResponse { partitions: vec![partition, empty], ..FetchTopicResponse::default() };
+    let topic = FetchTopicResponse {
+        partitions: vec![partition, empty],
+        ..FetchTopicResponse::default()
+    };
     let answer = FetchResponse {
         throttle_ms: 0,
         error: ErrorCode::None,

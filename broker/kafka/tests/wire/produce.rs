@@ -10,7 +10,8 @@ use raftline_kafka::error::ErrorCode;
 use raftline_kafka::leader::{Leader, NodeEndpoint};
 use raftline_kafka::limits::REQUEST_ELEMENTS_MAX;
 use raftline_kafka::produce::{
-    Acks, ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopicResponse, RecordError,
+    Acks, ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopicResponse,
+    RecordError,
 };
 use raftline_kafka::wire::WireError;
 use raftline_proto::ids::Offset;
@@ -21,7 +22,9 @@ const VERSIONS: core::ops::RangeInclusive<i16> = 3..=13;
 
 fn encode(message: &impl Encodable, version: i16) -> Bytes {
     let mut output = BytesMut::new();
-    message.encode(&mut output, version).expect("a message of its version");
+    message
+        .encode(&mut output, version)
+        .expect("a message of its version");
     output.freeze()
 }
 
@@ -36,15 +39,27 @@ fn acks(acks: Acks) -> i16 {
 }
 
 fn assert_same(ours: &ProduceRequest, theirs: &m::ProduceRequest) {
-    assert_eq!(ours.transactional_id.as_deref(), theirs.transactional_id.as_ref().map(|id| &*id.0));
-    assert_eq!((acks(ours.acks), ours.timeout_ms), (theirs.acks, theirs.timeout_ms));
+    assert_eq!(
+        ours.transactional_id.as_deref(),
+        theirs.transactional_id.as_ref().map(|id| &*id.0)
+    );
+    assert_eq!(
+        (acks(ours.acks), ours.timeout_ms),
+        (theirs.acks, theirs.timeout_ms)
+    );
     assert_eq!(ours.topics.len(), theirs.topic_data.len());
     for (ours, theirs) in ours.topics.iter().zip(&theirs.topic_data) {
         assert_eq!((&ours.name, ours.id), (&theirs.name.0, theirs.topic_id));
-        let ours: Vec<_> =
-            ours.partitions.iter().map(|partition| (partition.index, &partition.records)).collect();
-        let theirs: Vec<_> =
-            theirs.partition_data.iter().map(|partition| (partition.index, &partition.records)).collect();
+        let ours: Vec<_> = ours
+            .partitions
+            .iter()
+            .map(|partition| (partition.index, &partition.records))
+            .collect();
+        let theirs: Vec<_> = theirs
+            .partition_data
+            .iter()
+            .map(|partition| (partition.index, &partition.records))
+            .collect();
         assert_eq!(ours, theirs);
     }
 }
@@ -52,8 +67,16 @@ fn assert_same(ours: &ProduceRequest, theirs: &m::ProduceRequest) {
 /// Generates a random response that uses every field of `version`.
 fn answer(rng: &mut Random, version: i16) -> ProduceResponse {
     let topics = rng.many(|rng| ProduceTopicResponse {
-        name: if version < 13 { rng.str_bytes() } else { StrBytes::new() },
-        id: if version < 13 { Uuid::nil() } else { Uuid::from_bytes(rng.bytes()) },
+        name: if version < 13 {
+            rng.str_bytes()
+        } else {
+            StrBytes::new()
+        },
+        id: if version < 13 {
+            Uuid::nil()
+        } else {
+            Uuid::from_bytes(rng.bytes())
+        },
         partitions: rng.many(|rng| partition(rng, version)),
     });
     let node_endpoints = if version < 10 {
@@ -66,7 +89,11 @@ fn answer(rng: &mut Random, version: i16) -> ProduceResponse {
             rack: rng.optional_str_bytes(),
         })
     };
-    ProduceResponse { topics, throttle_ms: rng.i32(), node_endpoints }
+    ProduceResponse {
+        topics,
+        throttle_ms: rng.i32(),
+        node_endpoints,
+    }
 }
 
 fn partition(rng: &mut Random, version: i16) -> ProducePartitionResponse {
@@ -79,31 +106,40 @@ fn partition(rng: &mut Random, version: i16) -> ProducePartitionResponse {
         answer.log_start_offset = offset(rng);
     }
     if version >= 8 {
-        answer.record_errors =
-            rng.many(|rng| RecordError { at: rng.i32(), message: rng.optional_str_bytes() });
+        answer.record_errors = rng.many(|rng| RecordError {
+            at: rng.i32(),
+            message: rng.optional_str_bytes(),
+        });
         answer.message = rng.optional_str_bytes();
     }
     if version >= 10 && rng.one_in(2) {
-        answer.current_leader = Some(Leader { id: rng.i32() >> 1 & 0xffff, epoch: rng.i32() });
+        answer.current_leader = Some(Leader {
+            id: rng.i32() >> 1 & 0xffff,
+            epoch: rng.i32(),
+        });
     }
     answer
 }
 
 /// Converts a response to the type of the `kafka-protocol` crate.
 fn as_theirs(answer: &ProduceResponse) -> m::ProduceResponse {
-    let offset =
-        |offset: Option<Offset>| offset.map_or(-1, |offset| i64::try_from(offset.get()).expect("63 bits"));
+    let offset = |offset: Option<Offset>| {
+        offset.map_or(-1, |offset| i64::try_from(offset.get()).expect("63 bits"))
+    };
     let partition = |partition: &ProducePartitionResponse| {
         let errors = partition.record_errors.iter().map(|error| {
             theirs::BatchIndexAndErrorMessage::default()
                 .with_batch_index(error.at)
                 .with_batch_index_error_message(error.message.clone())
         });
-        let leader = partition.current_leader.map_or_else(theirs::LeaderIdAndEpoch::default, |leader| {
-            theirs::LeaderIdAndEpoch::default()
-                .with_leader_id(m::BrokerId(leader.id))
-                .with_leader_epoch(leader.epoch)
-        });
+        let leader =
+            partition
+                .current_leader
+                .map_or_else(theirs::LeaderIdAndEpoch::default, |leader| {
+                    theirs::LeaderIdAndEpoch::default()
+                        .with_leader_id(m::BrokerId(leader.id))
+                        .with_leader_epoch(leader.epoch)
+                });
         theirs::PartitionProduceResponse::default()
             .with_index(partition.index)
             .with_error_code(partition.error.code())
@@ -139,7 +175,10 @@ fn body(mut frame: Bytes, version: i16) -> Bytes {
     assert_eq!(size, frame.len());
     let header_version = if version >= 9 { 1 } else { 0 };
     let header = m::ResponseHeader::decode(&mut frame, header_version).expect("a header");
-    assert_eq!((header.correlation_id, header.unknown_tagged_fields.len()), (7, 0));
+    assert_eq!(
+        (header.correlation_id, header.unknown_tagged_fields.len()),
+        (7, 0)
+    );
     frame
 }
 
@@ -202,26 +241,43 @@ proptest! {
 #[test]
 fn produce_with_too_many_topics_and_partitions_is_rejected() {
     let request = |topics: usize| {
-        let before =
-            [&[0xff, 0xff, 0, 1, 0, 0, 0, 0][..], &i32::try_from(topics).expect("few").to_be_bytes()];
+        let before = [
+            &[0xff, 0xff, 0, 1, 0, 0, 0, 0][..],
+            &i32::try_from(topics).expect("few").to_be_bytes(),
+        ];
         // A topic without a name and with one partition, whose records are null.
         let topic = [0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0xff, 0xff, 0xff, 0xff];
         ProduceRequest::decode(3, &[before.concat(), topic.repeat(topics)].concat().into())
     };
     assert!(request(REQUEST_ELEMENTS_MAX / 2).is_ok());
     let max = REQUEST_ELEMENTS_MAX as u64;
-    assert_eq!(request(REQUEST_ELEMENTS_MAX / 2 + 1), Err(WireError::TooMany { found: max + 1, max }));
+    assert_eq!(
+        request(REQUEST_ELEMENTS_MAX / 2 + 1),
+        Err(WireError::TooMany {
+            found: max + 1,
+            max
+        })
+    );
 }
 
 #[test]
 fn produced_records_are_not_copied() {
     let mut rng = Random(3);
     let mut request = messages::produce(&mut rng, 9);
-    request.topic_data = vec![m::produce_request::TopicProduceData::default().with_partition_data(vec![
-        m::produce_request::PartitionProduceData::default().with_records(Some(Bytes::from_static(b"batch"))),
-    ])];
+    request.topic_data = vec![
+        m::produce_request::TopicProduceData::default().with_partition_data(vec![
+            m::produce_request::PartitionProduceData::default()
+                .with_records(Some(Bytes::from_static(b"batch"))),
+        ]),
+    ];
     let body = encode(&request, 9);
     let decoded = ProduceRequest::decode(9, &body).expect("a request");
-    let records = decoded.topics[0].partitions[0].records.as_ref().expect("a batch");
-    assert!(body.as_ptr_range().contains(&records.as_ptr()), "not copied");
+    let records = decoded.topics[0].partitions[0]
+        .records
+        .as_ref()
+        .expect("a batch");
+    assert!(
+        body.as_ptr_range().contains(&records.as_ptr()),
+        "not copied"
+    );
 }

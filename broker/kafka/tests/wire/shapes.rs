@@ -167,10 +167,18 @@ fn undecodable(api: Api, version: i16, body: &Bytes) -> bool {
 fn huge_count_in_a_tiny_body_is_rejected_with_both_sizes() {
     let body = [&[0x7f, 0xff, 0xff, 0xff][..], &[0; 8]].concat();
     let refused = decode(Api::Metadata, 0, &body).expect_err("the topic count exceeds the body");
-    let reason = WireError::Truncated { needed: u64::from(u32::MAX >> 1) * 2, available: 8 };
+    let reason = WireError::Truncated {
+        needed: u64::from(u32::MAX >> 1) * 2,
+        available: 8,
+    };
     assert_eq!(
         refused,
-        DecodeError::Precheck(PrecheckError { structure: "Metadata", field: "topics", at: 4, reason })
+        DecodeError::Precheck(PrecheckError {
+            structure: "Metadata",
+            field: "topics",
+            at: 4,
+            reason
+        })
     );
     assert_eq!(
         refused.to_string(),
@@ -181,21 +189,39 @@ fn huge_count_in_a_tiny_body_is_rejected_with_both_sizes() {
 
 /// Returns the precheck's error message for a body that exceeds a limit.
 fn refusal(api: Api, version: i16, body: Vec<u8>) -> String {
-    cost(api, version, &body.into()).expect_err("over a bound").to_string()
+    cost(api, version, &body.into())
+        .expect_err("over a bound")
+        .to_string()
 }
 
 #[test]
 fn limit_errors_report_the_value_and_the_limit() {
     // A million topics without a name, two bytes each.
     let count: i32 = 1 << 20;
-    let refused = refusal(Api::Metadata, 0, [&count.to_be_bytes()[..], &vec![0; 2 << 20]].concat());
-    assert!(refused.contains("1048576 exceeds the limit of 262144"), "{refused}");
+    let refused = refusal(
+        Api::Metadata,
+        0,
+        [&count.to_be_bytes()[..], &vec![0; 2 << 20]].concat(),
+    );
+    assert!(
+        refused.contains("1048576 exceeds the limit of 262144"),
+        "{refused}"
+    );
     // Fewer elements than the limit, but each three-byte member decodes to more than 100 bytes.
-    let refused =
-        refusal(Api::LeaveGroup, 4, [&[1, 0x81, 0x80, 0x0f][..], &[1, 0, 0].repeat(0x3c000)].concat());
-    assert!(refused.contains(&format!("exceeds the limit of {DECODED_BYTES_MAX}")), "{refused}");
+    let refused = refusal(
+        Api::LeaveGroup,
+        4,
+        [&[1, 0x81, 0x80, 0x0f][..], &[1, 0, 0].repeat(0x3c000)].concat(),
+    );
+    assert!(
+        refused.contains(&format!("exceeds the limit of {DECODED_BYTES_MAX}")),
+        "{refused}"
+    );
     let refused = refusal(Api::Metadata, 0, vec![0; BODY_BYTES_MAX + 1]);
-    assert!(refused.contains("16777217 exceeds the limit of 16777216"), "{refused}");
+    assert!(
+        refused.contains("16777217 exceeds the limit of 16777216"),
+        "{refused}"
+    );
 }
 
 /// A response may repeat a string from a flexible request in an encoding with 16-bit sizes, so the string must fit that
@@ -210,7 +236,10 @@ fn strings_are_limited_to_32767_bytes_in_flexible_versions() {
     };
     assert!(cost(Api::ConsumerGroupDescribe, 0, &group(32_767).into()).is_ok());
     let refused = refusal(Api::ConsumerGroupDescribe, 0, group(32_768));
-    assert!(refused.contains("32768 exceeds the limit of 32767"), "{refused}");
+    assert!(
+        refused.contains("32768 exceeds the limit of 32767"),
+        "{refused}"
+    );
 }
 
 #[test]
@@ -223,21 +252,51 @@ fn tagged_fields_are_limited_per_structure_and_per_request() {
         body
     };
     let body = tagged(REQUEST_TAGS_MAX).into();
-    assert_eq!(cost(Api::DescribeCluster, 0, &body).expect("just fits").tags, REQUEST_TAGS_MAX);
+    assert_eq!(
+        cost(Api::DescribeCluster, 0, &body)
+            .expect("just fits")
+            .tags,
+        REQUEST_TAGS_MAX
+    );
     let refused = refusal(Api::DescribeCluster, 0, tagged(REQUEST_TAGS_MAX + 1));
-    assert!(refused.contains("257 exceeds the limit of 256"), "{refused}");
+    assert!(
+        refused.contains("257 exceeds the limit of 256"),
+        "{refused}"
+    );
     // Two members with 200 tagged fields each.
     let member = [&[1, 0, 0xc8, 1][..], &[5, 0].repeat(200)].concat();
-    let refused = refusal(Api::LeaveGroup, 4, [&[1, 3][..], &member, &member, &[0]].concat());
-    assert!(refused.contains("400 exceeds the limit of 256"), "{refused}");
+    let refused = refusal(
+        Api::LeaveGroup,
+        4,
+        [&[1, 3][..], &member, &member, &[0]].concat(),
+    );
+    assert!(
+        refused.contains("400 exceeds the limit of 256"),
+        "{refused}"
+    );
 }
 
 #[test]
 fn varint_over_32_bits_is_rejected() {
     // The crate's decoder would drop the high bits and read a size of 0.
-    let refused = refusal(Api::ConsumerGroupDescribe, 0, vec![0x81, 0x80, 0x80, 0x80, 0x10, 0, 0]);
+    let refused = refusal(
+        Api::ConsumerGroupDescribe,
+        0,
+        vec![0x81, 0x80, 0x80, 0x80, 0x10, 0, 0],
+    );
     assert!(refused.contains("does not fit in 32 bits"), "{refused}");
-    let longer = refusal(Api::ConsumerGroupDescribe, 0, vec![0x81, 0x80, 0x80, 0x80, 0x80, 0, 0, 0]);
+    let longer = refusal(
+        Api::ConsumerGroupDescribe,
+        0,
+        vec![0x81, 0x80, 0x80, 0x80, 0x80, 0, 0, 0],
+    );
     assert!(longer.contains("does not fit in 32 bits"), "{longer}");
-    assert!(cost(Api::ConsumerGroupDescribe, 0, &Bytes::from_static(&[0x81, 0x80, 0, 0, 0])).is_ok());
+    assert!(
+        cost(
+            Api::ConsumerGroupDescribe,
+            0,
+            &Bytes::from_static(&[0x81, 0x80, 0, 0, 0])
+        )
+        .is_ok()
+    );
 }

@@ -103,7 +103,9 @@ impl Random {
     }
 
     pub fn text(&mut self) -> String {
-        (0..self.below(9)).map(|_| ['a', 'B', '3', '.', '-', 'é', '字'][self.below(7)]).collect()
+        (0..self.below(9))
+            .map(|_| ['a', 'B', '3', '.', '-', 'é', '字'][self.below(7)])
+            .collect()
     }
 
     pub fn blob(&mut self) -> Vec<u8> {
@@ -113,9 +115,11 @@ impl Random {
 
 /// Returns each supported version of every API whose request layout is described for the precheck.
 pub fn shaped() -> impl Iterator<Item = (Api, i16, &'static Shape)> {
-    Api::all().filter_map(|api| raftline_kafka::messages::shape(api).map(|shape| (api, shape))).flat_map(
-        |(api, shape)| (api.first_version()..=api.last_version()).map(move |version| (api, version, shape)),
-    )
+    Api::all()
+        .filter_map(|api| raftline_kafka::messages::shape(api).map(|shape| (api, shape)))
+        .flat_map(|(api, shape)| {
+            (api.first_version()..=api.last_version()).map(move |version| (api, version, shape))
+        })
 }
 
 /// A generator of random request bodies for a given layout. It uses the canonical encoding: shortest varints, true as
@@ -132,7 +136,13 @@ pub struct Sampler<'a> {
 
 impl<'a> Sampler<'a> {
     pub fn new(rng: &'a mut Random, api: Api, version: i16) -> Self {
-        Self { rng, version, encoding: api.encoding(version), output: BytesMut::new(), null_at: None }
+        Self {
+            rng,
+            version,
+            encoding: api.encoding(version),
+            output: BytesMut::new(),
+            null_at: None,
+        }
     }
 
     pub fn structure(&mut self, shape: &Shape) {
@@ -203,7 +213,8 @@ impl<'a> Sampler<'a> {
         match self.encoding {
             Encoding::Flexible => self.long_size(size),
             Encoding::Fixed => {
-                self.output.put_i16(size.map_or(-1, |size| i16::try_from(size).expect("a short text")));
+                self.output
+                    .put_i16(size.map_or(-1, |size| i16::try_from(size).expect("a short text")));
             }
         }
     }
@@ -211,20 +222,27 @@ impl<'a> Sampler<'a> {
     fn long_size(&mut self, size: Option<usize>) {
         match self.encoding {
             Encoding::Flexible => self.varint(size.map_or(0, |size| size + 1)),
-            Encoding::Fixed => self.output.put_i32(size.map_or(-1, |size| i32::try_from(size).expect("few"))),
+            Encoding::Fixed => self
+                .output
+                .put_i32(size.map_or(-1, |size| i32::try_from(size).expect("few"))),
         }
     }
 
     fn varint(&mut self, mut value: usize) {
         while value >= 0x80 {
-            self.output.put_u8(u8::try_from(value & 0x7f).expect("seven bits") | 0x80);
+            self.output
+                .put_u8(u8::try_from(value & 0x7f).expect("seven bits") | 0x80);
             value >>= 7;
         }
         self.output.put_u8(u8::try_from(value).expect("seven bits"));
     }
 
     fn tags(&mut self) {
-        let count = if self.rng.one_in(6) { self.rng.below(3) } else { 0 };
+        let count = if self.rng.one_in(6) {
+            self.rng.below(3)
+        } else {
+            0
+        };
         self.varint(count);
         for tag in 0..count {
             self.varint(tag * 100);

@@ -51,35 +51,81 @@ impl Calls {
 
 impl<M: Machine> Runtime<M> {
     /// Handles the result of an [`Action::Call`]. The result of an attempt that has timed out is ignored.
-    pub fn call_returned(&mut self, now: Now, ticket: Ticket, succeeded: bool, actions: &mut Actions<M>) {
-        let Some(calls) = self.leadership.as_mut().map(|leadership| &mut leadership.calls) else { return };
-        let Some(pending) = calls.take(ticket) else { return };
+    pub fn call_returned(
+        &mut self,
+        now: Now,
+        ticket: Ticket,
+        succeeded: bool,
+        actions: &mut Actions<M>,
+    ) {
+        let Some(calls) = self
+            .leadership
+            .as_mut()
+            .map(|leadership| &mut leadership.calls)
+        else {
+            return;
+        };
+        let Some(pending) = calls.take(ticket) else {
+            return;
+        };
         if succeeded {
             self.with_machine(now, actions, |machine, outputs| {
                 machine.call_completed(now, pending.id, outputs)
             });
         } else {
-            calls.insert(ticket, PendingCall { retry_at: now.monotonic + pending.pause, ..pending });
+            calls.insert(
+                ticket,
+                PendingCall {
+                    retry_at: now.monotonic + pending.pause,
+                    ..pending
+                },
+            );
         }
     }
 
-    pub(super) fn begin_call(&mut self, now: Now, (id, call): (CallId, Call), actions: &mut Actions<M>) {
+    pub(super) fn begin_call(
+        &mut self,
+        now: Now,
+        (id, call): (CallId, Call),
+        actions: &mut Actions<M>,
+    ) {
         self.attempt(
-            PendingCall { id, call, retry_at: now.monotonic + CALL_TIMEOUT, pause: CALL_PAUSE_MIN },
+            PendingCall {
+                id,
+                call,
+                retry_at: now.monotonic + CALL_TIMEOUT,
+                pause: CALL_PAUSE_MIN,
+            },
             actions,
         );
     }
 
     /// Repeats the calls that have failed or timed out.
     pub(super) fn retry_calls(&mut self, now: Now, actions: &mut Actions<M>) {
-        while let Some(due) = self.leadership.as_mut().and_then(|it| it.calls.take_due(now.monotonic)) {
-            let (retry_at, pause) = (now.monotonic + CALL_TIMEOUT, (due.pause * 2).min(CALL_PAUSE_MAX));
-            self.attempt(PendingCall { retry_at, pause, ..due }, actions);
+        while let Some(due) = self
+            .leadership
+            .as_mut()
+            .and_then(|it| it.calls.take_due(now.monotonic))
+        {
+            let (retry_at, pause) = (
+                now.monotonic + CALL_TIMEOUT,
+                (due.pause * 2).min(CALL_PAUSE_MAX),
+            );
+            self.attempt(
+                PendingCall {
+                    retry_at,
+                    pause,
+                    ..due
+                },
+                actions,
+            );
         }
     }
 
     fn attempt(&mut self, pending: PendingCall, actions: &mut Actions<M>) {
-        let Some(leadership) = &mut self.leadership else { return };
+        let Some(leadership) = &mut self.leadership else {
+            return;
+        };
         self.tickets += 1;
         actions.push(Action::Call(Ticket(self.tickets), pending.call));
         leadership.calls.insert(Ticket(self.tickets), pending);

@@ -1,6 +1,8 @@
 //! Feeds the committed log to the state machine, whenever the machine does not lead.
 
-use super::{Action, Actions, LoadedPart, LogReply, LogRequest, LogState, Runtime, RuntimeEvent, Ticket};
+use super::{
+    Action, Actions, LoadedPart, LogReply, LogRequest, LogState, Runtime, RuntimeEvent, Ticket,
+};
 use crate::limits::{FAILURE_PAUSE, RETRY_PAUSE_MAX, SETTLE_PAUSE};
 use crate::machine::{Integrity, Machine};
 use alloc::string::String;
@@ -60,7 +62,11 @@ impl Feed {
     }
 
     pub const fn deadline(&self) -> Option<Monotonic> {
-        if let FeedStep::Paused(until) | FeedStep::Failed(until) = self.step { Some(until) } else { None }
+        if let FeedStep::Paused(until) | FeedStep::Failed(until) = self.step {
+            Some(until)
+        } else {
+            None
+        }
     }
 }
 
@@ -73,7 +79,10 @@ impl<M: Machine> Runtime<M> {
 
     /// Queries the log's state after a change of leadership, unless the current step ends with that query anyway.
     pub(super) fn describe_again(&mut self, actions: &mut Actions<M>) {
-        if !matches!(self.feed.step, FeedStep::Restoring { .. } | FeedStep::Failed(_)) {
+        if !matches!(
+            self.feed.step,
+            FeedStep::Restoring { .. } | FeedStep::Failed(_)
+        ) {
             self.describe(actions);
         }
     }
@@ -93,9 +102,16 @@ impl<M: Machine> Runtime<M> {
                 self.retry_later(now);
                 Ok(())
             }
-            (FeedStep::Reading(_), LogReply::Records { records, next: Some(next), high_watermark }) => {
-                self.load(records, next).map(|()| self.read_on(now, high_watermark, actions))
-            }
+            (
+                FeedStep::Reading(_),
+                LogReply::Records {
+                    records,
+                    next: Some(next),
+                    high_watermark,
+                },
+            ) => self
+                .load(records, next)
+                .map(|()| self.read_on(now, high_watermark, actions)),
             (_, LogReply::Unreadable(why)) => Err(why),
             _ => {
                 self.retry_later(now);
@@ -138,8 +154,10 @@ impl<M: Machine> Runtime<M> {
     }
 
     fn restore_part(&mut self, part: u32, actions: &mut Actions<M>) {
-        self.feed.step =
-            FeedStep::Restoring { ticket: self.ask(LogRequest::Snapshot { part }, actions), part };
+        self.feed.step = FeedStep::Restoring {
+            ticket: self.ask(LogRequest::Snapshot { part }, actions),
+            part,
+        };
     }
 
     fn restored(
@@ -150,7 +168,11 @@ impl<M: Machine> Runtime<M> {
         actions: &mut Actions<M>,
     ) -> Result<(), String> {
         match found {
-            Some(LoadedPart { state, offset, is_last }) => {
+            Some(LoadedPart {
+                state,
+                offset,
+                is_last,
+            }) => {
                 if part == 0 {
                     self.feed.position = offset;
                 }
@@ -192,7 +214,10 @@ impl<M: Machine> Runtime<M> {
 
     /// Decides the next step, given that this replica has committed the records below `end`.
     fn read_on(&mut self, now: Now, end: Offset, actions: &mut Actions<M>) {
-        let is_due_to_lead = self.feed.lead_at.is_some_and(|end| self.feed.position >= end);
+        let is_due_to_lead = self
+            .feed
+            .lead_at
+            .is_some_and(|end| self.feed.position >= end);
         if self.feed.position >= end || is_due_to_lead {
             match self.machine.caught_up() {
                 Integrity::Exact => self.became_exact(actions),
@@ -205,7 +230,10 @@ impl<M: Machine> Runtime<M> {
             self.feed.step = FeedStep::Idle;
             self.lead(now, self.feed.term, actions);
         } else {
-            let read = LogRequest::Read { from: self.feed.position, term: self.feed.term };
+            let read = LogRequest::Read {
+                from: self.feed.position,
+                term: self.feed.term,
+            };
             self.feed.step = FeedStep::Reading(self.ask(read, actions));
         }
         self.serve_applied_reads(now, actions);
@@ -222,19 +250,28 @@ impl<M: Machine> Runtime<M> {
     /// Starts again from an empty state. A follower that copies a compacted log may get here repeatedly, so it pauses
     /// for longer than the last attempt took, up to a limit.
     fn reload(&mut self, now: Now, actions: &mut Actions<M>) {
-        let took = self.feed.began.map_or(Duration::ZERO, |began| now.monotonic.since(began));
+        let took = self
+            .feed
+            .began
+            .map_or(Duration::ZERO, |began| now.monotonic.since(began));
         let pause = match self.elected {
             Some(_) => SETTLE_PAUSE,
             None => (took * 2).clamp(RETRY_PAUSE_MAX, RETRY_PAUSE_MAX * 5),
         };
-        actions.push(Action::Report(RuntimeEvent::Reloads(OVERTAKEN_BY_COMPACTION)));
+        actions.push(Action::Report(RuntimeEvent::Reloads(
+            OVERTAKEN_BY_COMPACTION,
+        )));
         self.clear(now, actions);
         self.feed.step = FeedStep::Paused(now.monotonic + pause);
     }
 
     /// Empties the state. The caller chooses the next step.
     pub(super) fn clear(&mut self, now: Now, actions: &mut Actions<M>) {
-        self.feed = Feed { term: self.feed.term, failure: self.feed.failure.take(), ..Feed::default() };
+        self.feed = Feed {
+            term: self.feed.term,
+            failure: self.feed.failure.take(),
+            ..Feed::default()
+        };
         self.reads.forget_contact();
         self.machine.clear();
         self.with_machine(now, actions, M::state_changed);
@@ -248,5 +285,4 @@ impl<M: Machine> Runtime<M> {
 }
 
 /// The reason in [`RuntimeEvent::Reloads`] when compaction has overtaken a replica that was loading its log.
-pub const OVERTAKEN_BY_COMPACTION: &str =
-    "log compaction removed records before they were loaded. No data is lost, and no action is needed";
+pub const OVERTAKEN_BY_COMPACTION: &str = "log compaction removed records before they were loaded. No data is lost, and no action is needed";

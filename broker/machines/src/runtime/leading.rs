@@ -25,12 +25,18 @@ impl<M: Machine> Runtime<M> {
     pub(super) fn lead(&mut self, now: Now, term: Term, actions: &mut Actions<M>) {
         let (records, restored) = (core::mem::take(&mut self.feed.records), self.feed.restored);
         let took = now.monotonic.since(self.elected_at);
-        actions.push(Action::Report(RuntimeEvent::Leads { records, restored, took }));
+        actions.push(Action::Report(RuntimeEvent::Leads {
+            records,
+            restored,
+            took,
+        }));
         let mut snapshots = Snapshots::new(self.config.snapshot_after);
         snapshots.set_baseline(restored, records);
         let rewrites = self.machine.take_rewrites();
         if !rewrites.is_empty() {
-            actions.push(Action::Report(RuntimeEvent::Rewrites { batches: rewrites.len() }));
+            actions.push(Action::Report(RuntimeEvent::Rewrites {
+                batches: rewrites.len(),
+            }));
         }
         let writer = Writer::new(self.config.append_timeout, rewrites);
         self.leadership = Some(Leadership {
@@ -41,15 +47,23 @@ impl<M: Machine> Runtime<M> {
             snapshots,
         });
         self.reads.note_contact();
-        self.with_machine(now, actions, |machine, outputs| machine.lead(now, term, outputs));
+        self.with_machine(now, actions, |machine, outputs| {
+            machine.lead(now, term, outputs)
+        });
     }
 
     /// Drops the planned changes, and follows the log from the last committed record.
     pub(super) fn step_down(&mut self, now: Now, abort: Abort, actions: &mut Actions<M>) {
-        let Some(Leadership { writer, reads, .. }) = self.leadership.take() else { return };
-        self.with_machine(now, actions, |machine, outputs| machine.resign(abort, outputs));
-        actions
-            .extend(reads.into_ids().map(|request| Action::Respond { request, answer: M::loading_answer() }));
+        let Some(Leadership { writer, reads, .. }) = self.leadership.take() else {
+            return;
+        };
+        self.with_machine(now, actions, |machine, outputs| {
+            machine.resign(abort, outputs)
+        });
+        actions.extend(reads.into_ids().map(|request| Action::Respond {
+            request,
+            answer: M::loading_answer(),
+        }));
         // The machine has forgotten which legacy records remain, so it must find them in the log again.
         if writer.has_rewrites() {
             self.clear(now, actions);
@@ -73,7 +87,9 @@ impl<M: Machine> Runtime<M> {
 
     /// Handles the result of the append in flight.
     pub(super) fn appended(&mut self, now: Now, reply: LogReply<'_>, actions: &mut Actions<M>) {
-        let LogReply::Appended(outcome) = reply else { return self.step_down(now, Abort::Unknown, actions) };
+        let LogReply::Appended(outcome) = reply else {
+            return self.step_down(now, Abort::Unknown, actions);
+        };
         let (abort, why) = match outcome {
             Ok(base_offset) => return self.committed(now, base_offset, actions),
             Err(ProduceError::DiskFull { free_bytes, reserve_bytes }) => (
@@ -107,7 +123,9 @@ impl<M: Machine> Runtime<M> {
                 | ProduceError::TransactionState,
             ) => return self.step_down(now, Abort::Unknown, actions),
         };
-        let Some(leadership) = &mut self.leadership else { return };
+        let Some(leadership) = &mut self.leadership else {
+            return;
+        };
         match leadership.writer.reject() {
             Some(Appended::Snapshot) => leadership.snapshots.refused(),
             Some(Appended::Records(_) | Appended::Rewritten) | None => {
@@ -118,10 +136,16 @@ impl<M: Machine> Runtime<M> {
     }
 
     fn committed(&mut self, now: Now, base_offset: Offset, actions: &mut Actions<M>) {
-        let Some(leadership) = &mut self.leadership else { return };
+        let Some(leadership) = &mut self.leadership else {
+            return;
+        };
         // Either the log holds a record that the machine has not seen, or the machine has rolled this batch back.
-        let completed = (base_offset == self.feed.position).then(|| leadership.writer.complete()).flatten();
-        let Some((batch, count)) = completed else { return self.step_down(now, Abort::Unknown, actions) };
+        let completed = (base_offset == self.feed.position)
+            .then(|| leadership.writer.complete())
+            .flatten();
+        let Some((batch, count)) = completed else {
+            return self.step_down(now, Abort::Unknown, actions);
+        };
         self.feed.position = Offset(base_offset.0 + count);
         if leadership.writer.mark_writable() {
             actions.push(Action::Report(RuntimeEvent::WritesAgain));
@@ -130,7 +154,9 @@ impl<M: Machine> Runtime<M> {
         match batch {
             Appended::Records(records) => {
                 leadership.snapshots.count_records(records.len());
-                records.iter().for_each(|record| self.machine.apply(now, record, &mut outputs));
+                records
+                    .iter()
+                    .for_each(|record| self.machine.apply(now, record, &mut outputs));
                 self.machine.state_changed(&mut outputs);
             }
             Appended::Rewritten => {}
@@ -143,10 +169,22 @@ impl<M: Machine> Runtime<M> {
 
     /// Starts the next append, if the machine leads and no append is in flight.
     pub(super) fn write_next(&mut self, now: Now, actions: &mut Actions<M>) {
-        while self.leadership.as_ref().is_some_and(|leadership| leadership.writer.is_stuck()) {
+        while self
+            .leadership
+            .as_ref()
+            .is_some_and(|leadership| leadership.writer.is_stuck())
+        {
             self.roll_back(now, Abort::Rejected, NO_MAJORITY, actions);
         }
-        let Some(Leadership { term, writer, snapshots, .. }) = &mut self.leadership else { return };
+        let Some(Leadership {
+            term,
+            writer,
+            snapshots,
+            ..
+        }) = &mut self.leadership
+        else {
+            return;
+        };
         if writer.is_busy() {
             return;
         }
@@ -154,28 +192,55 @@ impl<M: Machine> Runtime<M> {
         if self.elected != Some(term) {
             return self.step_down(now, Abort::Rejected, actions);
         }
-        let part =
-            writer.may_snapshot().then(|| snapshots.next(&self.machine, writer.has_queued())).flatten();
+        let part = writer
+            .may_snapshot()
+            .then(|| snapshots.next(&self.machine, writer.has_queued()))
+            .flatten();
         let (batch, count, request) = match part {
-            Some(Part { number: part, is_last, state }) => {
-                (Appended::Snapshot, 0, LogRequest::WriteSnapshot { term, part, is_last, state })
-            }
+            Some(Part {
+                number: part,
+                is_last,
+                state,
+            }) => (
+                Appended::Snapshot,
+                0,
+                LogRequest::WriteSnapshot {
+                    term,
+                    part,
+                    is_last,
+                    state,
+                },
+            ),
             None => {
-                let Some((batch, records)) = writer.next(&self.machine) else { return };
-                (batch, records.len() as u64, LogRequest::Append { term, records })
+                let Some((batch, records)) = writer.next(&self.machine) else {
+                    return;
+                };
+                (
+                    batch,
+                    records.len() as u64,
+                    LogRequest::Append { term, records },
+                )
             }
         };
         let ticket = self.ask(request, actions);
         if let Some(leadership) = &mut self.leadership {
-            leadership.writer.begin(ticket, (batch, count), now.monotonic);
+            leadership
+                .writer
+                .begin(ticket, (batch, count), now.monotonic);
         }
     }
 
     /// Reverts the state machine to its committed state after a failed append. Queued records are dropped too, because
     /// they depend on the failed batch.
     fn roll_back(&mut self, now: Now, abort: Abort, why: &str, actions: &mut Actions<M>) {
-        if self.leadership.as_mut().is_some_and(|leadership| leadership.writer.mark_unwritable()) {
-            actions.push(Action::Report(RuntimeEvent::CannotWrite { why: why.into() }));
+        if self
+            .leadership
+            .as_mut()
+            .is_some_and(|leadership| leadership.writer.mark_unwritable())
+        {
+            actions.push(Action::Report(RuntimeEvent::CannotWrite {
+                why: why.into(),
+            }));
         }
         let mut outputs = Vec::new();
         self.machine.roll_back(now, abort, &mut outputs);

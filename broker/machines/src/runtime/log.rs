@@ -38,7 +38,10 @@ pub enum LogRequest {
     Read { from: Offset, term: Term },
     /// Appends the records as one batch, if this replica still leads in `term`. Succeeds once a majority has fsynced
     /// the batch.
-    Append { term: Term, records: Vec<EncodedRecord> },
+    Append {
+        term: Term,
+        records: Vec<EncodedRecord>,
+    },
 }
 
 /// The result of a [`LogRequest`].

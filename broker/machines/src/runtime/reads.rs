@@ -68,7 +68,11 @@ enum Contact {
 
 impl<T> Default for Rounds<T> {
     fn default() -> Self {
-        Self { ticket: None, covered: Vec::new(), later: Vec::new() }
+        Self {
+            ticket: None,
+            covered: Vec::new(),
+            later: Vec::new(),
+        }
     }
 }
 
@@ -112,7 +116,12 @@ impl<R> ReplicaReads<R> {
     }
 
     pub fn deadline(&self) -> Option<Monotonic> {
-        self.confirmed.front().map(|first| first.deadline).into_iter().chain(self.retry_at).min()
+        self.confirmed
+            .front()
+            .map(|first| first.deadline)
+            .into_iter()
+            .chain(self.retry_at)
+            .min()
     }
 
     pub fn note_contact(&mut self) {
@@ -137,7 +146,11 @@ impl<M: Machine> Runtime<M> {
         waiter: Waiter<M::Request, M::Answer>,
         actions: &mut Actions<M>,
     ) {
-        match self.leadership.as_mut().filter(|leadership| leadership.reads.later.len() < READS_WAITING_MAX) {
+        match self
+            .leadership
+            .as_mut()
+            .filter(|leadership| leadership.reads.later.len() < READS_WAITING_MAX)
+        {
             Some(leadership) => leadership.reads.later.push((id, waiter)),
             None => actions.push(refuse::<M>(id)),
         }
@@ -146,23 +159,35 @@ impl<M: Machine> Runtime<M> {
 
     /// Handles the result of [`LogRequest::Confirm`]: the high watermark, or `None` if the check failed.
     pub(super) fn confirmed(&mut self, now: Now, end: Option<Offset>, actions: &mut Actions<M>) {
-        let Some(leadership) = &mut self.leadership else { return };
+        let Some(leadership) = &mut self.leadership else {
+            return;
+        };
         // If an append committed after it was rolled back, followers may already show records that this state lacks.
         let is_current =
             end.is_some_and(|end| end <= self.feed.position || !leadership.writer.has_given_up());
         for (id, waiter) in leadership.reads.finish() {
             match waiter {
                 _ if !is_current => actions.push(refuse::<M>(id)),
-                Waiter::Request(request) => self.handle_request(now, id, request, Freshness::Local, actions),
-                Waiter::Answer(answer) => actions.push(Action::Respond { request: id, answer }),
+                Waiter::Request(request) => {
+                    self.handle_request(now, id, request, Freshness::Local, actions)
+                }
+                Waiter::Answer(answer) => actions.push(Action::Respond {
+                    request: id,
+                    answer,
+                }),
             }
         }
         self.confirm(actions);
     }
 
     fn confirm(&mut self, actions: &mut Actions<M>) {
-        let due = self.leadership.as_ref().filter(|leadership| leadership.reads.is_due());
-        let Some(term) = due.map(|leadership| leadership.term) else { return };
+        let due = self
+            .leadership
+            .as_ref()
+            .filter(|leadership| leadership.reads.is_due());
+        let Some(term) = due.map(|leadership| leadership.term) else {
+            return;
+        };
         let ticket = self.ask(LogRequest::Confirm(term), actions);
         if let Some(leadership) = &mut self.leadership {
             leadership.reads.begin(ticket);
@@ -180,7 +205,9 @@ impl<M: Machine> Runtime<M> {
         if !self.feed.is_exact {
             actions.push(refuse::<M>(id));
         } else if is_local && contact != Contact::Never {
-            self.with_machine(now, actions, |machine, outputs| machine.handle(now, id, request, outputs));
+            self.with_machine(now, actions, |machine, outputs| {
+                machine.handle(now, id, request, outputs)
+            });
         } else if contact == Contact::Current && self.reads.rounds.later.len() < READS_WAITING_MAX {
             self.reads.rounds.later.push((id, request));
             self.ask_barrier(actions);
@@ -205,17 +232,27 @@ impl<M: Machine> Runtime<M> {
     }
 
     /// Handles the result of [`LogRequest::Barrier`]: the high watermark, or `None` if the barrier failed.
-    pub(super) fn barrier_passed(&mut self, now: Now, end: Option<Offset>, actions: &mut Actions<M>) {
+    pub(super) fn barrier_passed(
+        &mut self,
+        now: Now,
+        end: Option<Offset>,
+        actions: &mut Actions<M>,
+    ) {
         let reads = self.reads.rounds.finish();
         match end {
             Some(end) => {
                 let deadline = now.monotonic + APPLY_WAIT;
-                self.reads.confirmed.push_back(ConfirmedReads { end, deadline, reads });
+                self.reads.confirmed.push_back(ConfirmedReads {
+                    end,
+                    deadline,
+                    reads,
+                });
                 self.serve_applied_reads(now, actions);
             }
             None => {
                 self.reads.lose_contact();
-                self.reads.retry_at = M::FOLLOWERS_ANSWER.then_some(now.monotonic + RETRY_PAUSE_MAX);
+                self.reads.retry_at =
+                    M::FOLLOWERS_ANSWER.then_some(now.monotonic + RETRY_PAUSE_MAX);
                 actions.extend(reads.into_iter().map(|(id, _)| refuse::<M>(id)));
             }
         }
@@ -226,7 +263,13 @@ impl<M: Machine> Runtime<M> {
 
     /// Repeats a failed check once its pause is over, and ends the reads that have waited too long.
     pub(super) fn tick_reads(&mut self, now: Now, actions: &mut Actions<M>) {
-        if self.reads.retry_at.take_if(|at| *at <= now.monotonic).is_some() && self.feed.is_exact {
+        if self
+            .reads
+            .retry_at
+            .take_if(|at| *at <= now.monotonic)
+            .is_some()
+            && self.feed.is_exact
+        {
             self.synchronise(actions);
         }
         self.serve_applied_reads(now, actions);
@@ -239,12 +282,16 @@ impl<M: Machine> Runtime<M> {
             if self.feed.is_exact && !is_applied && now.monotonic < first.deadline {
                 return;
             }
-            let Some(ConfirmedReads { reads, .. }) = self.reads.confirmed.pop_front() else { return };
+            let Some(ConfirmedReads { reads, .. }) = self.reads.confirmed.pop_front() else {
+                return;
+            };
             if is_applied {
                 self.reads.note_contact();
                 // A read can append records too: a leader deletes the expired keys that it meets.
                 self.with_machine(now, actions, |machine, outputs| {
-                    reads.into_iter().for_each(|(id, request)| machine.handle(now, id, request, outputs));
+                    reads
+                        .into_iter()
+                        .for_each(|(id, request)| machine.handle(now, id, request, outputs));
                 });
             } else {
                 self.reads.lose_contact();
@@ -255,5 +302,8 @@ impl<M: Machine> Runtime<M> {
 }
 
 fn refuse<M: Machine>(request: RequestId) -> Action<M::Answer> {
-    Action::Respond { request, answer: M::loading_answer() }
+    Action::Respond {
+        request,
+        answer: M::loading_answer(),
+    }
 }

@@ -41,7 +41,13 @@ pub(super) struct Part {
 
 impl<P> Snapshots<P> {
     pub fn new(after: u64) -> Self {
-        Self { after, since: 0, size: 0, in_progress: None, wrote_part_last: false }
+        Self {
+            after,
+            since: 0,
+            size: 0,
+            in_progress: None,
+            wrote_part_last: false,
+        }
     }
 
     /// Sets the counters that schedule the next snapshot: the last snapshot stands for `size` records, and `since`
@@ -65,21 +71,42 @@ impl<P> Snapshots<P> {
         if !is_due || others_wait && self.wrote_part_last {
             return None;
         }
-        let cursor = self.in_progress.as_ref().and_then(|under_way| under_way.cursor.as_ref());
-        let StatePart { state, records, next } = machine.snapshot(cursor, SNAPSHOT_PART_BYTES)?;
-        let under_way =
-            self.in_progress.get_or_insert(SnapshotInProgress { parts: 0, cursor: None, size: 0, since: 0 });
+        let cursor = self
+            .in_progress
+            .as_ref()
+            .and_then(|under_way| under_way.cursor.as_ref());
+        let StatePart {
+            state,
+            records,
+            next,
+        } = machine.snapshot(cursor, SNAPSHOT_PART_BYTES)?;
+        let under_way = self.in_progress.get_or_insert(SnapshotInProgress {
+            parts: 0,
+            cursor: None,
+            size: 0,
+            since: 0,
+        });
         let (number, is_last) = (under_way.parts, next.is_none());
         under_way.parts += 1;
         under_way.size += records;
         under_way.cursor = next;
-        Some(Part { number, is_last, state })
+        Some(Part {
+            number,
+            is_last,
+            state,
+        })
     }
 
     /// Marks the most recently appended snapshot part as committed, and completes the snapshot if no part remains.
     pub fn written(&mut self) {
         self.wrote_part_last = true;
-        if let Some(SnapshotInProgress { cursor: None, size, since, .. }) = self.in_progress {
+        if let Some(SnapshotInProgress {
+            cursor: None,
+            size,
+            since,
+            ..
+        }) = self.in_progress
+        {
             self.set_baseline(size, since);
             self.in_progress = None;
         }

@@ -47,7 +47,13 @@ struct PendingAppend<R> {
 impl<R: PartialEq> Writer<R> {
     pub fn new(append_timeout: Duration, rewrites: Vec<Vec<KeyValue>>) -> Self {
         let (queued, rewrites) = (VecDeque::new(), rewrites.into());
-        Self { in_flight: None, queued, rewrites, is_refused: false, append_timeout }
+        Self {
+            in_flight: None,
+            queued,
+            rewrites,
+            is_refused: false,
+            append_timeout,
+        }
     }
 
     pub fn queue(&mut self, records: Vec<R>) {
@@ -55,7 +61,9 @@ impl<R: PartialEq> Writer<R> {
     }
 
     pub fn awaits(&self, ticket: Ticket) -> bool {
-        self.in_flight.as_ref().is_some_and(|append| append.ticket == ticket)
+        self.in_flight
+            .as_ref()
+            .is_some_and(|append| append.ticket == ticket)
     }
 
     /// Returns whether an append is in flight.
@@ -85,7 +93,9 @@ impl<R: PartialEq> Writer<R> {
     }
 
     pub fn has_given_up(&self) -> bool {
-        self.in_flight.as_ref().is_some_and(|append| append.is_given_up)
+        self.in_flight
+            .as_ref()
+            .is_some_and(|append| append.is_given_up)
     }
 
     /// Returns whether records are queued behind an append that timed out.
@@ -95,13 +105,24 @@ impl<R: PartialEq> Writer<R> {
 
     /// Marks a batch, with the number of offsets that it takes, as the append in flight.
     pub fn begin(&mut self, ticket: Ticket, (batch, count): (Appended<R>, u64), now: Monotonic) {
-        self.in_flight = Some(PendingAppend { ticket, batch, count, since: now, is_given_up: false });
+        self.in_flight = Some(PendingAppend {
+            ticket,
+            batch,
+            count,
+            since: now,
+            is_given_up: false,
+        });
     }
 
     /// Completes the append in flight as committed, and returns its content and its number of offsets. Returns `None`
     /// if the append had timed out, because the state machine has already rolled it back.
     pub fn complete(&mut self) -> Option<(Appended<R>, u64)> {
-        let PendingAppend { batch, count, is_given_up, .. } = self.in_flight.take()?;
+        let PendingAppend {
+            batch,
+            count,
+            is_given_up,
+            ..
+        } = self.in_flight.take()?;
         // A late snapshot part is harmless, because it contains no rolled-back changes.
         if is_given_up && batch != Appended::Snapshot {
             return None;
@@ -135,15 +156,29 @@ impl<R: PartialEq> Writer<R> {
     }
 
     /// Returns the next batch and its encoded records. Queued batches are combined up to `APPEND_BYTES`.
-    pub fn next<M: Machine<Record = R>>(&mut self, machine: &M) -> Option<(Appended<R>, Vec<EncodedRecord>)> {
+    pub fn next<M: Machine<Record = R>>(
+        &mut self,
+        machine: &M,
+    ) -> Option<(Appended<R>, Vec<EncodedRecord>)> {
         // After a rejection, the rewrite is retried only when new records are queued.
-        if let Some(batch) = self.rewrites.front().filter(|_| !self.is_refused || self.has_queued()) {
-            return Some((Appended::Rewritten, batch.iter().cloned().map(Into::into).collect()));
+        if let Some(batch) = self
+            .rewrites
+            .front()
+            .filter(|_| !self.is_refused || self.has_queued())
+        {
+            return Some((
+                Appended::Rewritten,
+                batch.iter().cloned().map(Into::into).collect(),
+            ));
         }
         let (mut records, mut encoded, mut bytes) = (Vec::new(), Vec::new(), 0);
         while let Some(next) = self.queued.front() {
             let before = encoded.len();
-            encoded.extend(next.iter().filter(|record| !M::is_summary(record)).map(|it| machine.encode(it)));
+            encoded.extend(
+                next.iter()
+                    .filter(|record| !M::is_summary(record))
+                    .map(|it| machine.encode(it)),
+            );
             bytes += encoded[before..].iter().map(content_bytes).sum::<usize>();
             if !records.is_empty() && bytes > APPEND_BYTES {
                 encoded.truncate(before);
@@ -151,7 +186,12 @@ impl<R: PartialEq> Writer<R> {
             }
             records.extend(self.queued.pop_front().into_iter().flatten());
         }
-        encoded.extend(records.last().filter(|last| M::is_summary(last)).map(|last| machine.encode(last)));
+        encoded.extend(
+            records
+                .last()
+                .filter(|last| M::is_summary(last))
+                .map(|last| machine.encode(last)),
+        );
         (!encoded.is_empty()).then_some((Appended::Records(records), encoded))
     }
 }

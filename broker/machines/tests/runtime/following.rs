@@ -9,8 +9,14 @@ fn a_new_leader_reads_only_the_rest_of_its_log_once_that_is_committed() {
     assert_eq!(world.take(), [Respond(1, Reply::NotLeader)]);
     world.elect(Some(TERM));
     world.ask(1);
-    assert_eq!(world.take(), [Ask(LogRequest::State), Respond(2, Reply::Loading)]);
-    world.describe(LogState { is_committed: false, ..world.log_state(true) });
+    assert_eq!(
+        world.take(),
+        [Ask(LogRequest::State), Respond(2, Reply::Loading)]
+    );
+    world.describe(LogState {
+        is_committed: false,
+        ..world.log_state(true)
+    });
     assert_eq!(world.take(), []);
     world.pass(SETTLE_PAUSE, 0);
     assert_eq!(world.take(), [Ask(LogRequest::State)]);
@@ -23,7 +29,11 @@ fn a_new_leader_reads_only_the_rest_of_its_log_once_that_is_committed() {
     world.records(3, &[A]);
     assert_eq!(
         world.take(),
-        [Report(RuntimeEvent::Leads { records: 4, restored: 0, took: SETTLE_PAUSE * 2 })]
+        [Report(RuntimeEvent::Leads {
+            records: 4,
+            restored: 0,
+            took: SETTLE_PAUSE * 2
+        })]
     );
 }
 
@@ -33,14 +43,20 @@ fn a_replica_leads_only_if_its_log_and_its_caller_agree_on_the_term() {
         let mut world = World::following(&[A]);
         world.elect(elected);
         world.state(is_leader);
-        assert_eq!((world.take(), world.runtime.leads_in()), (vec![Ask(LogRequest::State), read(1)], None));
+        assert_eq!(
+            (world.take(), world.runtime.leads_in()),
+            (vec![Ask(LogRequest::State), read(1)], None)
+        );
     }
 }
 
 #[test]
 fn loading_begins_at_the_start_of_the_log() {
     let mut world = World::begin(2);
-    let trimmed = LogState { start: Offset(1), ..world.log_state(false) };
+    let trimmed = LogState {
+        start: Offset(1),
+        ..world.log_state(false)
+    };
     world.describe(trimmed);
     world.snapshot(None);
     world.describe(trimmed);
@@ -49,8 +65,13 @@ fn loading_begins_at_the_start_of_the_log() {
 
 #[test]
 fn loading_starts_from_the_last_snapshot() {
-    let found =
-        |state: &'static [u8], offset, is_last| Some(LoadedPart { state, offset: Offset(offset), is_last });
+    let found = |state: &'static [u8], offset, is_last| {
+        Some(LoadedPart {
+            state,
+            offset: Offset(offset),
+            is_last,
+        })
+    };
     let snapshot = |part| Ask(LogRequest::Snapshot { part });
     let mut world = World::begin(71);
     world.state(false);
@@ -58,7 +79,11 @@ fn loading_starts_from_the_last_snapshot() {
     world.snapshot(found(&[3], 90, true));
     world.state(false);
     let expected = [snapshot(0), snapshot(1), Ask(LogRequest::State), read(70)];
-    assert_eq!(world.take(), expected, "records between the parts are read too");
+    assert_eq!(
+        world.take(),
+        expected,
+        "records between the parts are read too"
+    );
     world.records(70, &[A]);
     assert_eq!(world.runtime.machine().committed, 9);
 
@@ -67,17 +92,29 @@ fn loading_starts_from_the_last_snapshot() {
     world.snapshot(found(&[5], 70, false));
     world.snapshot(None);
     world.state(false);
-    assert_eq!(world.take().last(), Some(&snapshot(0)), "an incomplete snapshot is unusable");
+    assert_eq!(
+        world.take().last(),
+        Some(&snapshot(0)),
+        "an incomplete snapshot is unusable"
+    );
     assert_eq!(world.runtime.machine().committed, 0);
     world.snapshot(found(&[], 70, true));
-    assert!(matches!(world.take()[..], [Report(RuntimeEvent::CannotLoad(_))]));
+    assert!(matches!(
+        world.take()[..],
+        [Report(RuntimeEvent::CannotLoad(_))]
+    ));
 }
 
 #[test]
 fn an_unreadable_record_is_reported_once_and_retried_later() {
     let mut world = World::following(&[A]);
     world.records(1, &[(b"?", b"")]);
-    assert_eq!(world.take(), [Report(RuntimeEvent::CannotLoad("a question mark".to_owned()))]);
+    assert_eq!(
+        world.take(),
+        [Report(RuntimeEvent::CannotLoad(
+            "a question mark".to_owned()
+        ))]
+    );
     world.elect(None);
     assert_eq!((world.take(), world.runtime.applied()), (vec![], None));
     world.pass(FAILURE_PAUSE, 0);
@@ -93,26 +130,44 @@ fn an_unreadable_record_is_reported_once_and_retried_later() {
 fn a_follower_that_compaction_overtook_starts_again_from_empty() {
     let mut world = World::following(&[A]);
     world.records(5, &[A]);
-    assert!(matches!(world.take()[..], [Report(RuntimeEvent::Reloads(_))]));
+    assert!(matches!(
+        world.take()[..],
+        [Report(RuntimeEvent::Reloads(_))]
+    ));
     world.pass(RETRY_PAUSE_MAX, 0);
     world.state(false);
     world.snapshot(None);
     world.state(false);
     assert_eq!(world.take().last(), Some(&read(0)));
     world.records(5, &[A]);
-    assert_eq!((world.runtime.machine().committed, world.runtime.applied()), (1, Some(Offset(6))));
+    assert_eq!(
+        (world.runtime.machine().committed, world.runtime.applied()),
+        (1, Some(Offset(6)))
+    );
 }
 
 #[test]
 fn a_log_that_was_replaced_is_loaded_again() {
-    let recovered = |state| LogState { term: Term(TERM.0 + RECOVERY_TERMS), ..state };
-    let shorter = |state| LogState { end: Offset(1), ..state };
+    let recovered = |state| LogState {
+        term: Term(TERM.0 + RECOVERY_TERMS),
+        ..state
+    };
+    let shorter = |state| LogState {
+        end: Offset(1),
+        ..state
+    };
     for replaced in [recovered, shorter] {
         let mut world = World::following(&[A, A]);
-        world.reply(|request| matches!(request, LogRequest::Read { .. }), |_| LogReply::Failed);
+        world.reply(
+            |request| matches!(request, LogRequest::Read { .. }),
+            |_| LogReply::Failed,
+        );
         world.pass(SETTLE_PAUSE, 0);
         world.describe(replaced(world.log_state(false)));
-        assert_eq!(world.take().last(), Some(&Ask(LogRequest::Snapshot { part: 0 })));
+        assert_eq!(
+            world.take().last(),
+            Some(&Ask(LogRequest::Snapshot { part: 0 }))
+        );
         assert_eq!(world.runtime.machine().committed, 0);
     }
 }
@@ -121,7 +176,11 @@ fn a_log_that_was_replaced_is_loaded_again() {
 fn a_read_at_a_former_leader_waits_until_the_machine_has_applied_the_commit_index() {
     let mut world = World::following(&[A]);
     world.ask_with(READ, Freshness::ReplicaLocal);
-    assert_eq!(world.take(), [Respond(1, Reply::Loading)], "the replica was never known to be up to date");
+    assert_eq!(
+        world.take(),
+        [Respond(1, Reply::Loading)],
+        "the replica was never known to be up to date"
+    );
 
     let mut world = World::leading(&[A]);
     world.elect(None);
@@ -130,10 +189,16 @@ fn a_read_at_a_former_leader_waits_until_the_machine_has_applied_the_commit_inde
     world.ask_with(READ, Freshness::ReplicaLinearizable);
     world.confirm(Some(2));
     world.ask_with(READ, Freshness::ReplicaLocal);
-    assert_eq!(world.take(), [Ask(LogRequest::Barrier), Respond(2, Reply::Committed(1))]);
+    assert_eq!(
+        world.take(),
+        [Ask(LogRequest::Barrier), Respond(2, Reply::Committed(1))]
+    );
     world.records(1, &[A]);
     assert_eq!(world.take(), [read(2), Respond(1, Reply::Committed(2))]);
     world.ask_with(READ, Freshness::ReplicaLinearizable);
     world.confirm(None);
-    assert_eq!(world.take(), [Ask(LogRequest::Barrier), Respond(3, Reply::Loading)]);
+    assert_eq!(
+        world.take(),
+        [Ask(LogRequest::Barrier), Respond(3, Reply::Loading)]
+    );
 }

@@ -10,10 +10,16 @@ fn records_queued_during_an_append_form_the_next_batch() {
     (1..=3).for_each(|request| world.ask(request));
     assert_eq!(world.take(), [append(&[1])]);
     world.appended(Ok(()));
-    assert_eq!(world.take(), [Respond(1, Reply::Committed(1)), append(&[2, 3])]);
+    assert_eq!(
+        world.take(),
+        [Respond(1, Reply::Committed(1)), append(&[2, 3])]
+    );
     world.ask(4);
     world.appended(Err(ProduceError::LeadershipLost { leader: None }));
-    assert_eq!(world.take()[..3], [2, 3, 4].map(|request| Respond(request, Reply::Resigned(Abort::Unknown))));
+    assert_eq!(
+        world.take()[..3],
+        [2, 3, 4].map(|request| Respond(request, Reply::Resigned(Abort::Unknown)))
+    );
 }
 
 #[test]
@@ -26,7 +32,15 @@ fn a_deposed_leader_waits_for_the_append_in_flight_and_keeps_its_state() {
     world.appended(Ok(()));
     world.state(false);
     let resigned = Respond(2, Reply::Resigned(Abort::Rejected));
-    assert_eq!(world.take(), [Respond(1, Reply::Committed(2)), resigned, Ask(LogRequest::State), read(2)]);
+    assert_eq!(
+        world.take(),
+        [
+            Respond(1, Reply::Committed(2)),
+            resigned,
+            Ask(LogRequest::State),
+            read(2)
+        ]
+    );
 }
 
 #[test]
@@ -36,16 +50,27 @@ fn rejected_append_also_drops_the_queued_records() {
     world.take();
     world.appended(Err(ProduceError::Busy));
     let told = world.take();
-    assert!(matches!(&told[0], Report(RuntimeEvent::CannotWrite { .. })), "{told:?}");
+    assert!(
+        matches!(&told[0], Report(RuntimeEvent::CannotWrite { .. })),
+        "{told:?}"
+    );
     assert_eq!(told[1..], [1, 2].map(|request| Respond(request, REJECTED)));
     world.ask(3);
     world.appended(Err(ProduceError::Busy));
-    assert_eq!(world.take(), [append(&[3]), Respond(3, REJECTED)], "the failure is reported once");
+    assert_eq!(
+        world.take(),
+        [append(&[3]), Respond(3, REJECTED)],
+        "the failure is reported once"
+    );
     world.ask(4);
     world.appended(Ok(()));
     assert_eq!(
         world.take(),
-        [append(&[4]), Report(RuntimeEvent::WritesAgain), Respond(4, Reply::Committed(1))]
+        [
+            append(&[4]),
+            Report(RuntimeEvent::WritesAgain),
+            Respond(4, Reply::Committed(1))
+        ]
     );
 }
 
@@ -56,30 +81,56 @@ fn timed_out_append_is_rolled_back_and_a_late_commit_is_read_from_the_log() {
     world.take();
     world.pass(PATIENCE, 0);
     let told = world.take();
-    assert!(matches!(&told[0], Report(RuntimeEvent::CannotWrite { .. })), "{told:?}");
-    assert_eq!(told[1..], [1, 2].map(|request| Respond(request, Reply::Refused(Abort::Unknown))));
+    assert!(
+        matches!(&told[0], Report(RuntimeEvent::CannotWrite { .. })),
+        "{told:?}"
+    );
+    assert_eq!(
+        told[1..],
+        [1, 2].map(|request| Respond(request, Reply::Refused(Abort::Unknown)))
+    );
     world.ask(3);
-    assert_eq!(world.take(), [Respond(3, REJECTED)], "the first append is still in flight");
+    assert_eq!(
+        world.take(),
+        [Respond(3, REJECTED)],
+        "the first append is still in flight"
+    );
     world.ask_with(READ, Freshness::Linearizable);
     world.confirm(Some(1));
-    assert_eq!(world.take()[1..], [Respond(4, Reply::Loading)], "the state lacks a committed record");
+    assert_eq!(
+        world.take()[1..],
+        [Respond(4, Reply::Loading)],
+        "the state lacks a committed record"
+    );
     world.appended(Ok(()));
     world.state(true);
     assert_eq!(world.take(), [Ask(LogRequest::State), read(0)]);
     world.records(0, &[A]);
-    assert_eq!((world.runtime.leads_in(), world.runtime.machine().committed), (Some(TERM), 1));
+    assert_eq!(
+        (world.runtime.leads_in(), world.runtime.machine().committed),
+        (Some(TERM), 1)
+    );
 }
 
 #[test]
 fn legacy_records_are_rewritten_before_other_appends() {
     let mut world = World::leading(&[(b"old", b"1"), (b"old", b"2")]);
     let rewrite = |value: &[u8]| {
-        Ask(LogRequest::Append { term: TERM, records: vec![(b"new".to_vec(), Some(value.to_vec())).into()] })
+        Ask(LogRequest::Append {
+            term: TERM,
+            records: vec![(b"new".to_vec(), Some(value.to_vec())).into()],
+        })
     };
-    assert_eq!(world.take(), [Report(RuntimeEvent::Rewrites { batches: 2 }), rewrite(b"1")]);
+    assert_eq!(
+        world.take(),
+        [Report(RuntimeEvent::Rewrites { batches: 2 }), rewrite(b"1")]
+    );
     world.ask(7);
     world.appended(Err(ProduceError::Busy));
-    assert!(!world.take().contains(&rewrite(b"1")), "the retry waits for new records");
+    assert!(
+        !world.take().contains(&rewrite(b"1")),
+        "the retry waits for new records"
+    );
     world.ask(8);
     assert_eq!(world.take(), [rewrite(b"1")]);
     world.appended(Ok(()));
@@ -91,7 +142,10 @@ fn legacy_records_are_rewritten_before_other_appends() {
 fn a_leader_that_is_deposed_during_the_rewrite_loads_the_log_again() {
     let mut world = World::leading(&[(b"old", b"1")]);
     world.appended(Err(ProduceError::LeadershipLost { leader: None }));
-    assert_eq!((world.runtime.applied(), world.runtime.machine().committed), (None, 0));
+    assert_eq!(
+        (world.runtime.applied(), world.runtime.machine().committed),
+        (None, 0)
+    );
 }
 
 #[test]
@@ -120,14 +174,25 @@ fn snapshots_are_written_between_appends() {
     assert_eq!(world.take(), [append(&[1])]);
     world.ask(2);
     world.appended(Ok(()));
-    assert_eq!(world.take(), [Respond(1, Reply::Committed(12)), part(0, 10, false)]);
+    assert_eq!(
+        world.take(),
+        [Respond(1, Reply::Committed(12)), part(0, 10, false)]
+    );
     world.ask(3);
-    world.appended(Ok(()));
-    assert_eq!(world.take(), [append(&[2, 3])], "queued records go before the next part");
     world.appended(Ok(()));
     assert_eq!(
         world.take(),
-        [Respond(2, Reply::Committed(13)), Respond(3, Reply::Committed(14)), part(1, 4, true)]
+        [append(&[2, 3])],
+        "queued records go before the next part"
+    );
+    world.appended(Ok(()));
+    assert_eq!(
+        world.take(),
+        [
+            Respond(2, Reply::Committed(13)),
+            Respond(3, Reply::Committed(14)),
+            part(1, 4, true)
+        ]
     );
     world.appended(Ok(()));
     // The snapshot represents 14 records, and two were appended since it started.
@@ -149,7 +214,10 @@ fn no_snapshot_is_written_until_legacy_records_are_rewritten() {
     let mut world = World::leading(&[(&b"old"[..], &b""[..]); 13]);
     for _ in 0..13 {
         let told = world.take();
-        assert!(matches!(told.last(), Some(Ask(LogRequest::Append { .. }))), "{told:?}");
+        assert!(
+            matches!(told.last(), Some(Ask(LogRequest::Append { .. }))),
+            "{told:?}"
+        );
         world.appended(Ok(()));
     }
     assert_eq!(world.take(), [part(0, 10, false)]);
@@ -169,7 +237,17 @@ fn read_waits_for_a_confirmation_requested_after_it_arrived() {
     );
     world.ask_with(READ, Freshness::Linearizable);
     world.confirm(None);
-    assert_eq!(world.take(), [Respond(2, Reply::Loading), Respond(3, Reply::Loading), confirm()]);
+    assert_eq!(
+        world.take(),
+        [
+            Respond(2, Reply::Loading),
+            Respond(3, Reply::Loading),
+            confirm()
+        ]
+    );
     world.elect(None);
-    assert_eq!(world.take(), [Respond(4, Reply::Loading), Ask(LogRequest::State)]);
+    assert_eq!(
+        world.take(),
+        [Respond(4, Reply::Loading), Ask(LogRequest::State)]
+    );
 }

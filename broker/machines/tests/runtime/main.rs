@@ -5,8 +5,8 @@ mod leading;
 
 use raftline_machines::limits::{CLOCK_JUMP_PAUSE, FAILURE_PAUSE, RETRY_PAUSE_MAX, SETTLE_PAUSE};
 use raftline_machines::machine::{
-    Abort, EncodedRecord, Expiry, Freshness, Integrity, KeyValue, Machine, Output, Outputs, RuntimeConfig,
-    State, StatePart,
+    Abort, EncodedRecord, Expiry, Freshness, Integrity, KeyValue, Machine, Output, Outputs,
+    RuntimeConfig, State, StatePart,
 };
 use raftline_machines::runtime::{
     Action, LoadedPart, LogReply, LogRequest, LogState, Runtime, RuntimeEvent, Ticket,
@@ -45,7 +45,9 @@ impl State for CountingMachine {
     fn load(&mut self, record: &Record<'_>) -> Result<(), String> {
         match record.key.unwrap_or_default() {
             b"?" => return Err("a question mark".to_owned()),
-            b"old" => self.old.push((b"new".to_vec(), record.value.map(<[u8]>::to_vec))),
+            b"old" => self
+                .old
+                .push((b"new".to_vec(), record.value.map(<[u8]>::to_vec))),
             _ => {}
         }
         self.committed += 1;
@@ -53,7 +55,9 @@ impl State for CountingMachine {
     }
 
     fn restore(&mut self, part: &[u8]) -> Result<u64, String> {
-        let [committed] = part else { return Err("a part of another kind".to_owned()) };
+        let [committed] = part else {
+            return Err("a part of another kind".to_owned());
+        };
         self.committed += u64::from(*committed);
         Ok((*committed).into())
     }
@@ -63,7 +67,11 @@ impl State for CountingMachine {
     }
 
     fn caught_up(&mut self) -> Integrity {
-        if self.is_broken { Integrity::Broken } else { Integrity::Exact }
+        if self.is_broken {
+            Integrity::Broken
+        } else {
+            Integrity::Exact
+        }
     }
 
     fn clear(&mut self) {
@@ -82,11 +90,18 @@ impl Machine for CountingMachine {
         let done = after.copied().unwrap_or_default();
         let up_to = self.committed.min(done + 10);
         let state = vec![u8::try_from(up_to - done).expect("few")];
-        Some(StatePart { state, records: up_to - done, next: (up_to < self.committed).then_some(up_to) })
+        Some(StatePart {
+            state,
+            records: up_to - done,
+            next: (up_to < self.committed).then_some(up_to),
+        })
     }
 
     fn take_rewrites(&mut self) -> Vec<Vec<KeyValue>> {
-        std::mem::take(&mut self.old).into_iter().map(|record| vec![record]).collect()
+        std::mem::take(&mut self.old)
+            .into_iter()
+            .map(|record| vec![record])
+            .collect()
     }
 
     fn lead(&mut self, now: Now, _: Term, _: &mut Outputs<Self>) {
@@ -99,10 +114,15 @@ impl Machine for CountingMachine {
 
     fn handle(&mut self, _: Now, id: RequestId, request: u8, outputs: &mut Outputs<Self>) {
         if request == READ {
-            return outputs.push(Output::Respond { request: id, answer: Reply::Committed(self.committed) });
+            return outputs.push(Output::Respond {
+                request: id,
+                answer: Reply::Committed(self.committed),
+            });
         }
         self.waiting.push(id);
-        outputs.push(Output::Append { records: vec![request] });
+        outputs.push(Output::Append {
+            records: vec![request],
+        });
     }
 
     fn encode(&self, record: &u8) -> EncodedRecord {
@@ -112,7 +132,10 @@ impl Machine for CountingMachine {
     fn apply(&mut self, _: Now, _: &u8, outputs: &mut Outputs<Self>) {
         self.committed += 1;
         let request = self.waiting.remove(0);
-        outputs.push(Output::Respond { request, answer: Reply::Committed(self.committed) });
+        outputs.push(Output::Respond {
+            request,
+            answer: Reply::Committed(self.committed),
+        });
     }
 
     fn roll_back(&mut self, _: Now, abort: Abort, outputs: &mut Outputs<Self>) {
@@ -139,13 +162,20 @@ impl Machine for CountingMachine {
 
 impl CountingMachine {
     fn answer(&mut self, answer: Reply, outputs: &mut Outputs<Self>) {
-        outputs.extend(self.waiting.drain(..).map(|request| Output::Respond { request, answer }));
+        outputs.extend(
+            self.waiting
+                .drain(..)
+                .map(|request| Output::Respond { request, answer }),
+        );
     }
 }
 
 const TERM: Term = Term(4);
 const PATIENCE: Duration = Duration::from_secs(4);
-const PACE: RuntimeConfig = RuntimeConfig { append_timeout: PATIENCE, snapshot_after: 12 };
+const PACE: RuntimeConfig = RuntimeConfig {
+    append_timeout: PATIENCE,
+    snapshot_after: 12,
+};
 /// The request that reads the count without appending.
 const READ: u8 = 0;
 
@@ -174,10 +204,21 @@ struct World {
 impl World {
     /// Starts a follower of a log that ends at `end`.
     fn begin(end: u64) -> Self {
-        let now = Now { monotonic: Monotonic(1), wall: Timestamp(1_000_000_000_000) };
+        let now = Now {
+            monotonic: Monotonic(1),
+            wall: Timestamp(1_000_000_000_000),
+        };
         let mut actions = Vec::new();
         let runtime = Runtime::new(CountingMachine::default(), PACE, now, &mut actions);
-        let mut world = Self { runtime, now, actions, seen: Vec::new(), open: Vec::new(), end, asked: 0 };
+        let mut world = Self {
+            runtime,
+            now,
+            actions,
+            seen: Vec::new(),
+            open: Vec::new(),
+            end,
+            asked: 0,
+        };
         assert_eq!(world.take(), [Ask(LogRequest::State)]);
         world
     }
@@ -201,7 +242,10 @@ impl World {
         world.state(true);
         let told = world.take();
         assert!(
-            matches!(told[..2], [Ask(LogRequest::State), Report(RuntimeEvent::Leads { .. })]),
+            matches!(
+                told[..2],
+                [Ask(LogRequest::State), Report(RuntimeEvent::Leads { .. })]
+            ),
             "{told:?}"
         );
         world.seen = told[2..].to_vec();
@@ -228,18 +272,34 @@ impl World {
     }
 
     /// Replies to the latest open log request that `is_it` selects.
-    fn reply(&mut self, is_it: fn(&LogRequest) -> bool, reply: impl FnOnce(LogRequest) -> LogReply<'static>) {
+    fn reply(
+        &mut self,
+        is_it: fn(&LogRequest) -> bool,
+        reply: impl FnOnce(LogRequest) -> LogReply<'static>,
+    ) {
         let (ticket, request) = self.take_open(is_it);
-        self.runtime.answered(self.now, ticket, reply(request), &mut self.actions);
+        self.runtime
+            .answered(self.now, ticket, reply(request), &mut self.actions);
     }
 
     fn take_open(&mut self, is_it: fn(&LogRequest) -> bool) -> (Ticket, LogRequest) {
         self.collect();
-        self.open.remove(self.open.iter().rposition(|(_, request)| is_it(request)).expect("an open request"))
+        self.open.remove(
+            self.open
+                .iter()
+                .rposition(|(_, request)| is_it(request))
+                .expect("an open request"),
+        )
     }
 
     fn log_state(&self, is_leader: bool) -> LogState {
-        LogState { term: TERM, is_leader, is_committed: true, start: Offset(0), end: Offset(self.end) }
+        LogState {
+            term: TERM,
+            is_leader,
+            is_committed: true,
+            start: Offset(0),
+            end: Offset(self.end),
+        }
     }
 
     fn state(&mut self, is_leader: bool) {
@@ -247,11 +307,17 @@ impl World {
     }
 
     fn describe(&mut self, state: LogState) {
-        self.reply(|request| *request == LogRequest::State, |_| LogReply::State(state));
+        self.reply(
+            |request| *request == LogRequest::State,
+            |_| LogReply::State(state),
+        );
     }
 
     fn snapshot(&mut self, part: Option<LoadedPart<'static>>) {
-        self.reply(|request| matches!(request, LogRequest::Snapshot { .. }), |_| LogReply::Snapshot(part));
+        self.reply(
+            |request| matches!(request, LogRequest::Snapshot { .. }),
+            |_| LogReply::Snapshot(part),
+        );
     }
 
     /// Answers the open read with records that start at the offset `from`.
@@ -275,11 +341,13 @@ impl World {
             high_watermark: Offset(self.end),
         };
         let (ticket, _) = self.take_open(|request| matches!(request, LogRequest::Read { .. }));
-        self.runtime.answered(self.now, ticket, reply, &mut self.actions);
+        self.runtime
+            .answered(self.now, ticket, reply, &mut self.actions);
     }
 
     fn elect(&mut self, term: Option<Term>) {
-        self.runtime.leadership_changed(self.now, term, &mut self.actions);
+        self.runtime
+            .leadership_changed(self.now, term, &mut self.actions);
     }
 
     fn ask(&mut self, request: u8) {
@@ -288,18 +356,32 @@ impl World {
 
     fn ask_with(&mut self, request: u8, freshness: Freshness) {
         self.asked += 1;
-        self.runtime.handle_request(self.now, RequestId(self.asked), request, freshness, &mut self.actions);
+        self.runtime.handle_request(
+            self.now,
+            RequestId(self.asked),
+            request,
+            freshness,
+            &mut self.actions,
+        );
     }
 
     fn appended(&mut self, outcome: Result<(), ProduceError>) {
         let (ticket, request) = self.take_open(|request| {
-            matches!(request, LogRequest::Append { .. } | LogRequest::WriteSnapshot { .. })
+            matches!(
+                request,
+                LogRequest::Append { .. } | LogRequest::WriteSnapshot { .. }
+            )
         });
         let outcome = outcome.map(|()| Offset(self.end));
         if let (Ok(_), LogRequest::Append { records, .. }) = (&outcome, request) {
             self.end += records.len() as u64;
         }
-        self.runtime.answered(self.now, ticket, LogReply::Appended(outcome), &mut self.actions);
+        self.runtime.answered(
+            self.now,
+            ticket,
+            LogReply::Appended(outcome),
+            &mut self.actions,
+        );
     }
 
     /// Answers the open confirmation or barrier with a high watermark, or fails it.
@@ -328,9 +410,17 @@ fn append(keys: &[u8]) -> Seen {
 }
 
 fn read(from: u64) -> Seen {
-    Ask(LogRequest::Read { from: Offset(from), term: TERM })
+    Ask(LogRequest::Read {
+        from: Offset(from),
+        term: TERM,
+    })
 }
 
 fn part(part: u32, state: u8, is_last: bool) -> Seen {
-    Ask(LogRequest::WriteSnapshot { term: TERM, part, is_last, state: vec![state] })
+    Ask(LogRequest::WriteSnapshot {
+        term: TERM,
+        part,
+        is_last,
+        state: vec![state],
+    })
 }

@@ -38,7 +38,9 @@ pub(super) async fn wait_for_identity_loss(identity: &Identity) -> IdentityError
         looks.tick().await;
         let file = identity.directory().join(FILE_NAME);
         if let Ok(Ok(false)) = tokio::task::spawn_blocking(move || file.try_exists()).await {
-            return IdentityError::Gone { directory: identity.directory().to_owned() };
+            return IdentityError::Gone {
+                directory: identity.directory().to_owned(),
+            };
         }
     }
 }

@@ -20,20 +20,50 @@ pub enum ServeError {
     #[error(transparent)]
     Engine(#[from] EngineError),
     /// The gRPC listener's address cannot be bound.
-    #[error("cannot listen on {address}: {error}. {}", listen_advice(error, "--grpc"))]
-    Listen { address: String, error: std::io::Error },
+    #[error(
+        "cannot listen on {address}: {error}. {}",
+        listen_advice(error, "--grpc")
+    )]
+    Listen {
+        address: String,
+        error: std::io::Error,
+    },
     /// A Kafka listener's address cannot be bound.
-    #[error("cannot listen for Kafka clients on {address}: {error}. {}", listen_advice(error, "--kafka"))]
-    ListenForKafka { address: String, error: std::io::Error },
+    #[error(
+        "cannot listen for Kafka clients on {address}: {error}. {}",
+        listen_advice(error, "--kafka")
+    )]
+    ListenForKafka {
+        address: String,
+        error: std::io::Error,
+    },
     /// The HTTP listener's address cannot be bound.
-    #[error("cannot listen for HTTP on {address}: {error}. {}", listen_advice(error, "--http"))]
-    ListenForHttp { address: String, error: std::io::Error },
+    #[error(
+        "cannot listen for HTTP on {address}: {error}. {}",
+        listen_advice(error, "--http")
+    )]
+    ListenForHttp {
+        address: String,
+        error: std::io::Error,
+    },
     /// The etcd listener's address cannot be bound.
-    #[error("cannot listen for etcd's clients on {address}: {error}. {}", listen_advice(error, "--etcd"))]
-    ListenForEtcd { address: String, error: std::io::Error },
+    #[error(
+        "cannot listen for etcd's clients on {address}: {error}. {}",
+        listen_advice(error, "--etcd")
+    )]
+    ListenForEtcd {
+        address: String,
+        error: std::io::Error,
+    },
     /// The Redis listener's address cannot be bound.
-    #[error("cannot listen for Redis clients on {address}: {error}. {}", listen_advice(error, "--redis"))]
-    ListenForRedis { address: String, error: std::io::Error },
+    #[error(
+        "cannot listen for Redis clients on {address}: {error}. {}",
+        listen_advice(error, "--redis")
+    )]
+    ListenForRedis {
+        address: String,
+        error: std::io::Error,
+    },
     /// A certificate or a key cannot be used.
     #[error(transparent)]
     Security(#[from] FileError),
@@ -51,7 +81,10 @@ pub enum ServeError {
     )]
     Signals(std::io::Error),
     /// This node's metadata replica cannot be read.
-    #[error("this broker's copy of the cluster's metadata cannot be used: {}", without_repair(reason))]
+    #[error(
+        "this broker's copy of the cluster's metadata cannot be used: {}",
+        without_repair(reason)
+    )]
     Metadata { reason: String },
     /// The data directory is a copy of another one. Starting with `--adopt-copy-token` and this token accepts it.
     #[error(
@@ -90,7 +123,11 @@ pub enum ServeError {
         "{action} {}: {error}. Check that the directory exists, and that the broker's user can write to it",
         path.display()
     )]
-    Path { action: &'static str, path: std::path::PathBuf, error: std::io::Error },
+    Path {
+        action: &'static str,
+        path: std::path::PathBuf,
+        error: std::io::Error,
+    },
     /// The gRPC server failed.
     #[error(
         "the gRPC server failed ({}). Start the broker again. If this repeats, report it with `raftline \

@@ -67,9 +67,21 @@ async fn find_former_cluster(
     peers: &Peers,
 ) -> Result<Option<Members>, ServeError> {
     let mut asking = JoinSet::new();
-    for (_, address) in config.peers.iter().filter(|(node, _)| **node != config.node) {
+    for (_, address) in config
+        .peers
+        .iter()
+        .filter(|(node, _)| **node != config.node)
+    {
         let (address, peers, node) = (address.clone(), peers.clone(), config.node);
-        let members = async move { peers.connect(&address).await.ok()?.describe_members(node).await.ok() };
+        let members = async move {
+            peers
+                .connect(&address)
+                .await
+                .ok()?
+                .describe_members(node)
+                .await
+                .ok()
+        };
         asking.spawn(tokio::time::timeout(PROBE_TIMEOUT, members));
     }
     while let Some(asked) = asking.join_next().await {
@@ -143,8 +155,17 @@ impl Registrant<'_> {
 
     /// Sends the registration to each broker in turn until the controller accepts it. Returns the connection to the
     /// controller.
-    async fn announce(self, may_ask: impl Fn(&PeerState) -> bool) -> Result<RemoteBroker, ServeError> {
-        let Self { config, identity, peers, addresses, .. } = self;
+    async fn announce(
+        self,
+        may_ask: impl Fn(&PeerState) -> bool,
+    ) -> Result<RemoteBroker, ServeError> {
+        let Self {
+            config,
+            identity,
+            peers,
+            addresses,
+            ..
+        } = self;
         let record = addresses.record(identity);
         let mut leader = None;
         loop {
@@ -152,13 +173,19 @@ impl Registrant<'_> {
             // Try the broker that was named as the controller first.
             let first = leader.take().and_then(|leader| known.get(&leader));
             let others = first.into_iter().chain(known.values());
-            let others = others.filter(|(_, state)| may_ask(state)).map(|(address, _)| address);
+            let others = others
+                .filter(|(_, state)| may_ask(state))
+                .map(|(address, _)| address);
             // Also try the --join addresses, since the known brokers may have moved.
             for address in others.chain(&config.join) {
                 let Ok(broker) = peers.connect(address).await else {
                     continue;
                 };
-                match broker.clone().send_command(ControllerCommand::RegisterBroker(record.clone())).await {
+                match broker
+                    .clone()
+                    .send_command(ControllerCommand::RegisterBroker(record.clone()))
+                    .await
+                {
                     Ok(Ok(_)) => return Ok(broker),
                     Ok(Err(refused)) if refused.is_retriable() => {
                         leader = refused.leader;
@@ -166,10 +193,9 @@ impl Registrant<'_> {
                         if leader.is_some()
                             && let Ok(members) = broker.describe_members(identity.node()).await
                         {
-                            members
-                                .brokers
-                                .iter()
-                                .for_each(|broker| peers.add_peer(broker.node, &broker.grpc_address));
+                            members.brokers.iter().for_each(|broker| {
+                                peers.add_peer(broker.node, &broker.grpc_address)
+                            });
                         }
                         if leader.is_some() {
                             break;
@@ -211,7 +237,11 @@ async fn read_metadata(broker: RemoteBroker, view: &NodeView) -> Result<(), Stat
 }
 
 /// Asks the `--join` brokers for the cluster's members until one answers.
-async fn fetch_members(config: &Config, identity: &Identity, peers: &Peers) -> Result<Members, ServeError> {
+async fn fetch_members(
+    config: &Config,
+    identity: &Identity,
+    peers: &Peers,
+) -> Result<Members, ServeError> {
     let mut told = BTreeMap::new();
     loop {
         for address in &config.join {
@@ -241,7 +271,11 @@ async fn fetch_members(config: &Config, identity: &Identity, peers: &Peers) -> R
                         );
                         return Err(ServeError::Rejected(text));
                     }
-                    tracing::info!(address, brokers = members.brokers.len(), "joining the cluster");
+                    tracing::info!(
+                        address,
+                        brokers = members.brokers.len(),
+                        "joining the cluster"
+                    );
                     members
                         .brokers
                         .iter()
@@ -275,7 +309,11 @@ async fn fetch_members(config: &Config, identity: &Identity, peers: &Peers) -> R
 /// Returns a failed request's message and its root cause. The status's own `Display` would print debug output.
 fn describe(status: &tonic::Status) -> String {
     let causes = std::iter::successors(std::error::Error::source(status), |cause| cause.source());
-    match causes.last().map(ToString::to_string).filter(|cause| !status.message().contains(cause)) {
+    match causes
+        .last()
+        .map(ToString::to_string)
+        .filter(|cause| !status.message().contains(cause))
+    {
         Some(cause) => format!("{}: {cause}", status.message()),
         None => status.message().to_owned(),
     }
@@ -284,7 +322,10 @@ fn describe(status: &tonic::Status) -> String {
 /// Fails if this node id is already registered in the cluster with a different data directory.
 fn check_node_id_is_free(identity: &Identity, brokers: &[BrokerRecord]) -> Result<(), ServeError> {
     let (node, disk) = (identity.node(), identity.incarnation());
-    match brokers.iter().find(|broker| broker.node == node && broker.incarnation != disk) {
+    match brokers
+        .iter()
+        .find(|broker| broker.node == node && broker.incarnation != disk)
+    {
         None => Ok(()),
         Some(other) => Err(ServeError::Rejected(format!(
             "the cluster already has a broker {node} (at {}, with data directory id {}). To add a new \

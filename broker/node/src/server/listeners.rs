@@ -29,11 +29,24 @@ pub(super) struct Listeners {
 
 impl Listeners {
     pub(super) fn advertised_addresses(&self) -> Ready {
-        let kafka = self.kafka.iter().map(|one| (one.name.clone(), one.advertised.clone())).collect();
+        let kafka = self
+            .kafka
+            .iter()
+            .map(|one| (one.name.clone(), one.advertised.clone()))
+            .collect();
         let http = self.http.as_ref().map(|(_, advertised)| advertised.clone());
         let etcd = self.etcd.as_ref().map(|(_, url)| url.clone());
-        let redis = self.redis.as_ref().map(|(_, advertised)| advertised.clone());
-        Ready { grpc: self.advertised.clone(), kafka, http, etcd, redis }
+        let redis = self
+            .redis
+            .as_ref()
+            .map(|(_, advertised)| advertised.clone());
+        Ready {
+            grpc: self.advertised.clone(),
+            kafka,
+            http,
+            etcd,
+            redis,
+        }
     }
 }
 
@@ -41,14 +54,24 @@ impl Listeners {
 /// `--insecure-listen` is set. Logs a one-line summary.
 pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
     let security = &config.security;
-    let kafka = config.kafka.iter().map(|listener| ("kafka", &listener.bind, listener.security));
+    let kafka = config
+        .kafka
+        .iter()
+        .map(|listener| ("kafka", &listener.bind, listener.security));
     let http = config.http.iter().map(|bind| ("http", bind, security.http));
-    let tables = config.tables.listeners().map(|(key, listener)| (key, &listener.bind, listener.security));
+    let tables = config
+        .tables
+        .listeners()
+        .map(|(key, listener)| (key, &listener.bind, listener.security));
     let binds_strangers = security.acls == AclMode::Enforce
         && !security.allows_without_acl
-        && !security.super_users.iter().any(|user| user == raftline_services::request::ANONYMOUS);
-    let is_guarded =
-        |listener: ListenerSecurity| listener.authenticates() || (listener.needs_tls() && binds_strangers);
+        && !security
+            .super_users
+            .iter()
+            .any(|user| user == raftline_services::request::ANONYMOUS);
+    let is_guarded = |listener: ListenerSecurity| {
+        listener.authenticates() || (listener.needs_tls() && binds_strangers)
+    };
     let (mut local, mut exposed) = (Vec::new(), Vec::new());
     for (key, address, _) in [("grpc", &config.grpc, security.grpc)]
         .into_iter()
@@ -58,11 +81,20 @@ pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
         .filter(|(.., listener)| !is_guarded(*listener))
     {
         // A name that does not resolve fails later, when it is bound.
-        let mut found = Resolver::system().resolve(address).await.into_iter().flatten();
+        let mut found = Resolver::system()
+            .resolve(address)
+            .await
+            .into_iter()
+            .flatten();
         match found.all(|found| found.ip().to_canonical().is_loopback()) {
             true => local.push(key),
             false if security.insecure_listen => exposed.push((key, address.as_str())),
-            false => return Err(ServeError::Exposed { key, address: address.clone() }),
+            false => {
+                return Err(ServeError::Exposed {
+                    key,
+                    address: address.clone(),
+                });
+            }
         }
     }
     local.dedup();
@@ -91,7 +123,8 @@ fn exposure_warning(exposed: &[(&str, &str)], security: &SecurityConfig) -> Stri
             AclMode::Enforce => "with the permissions that the ACLs give to User:ANONYMOUS",
             AclMode::Off | AclMode::Log => "which includes deleting topics and removing brokers",
         };
-        warning += &format!(". Through the gRPC port {grpc}, anyone can administer the cluster, {extent}");
+        warning +=
+            &format!(". Through the gRPC port {grpc}, anyone can administer the cluster, {extent}");
     }
     warning
 }
@@ -104,28 +137,58 @@ async fn bind_socket(address: &str) -> std::io::Result<TcpListener> {
 pub(super) async fn listen(config: &Config) -> Result<Listeners, ServeError> {
     let grpc = bind_socket(&config.grpc)
         .await
-        .map_err(|error| ServeError::Listen { address: config.grpc.clone(), error })?;
-    let bound =
-        grpc.local_addr().map_err(|error| ServeError::Listen { address: config.grpc.clone(), error })?;
-    let advertised = config.advertise_grpc.clone().unwrap_or_else(|| advertised(config, bound));
-    let (kafka, http) = (listen_for_kafka(config).await?, listen_for_http(config).await?);
-    let (etcd, redis) = (listen_for_etcd(config).await?, listen_for_redis(config).await?);
-    Ok(Listeners { grpc, bound, advertised, kafka, http, etcd, redis })
+        .map_err(|error| ServeError::Listen {
+            address: config.grpc.clone(),
+            error,
+        })?;
+    let bound = grpc.local_addr().map_err(|error| ServeError::Listen {
+        address: config.grpc.clone(),
+        error,
+    })?;
+    let advertised = config
+        .advertise_grpc
+        .clone()
+        .unwrap_or_else(|| advertised(config, bound));
+    let (kafka, http) = (
+        listen_for_kafka(config).await?,
+        listen_for_http(config).await?,
+    );
+    let (etcd, redis) = (
+        listen_for_etcd(config).await?,
+        listen_for_redis(config).await?,
+    );
+    Ok(Listeners {
+        grpc,
+        bound,
+        advertised,
+        kafka,
+        http,
+        etcd,
+        redis,
+    })
 }
 
 async fn listen_for_etcd(config: &Config) -> Result<Option<(TcpListener, String)>, ServeError> {
-    let Some(listener @ TableListener { security, .. }) = &config.tables.etcd else { return Ok(None) };
+    let Some(listener @ TableListener { security, .. }) = &config.tables.etcd else {
+        return Ok(None);
+    };
     let failed = |address, error| ServeError::ListenForEtcd { address, error };
     let (socket, bound, advertised) =
         bind_for_table(listener, &config.data_dir.join(ETCD_ADDRESS_FILE), failed).await?;
     let table = &config.tables.etcd_table;
     tracing::info!(etcd = %bound, advertised, %security, table, "listening for etcd's clients");
-    let scheme = if security.needs_tls() { "https" } else { "http" };
+    let scheme = if security.needs_tls() {
+        "https"
+    } else {
+        "http"
+    };
     Ok(Some((socket, format!("{scheme}://{advertised}"))))
 }
 
 async fn listen_for_redis(config: &Config) -> Result<Option<(TcpListener, String)>, ServeError> {
-    let Some(listener @ TableListener { security, .. }) = &config.tables.redis else { return Ok(None) };
+    let Some(listener @ TableListener { security, .. }) = &config.tables.redis else {
+        return Ok(None);
+    };
     let failed = |address, error| ServeError::ListenForRedis { address, error };
     let (socket, bound, advertised) =
         bind_for_table(listener, &config.data_dir.join(REDIS_ADDRESS_FILE), failed).await?;
@@ -136,7 +199,12 @@ async fn listen_for_redis(config: &Config) -> Result<Option<(TcpListener, String
 
 /// Binds a table's listener and writes its address file. Returns the socket, and its bound and advertised addresses.
 async fn bind_for_table(
-    TableListener { bind, advertise, is_implied, .. }: &TableListener,
+    TableListener {
+        bind,
+        advertise,
+        is_implied,
+        ..
+    }: &TableListener,
     address_file: &Path,
     failed: fn(String, std::io::Error) -> ServeError,
 ) -> Result<(TcpListener, SocketAddr, String), ServeError> {
@@ -144,20 +212,37 @@ async fn bind_for_table(
         Err(_) if *is_implied => bind_socket("127.0.0.1:0").await,
         bound => bound,
     };
-    let (bound, socket) =
-        socket.and_then(|it| Ok((it.local_addr()?, it))).map_err(|error| failed(bind.clone(), error))?;
+    let (bound, socket) = socket
+        .and_then(|it| Ok((it.local_addr()?, it)))
+        .map_err(|error| failed(bind.clone(), error))?;
     write_address(address_file, bound)?;
-    Ok((socket, bound, advertise.clone().unwrap_or_else(|| with_port(bind, bound))))
+    Ok((
+        socket,
+        bound,
+        advertise.clone().unwrap_or_else(|| with_port(bind, bound)),
+    ))
 }
 
 async fn listen_for_http(config: &Config) -> Result<Option<(TcpListener, String)>, ServeError> {
-    let Some(bind) = &config.http else { return Ok(None) };
+    let Some(bind) = &config.http else {
+        return Ok(None);
+    };
     let socket = bind_socket(bind)
         .await
-        .map_err(|error| ServeError::ListenForHttp { address: bind.clone(), error })?;
-    let bound =
-        socket.local_addr().map_err(|error| ServeError::ListenForHttp { address: bind.clone(), error })?;
-    let advertised = config.advertise_http.clone().unwrap_or_else(|| with_port(bind, bound));
+        .map_err(|error| ServeError::ListenForHttp {
+            address: bind.clone(),
+            error,
+        })?;
+    let bound = socket
+        .local_addr()
+        .map_err(|error| ServeError::ListenForHttp {
+            address: bind.clone(),
+            error,
+        })?;
+    let advertised = config
+        .advertise_http
+        .clone()
+        .unwrap_or_else(|| with_port(bind, bound));
     write_address(&config.data_dir.join(HTTP_ADDRESS_FILE), bound)?;
     tracing::info!(http = %bound, advertised, security = %config.security.http, "listening for HTTP");
     Ok(Some((socket, advertised)))
@@ -173,19 +258,36 @@ fn with_port(bind: &str, bound: SocketAddr) -> String {
 
 async fn listen_for_kafka(config: &Config) -> Result<Vec<kafka::Listener>, ServeError> {
     let mut listeners = Vec::new();
-    for KafkaListener { name, bind, advertise, security } in &config.kafka {
+    for KafkaListener {
+        name,
+        bind,
+        advertise,
+        security,
+    } in &config.kafka
+    {
         let socket = bind_socket(bind)
             .await
-            .map_err(|error| ServeError::ListenForKafka { address: bind.clone(), error })?;
+            .map_err(|error| ServeError::ListenForKafka {
+                address: bind.clone(),
+                error,
+            })?;
         let bound = socket
             .local_addr()
-            .map_err(|error| ServeError::ListenForKafka { address: bind.clone(), error })?;
+            .map_err(|error| ServeError::ListenForKafka {
+                address: bind.clone(),
+                error,
+            })?;
         let advertised = advertise.clone().unwrap_or_else(|| with_port(bind, bound));
         for file in kafka_address_files(config, name) {
             write_address(&file, bound)?;
         }
         tracing::info!(listener = name, kafka = %bound, advertised, %security, "listening for Kafka clients");
-        listeners.push(kafka::Listener { name: name.clone(), socket, advertised, security: *security });
+        listeners.push(kafka::Listener {
+            name: name.clone(),
+            socket,
+            advertised,
+            security: *security,
+        });
     }
     Ok(listeners)
 }
@@ -198,16 +300,26 @@ fn kafka_address_files(config: &Config, name: &str) -> Vec<PathBuf> {
         files.push(config.data_dir.join(KAFKA_ADDRESS_FILE));
     }
     if config.kafka.len() > 1 {
-        files.push(config.data_dir.join(format!("kafka-{}.addr", name.to_ascii_lowercase())));
+        files.push(
+            config
+                .data_dir
+                .join(format!("kafka-{}.addr", name.to_ascii_lowercase())),
+        );
     }
     files
 }
 
 /// Removes the address files of the Kafka, HTTP, etcd and Redis listeners.
 pub(super) fn remove_addresses(config: &Config) {
-    drop(std::fs::remove_file(config.data_dir.join(HTTP_ADDRESS_FILE)));
-    drop(std::fs::remove_file(config.data_dir.join(ETCD_ADDRESS_FILE)));
-    drop(std::fs::remove_file(config.data_dir.join(REDIS_ADDRESS_FILE)));
+    drop(std::fs::remove_file(
+        config.data_dir.join(HTTP_ADDRESS_FILE),
+    ));
+    drop(std::fs::remove_file(
+        config.data_dir.join(ETCD_ADDRESS_FILE),
+    ));
+    drop(std::fs::remove_file(
+        config.data_dir.join(REDIS_ADDRESS_FILE),
+    ));
     for listener in &config.kafka {
         for file in kafka_address_files(config, &listener.name) {
             drop(std::fs::remove_file(file));
@@ -228,7 +340,8 @@ fn advertised(config: &Config, bound: SocketAddr) -> String {
 /// atomic. A full disk does not prevent the start.
 pub(super) fn write_address(path: &Path, bound: SocketAddr) -> Result<(), ServeError> {
     let aside = path.with_extension("tmp");
-    let written = std::fs::write(&aside, format!("{bound}\n")).and_then(|()| std::fs::rename(&aside, path));
+    let written =
+        std::fs::write(&aside, format!("{bound}\n")).and_then(|()| std::fs::rename(&aside, path));
     match written {
         Err(error) if error.kind() == std::io::ErrorKind::StorageFull => {
             tracing::warn!(file = %path.display(), %bound, %error, "failed to write the listener's address \
@@ -236,9 +349,8 @@ pub(super) fn write_address(path: &Path, bound: SocketAddr) -> Result<(), ServeE
                 cannot find its address");
             Ok(())
         }
-        written => {
-            written.map_err(|error| super::at_path("cannot write a listener's address to", path, error))
-        }
+        written => written
+            .map_err(|error| super::at_path("cannot write a listener's address to", path, error)),
     }
 }
 

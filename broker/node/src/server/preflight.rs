@@ -14,20 +14,35 @@ use tokio::task::JoinSet;
 /// Refuses to convert a data directory from Raftline's first release while other brokers still run that release. This
 /// version cannot talk to those brokers, and the first release could not open the directory after the conversion.
 pub(super) async fn refuse_old_peers(config: &Config) -> Result<(), ServeError> {
-    let Some(known) = identity::first_release_peers(&config.data_dir) else { return Ok(()) };
+    let Some(known) = identity::first_release_peers(&config.data_dir) else {
+        return Ok(());
+    };
     if let Some(&node) = known.iter().find(|node| !config.peers.contains_key(node)) {
         return Err(ServeError::UnnamedOldPeer { node });
     }
     let mut probes = JoinSet::new();
-    for (node, address) in config.peers.clone().into_iter().filter(|(node, _)| *node != config.node) {
+    for (node, address) in config
+        .peers
+        .clone()
+        .into_iter()
+        .filter(|(node, _)| *node != config.node)
+    {
         let cluster = config.cluster_name.clone();
         probes.spawn(async move {
-            runs_first_release(&address, cluster).await.then(|| format!("broker {node} at {address}"))
+            runs_first_release(&address, cluster)
+                .await
+                .then(|| format!("broker {node} at {address}"))
         });
     }
     let mut old: Vec<String> = probes.join_all().await.into_iter().flatten().collect();
     old.sort();
-    if old.is_empty() { Ok(()) } else { Err(ServeError::OldPeers { peers: old.join(", ") }) }
+    if old.is_empty() {
+        Ok(())
+    } else {
+        Err(ServeError::OldPeers {
+            peers: old.join(", "),
+        })
+    }
 }
 
 /// Decides from `--adopt-copy` and `--adopt-copy-token` whether this start accepts a copied directory.
@@ -59,7 +74,10 @@ pub(super) fn with_copy_token(error: ServeError, data_dir: &Path) -> ServeError 
         ServeError::Identity(IdentityError::Copied { .. } | IdentityError::Overwritten { .. })
         | ServeError::Resharding(ShardDirsError::Copied { .. })
         | ServeError::Engine(EngineError::ShardDirs(ShardDirsError::Copied { .. })) => {
-            ServeError::Copy { reason: error.to_string(), token: identity::copy_token(data_dir) }
+            ServeError::Copy {
+                reason: error.to_string(),
+                token: identity::copy_token(data_dir),
+            }
         }
         other => other,
     }

@@ -53,11 +53,19 @@ pub(super) async fn replace_states(
             tracing::warn!(file = %file.display(), "a file with this broker's Raft state is missing or \
                 damaged. Rebuilding the file with information from the other brokers. Check the disk");
             // A torn tail does not matter here: no replica counts until it is known to hold all committed entries.
-            open_journal(disk, data_dir, shard, identity.incarnation()).map_err(EngineError::from)?;
+            open_journal(disk, data_dir, shard, identity.incarnation())
+                .map_err(EngineError::from)?;
             let readmitted = if shard > 0 {
                 Readmitted::nothing()
-            } else if let Ok((image, survey)) = timeout(MAJORITY_WAIT, ask_all(identity, peers, None)).await {
-                let readmission = Readmission { node: config.node, shards, image: &image, survey: &survey };
+            } else if let Ok((image, survey)) =
+                timeout(MAJORITY_WAIT, ask_all(identity, peers, None)).await
+            {
+                let readmission = Readmission {
+                    node: config.node,
+                    shards,
+                    image: &image,
+                    survey: &survey,
+                };
                 let readmitted = readmission.of_shard(shard, &Unknown::Groups, disk, data_dir);
                 log_progress(shard, Unknown::after(&readmitted).as_ref());
                 readmitted
@@ -80,7 +88,12 @@ pub(super) async fn replace_states(
 /// Returns the shards whose stored Raft terms and votes were lost, and that still need the other brokers' terms to
 /// replace them. Errors in reading the state files are ignored here, because the engine reports them when it starts.
 pub(super) fn pending(config: &Config, disk: &RealDisk) -> Pending {
-    let unknown = |shard| Some((shard, Unknown::on_disk(disk, &config.data_dir, shard).ok()??));
+    let unknown = |shard| {
+        Some((
+            shard,
+            Unknown::on_disk(disk, &config.data_dir, shard).ok()??,
+        ))
+    };
     (0..config.shards).filter_map(unknown).collect()
 }
 
@@ -92,7 +105,13 @@ pub(super) async fn readmit_the_rest(
     to: &Shards,
     disk: &RealDisk,
 ) {
-    let Registrant { config, identity, peers, addresses, view } = arrival;
+    let Registrant {
+        config,
+        identity,
+        peers,
+        addresses,
+        view,
+    } = arrival;
     let shards = u32::try_from(identity.shards().len()).unwrap_or(u32::MAX);
     while !pending.is_empty() {
         // Ask this broker too, since it may be the controller.
@@ -104,9 +123,18 @@ pub(super) async fn readmit_the_rest(
         let (node, asked) = (config.node, pending.clone());
         let (logs, data_dir) = (disk.clone(), config.data_dir.clone());
         let reading = tokio::task::spawn_blocking(move || {
-            let readmission = Readmission { node, shards, image: &image, survey: &survey };
-            let of_shard =
-                |(shard, unknown)| (shard, readmission.of_shard(shard, &unknown, &logs, &data_dir));
+            let readmission = Readmission {
+                node,
+                shards,
+                image: &image,
+                survey: &survey,
+            };
+            let of_shard = |(shard, unknown)| {
+                (
+                    shard,
+                    readmission.of_shard(shard, &unknown, &logs, &data_dir),
+                )
+            };
             asked.into_iter().map(of_shard).collect::<Vec<_>>()
         });
         for (shard, readmitted) in reading.await.unwrap_or_default() {
@@ -144,13 +172,22 @@ async fn show_waiting_logs(
             }
         };
         let floors = floors_of(disk, data_dir, shard);
-        for group in groups.into_iter().filter(|group| group.0 % u64::from(shards) == u64::from(shard)) {
+        for group in groups
+            .into_iter()
+            .filter(|group| group.0 % u64::from(shards) == u64::from(shard))
+        {
             if view.waiting_logs.read().contains_key(&group) {
                 continue;
             }
-            let (disk, data_dir, floor) = (disk.clone(), data_dir.to_owned(), floors.get(&group).copied());
-            if let Ok(log) =
-                tokio::task::spawn_blocking(move || WaitingLog::read(&disk, &data_dir, group, floor)).await
+            let (disk, data_dir, floor) = (
+                disk.clone(),
+                data_dir.to_owned(),
+                floors.get(&group).copied(),
+            );
+            if let Ok(log) = tokio::task::spawn_blocking(move || {
+                WaitingLog::read(&disk, &data_dir, group, floor)
+            })
+            .await
             {
                 view.waiting_logs.write().insert(group, log);
             }
@@ -161,7 +198,11 @@ async fn show_waiting_logs(
 /// Returns the Raft groups that have a log in the data directory.
 fn groups_on(disk: &RealDisk, data_dir: &Path) -> Vec<GroupId> {
     let names = disk.list(&logs_dir(data_dir)).unwrap_or_default();
-    names.iter().filter_map(|name| name.parse().ok()).map(GroupId).collect()
+    names
+        .iter()
+        .filter_map(|name| name.parse().ok())
+        .map(GroupId)
+        .collect()
 }
 
 fn log_progress(shard: u32, unknown: Option<&Unknown>) {
@@ -190,7 +231,10 @@ fn log_progress(shard: u32, unknown: Option<&Unknown>) {
 fn lost_file(disk: &RealDisk, config: &Config, shard: u32) -> Option<PathBuf> {
     let data_dir = &config.data_dir;
     let dir = data_dir.join(format!("shard-{shard}"));
-    let name = match (StateFile::generation_of(disk, &dir, shard), StateFile::floors_file(disk, &dir)) {
+    let name = match (
+        StateFile::generation_of(disk, &dir, shard),
+        StateFile::floors_file(disk, &dir),
+    ) {
         (_, Ok(FloorsFile::Copied)) if config.copies == CopyPolicy::Refused => return None,
         (
             Err(
@@ -209,10 +253,18 @@ fn lost_file(disk: &RealDisk, config: &Config, shard: u32) -> Option<PathBuf> {
 
 /// Waits for metadata that a majority of the metadata group confirms as current, and then collects all brokers' Raft
 /// terms. If `own` holds this broker's address, this broker is asked too.
-async fn ask_all(identity: &Identity, peers: &Peers, own: Option<&String>) -> (MetadataImage, Survey) {
-    let others = peers.states().into_iter().map(|(node, (address, _))| (node, address));
-    let mut brokers: BTreeMap<NodeId, String> =
-        others.chain(own.map(|own| (identity.node(), own.clone()))).collect();
+async fn ask_all(
+    identity: &Identity,
+    peers: &Peers,
+    own: Option<&String>,
+) -> (MetadataImage, Survey) {
+    let others = peers
+        .states()
+        .into_iter()
+        .map(|(node, (address, _))| (node, address));
+    let mut brokers: BTreeMap<NodeId, String> = others
+        .chain(own.map(|own| (identity.node(), own.clone())))
+        .collect();
     loop {
         for (node, address) in brokers.clone() {
             let Ok(Some((image, is_confirmed))) =
@@ -221,8 +273,14 @@ async fn ask_all(identity: &Identity, peers: &Peers, own: Option<&String>) -> (M
                 continue;
             };
             // The controller may have joined since this broker last ran.
-            for other in image.brokers.values().filter(|broker| broker.node != identity.node()) {
-                brokers.entry(other.node).or_insert_with(|| other.grpc_address.clone());
+            for other in image
+                .brokers
+                .values()
+                .filter(|broker| broker.node != identity.node())
+            {
+                brokers
+                    .entry(other.node)
+                    .or_insert_with(|| other.grpc_address.clone());
             }
             if is_confirmed && let Some(survey) = survey(peers, &brokers, &image, node).await {
                 return (image, survey);
@@ -234,12 +292,25 @@ async fn ask_all(identity: &Identity, peers: &Peers, own: Option<&String>) -> (M
 
 /// Fetches the metadata from the broker at `address`. The returned flag says whether a majority confirms that broker as
 /// the controller. Returns `None` if the broker does not belong to this cluster.
-async fn metadata(identity: &Identity, peers: &Peers, address: &str) -> Option<(MetadataImage, bool)> {
+async fn metadata(
+    identity: &Identity,
+    peers: &Peers,
+    address: &str,
+) -> Option<(MetadataImage, bool)> {
     let broker = peers.connect(address).await.ok()?;
-    let is_confirmed = broker.clone().send_command(ControllerCommand::ConfirmMetadata).await.ok()?.is_ok();
+    let is_confirmed = broker
+        .clone()
+        .send_command(ControllerCommand::ConfirmMetadata)
+        .await
+        .ok()?
+        .is_ok();
     let (applied, parts) = broker.read_metadata().await.ok()?;
-    let image = MetadataImage { applied, ..snapshots::restored(&MetadataImage::default(), &parts).ok()? };
-    (image.cluster.as_ref().map(|(id, _)| *id) == identity.cluster_id()).then_some((image, is_confirmed))
+    let image = MetadataImage {
+        applied,
+        ..snapshots::restored(&MetadataImage::default(), &parts).ok()?
+    };
+    (image.cluster.as_ref().map(|(id, _)| *id) == identity.cluster_id())
+        .then_some((image, is_confirmed))
 }
 
 /// Collects the Raft terms of the brokers that answer in time. Returns `None` if the controller is not among them.
@@ -250,7 +321,10 @@ async fn survey(
     leader: NodeId,
 ) -> Option<Survey> {
     let mut asked = JoinSet::new();
-    for (&node, address) in brokers.iter().filter(|(node, _)| image.brokers.contains_key(node)) {
+    for (&node, address) in brokers
+        .iter()
+        .filter(|(node, _)| image.brokers.contains_key(node))
+    {
         let terms = read_terms(address.clone(), peers.clone(), image.applied);
         asked.spawn(async move { Some((node, timeout(ANSWER_WAIT, terms).await.ok()??)) });
     }
@@ -263,7 +337,13 @@ async fn survey(
 }
 
 async fn read_terms(address: String, peers: Peers, applied: Index) -> Option<ReplicaTerms> {
-    peers.connect(&address).await.ok()?.read_terms(applied).await.ok()
+    peers
+        .connect(&address)
+        .await
+        .ok()?
+        .read_terms(applied)
+        .await
+        .ok()
 }
 
 /// How long to wait for the answer of one broker, which may be hung.

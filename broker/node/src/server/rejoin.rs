@@ -15,7 +15,11 @@ use std::path::Path;
 pub(super) fn claim_or_replace(config: &mut Config) -> Result<Identity, ServeError> {
     let claimed = claim(config);
     let is_removed = matches!(&claimed, Err(IdentityError::OldCopy { message, .. }) if reports_removal(message, config.node));
-    let others = config.peers.iter().filter(|(node, _)| **node != config.node).map(|(_, address)| address);
+    let others = config
+        .peers
+        .iter()
+        .filter(|(node, _)| **node != config.node)
+        .map(|(_, address)| address);
     let join: Vec<String> = others.chain(&config.join).cloned().collect();
     // With no broker to join, an empty directory would start a second cluster.
     if !(config.rejoins_after_removal && is_removed) || join.is_empty() {
@@ -73,7 +77,9 @@ pub(super) async fn wait_if_removed(
 /// Records a removal in the data directory, where the next start looks for it. The controller's response can report the
 /// removal before the transport has recorded it.
 pub(super) fn record_removal(ended: &Result<(), ServeError>, config: &Config, identity: &Identity) {
-    if let Some(Err(error)) = removal_message(ended, config).map(|message| identity.mark_refused(message)) {
+    if let Some(Err(error)) =
+        removal_message(ended, config).map(|message| identity.mark_refused(message))
+    {
         tracing::warn!(%error, "failed to record in the data directory that this broker was removed from \
             the cluster. This matters only if you want the broker to rejoin: fix the reported error, and \
             expect its next start to exit. The start after that rejoins");
@@ -81,7 +87,9 @@ pub(super) fn record_removal(ended: &Result<(), ServeError>, config: &Config, id
 }
 
 fn removal_message<'a>(ended: &'a Result<(), ServeError>, config: &Config) -> Option<&'a str> {
-    let Err(ServeError::Rejected(message)) = ended else { return None };
+    let Err(ServeError::Rejected(message)) = ended else {
+        return None;
+    };
     (config.rejoins_after_removal && reports_removal(message, config.node)).then_some(message)
 }
 

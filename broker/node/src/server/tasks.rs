@@ -72,7 +72,11 @@ impl ServerTasks {
 
     /// Gives the connections, which have been signalled to stop, a limited time to finish. Then aborts all tasks.
     pub(super) async fn close(mut self) {
-        if !self.grpc.is_finished() && timeout(limits::CLOSE_TIMEOUT, &mut self.grpc).await.is_err() {
+        if !self.grpc.is_finished()
+            && timeout(limits::CLOSE_TIMEOUT, &mut self.grpc)
+                .await
+                .is_err()
+        {
             self.grpc.abort();
         }
         for door in [&mut self.kafka, &mut self.http] {
@@ -106,7 +110,9 @@ async fn failure(tasks: &mut JoinSet<()>) -> JoinError {
 /// Starts the API servers and the background tasks, and then connects to the peers.
 pub(super) fn start(
     config: &Config,
-    StartupContext { identity, clock, .. }: StartupContext<'_>,
+    StartupContext {
+        identity, clock, ..
+    }: StartupContext<'_>,
     peers: &Peers,
     engine: &Engine,
     broker: &Arc<Broker>,
@@ -115,18 +121,25 @@ pub(super) fn start(
     let (view, node, stop) = (engine.view(), identity.node(), &broker.stop);
     let told = listeners.advertised_addresses();
     let signposts = Arc::new(ListenerHints::new(clock, told.grpc, &told.kafka, told.http));
-    let incoming = Incoming::new(listeners.grpc, Arc::clone(&broker.slots.grpc), config.security.grpc)
-        .for_grpc_only(Arc::clone(&signposts));
+    let incoming = Incoming::new(
+        listeners.grpc,
+        Arc::clone(&broker.slots.grpc),
+        config.security.grpc,
+    )
+    .for_grpc_only(Arc::clone(&signposts));
     let native = grpc(incoming, broker, peers, engine, clock, stop);
-    let etcd = listeners.etcd.zip(config.tables.etcd.as_ref()).map(|((socket, _), listener)| {
-        let incoming = Incoming::new(socket, Arc::clone(&broker.slots.grpc), listener.security);
-        let connections = etcd::connections(incoming, Arc::clone(broker), listener.security);
-        let routes = etcd::routes(broker);
-        http2_server()
-            .max_concurrent_streams(limits::ETCD_STREAMS_PER_CONNECTION_MAX)
-            .add_routes(routes)
-            .serve_with_incoming_shutdown(connections, stop.clone().cancelled_owned())
-    });
+    let etcd = listeners
+        .etcd
+        .zip(config.tables.etcd.as_ref())
+        .map(|((socket, _), listener)| {
+            let incoming = Incoming::new(socket, Arc::clone(&broker.slots.grpc), listener.security);
+            let connections = etcd::connections(incoming, Arc::clone(broker), listener.security);
+            let routes = etcd::routes(broker);
+            http2_server()
+                .max_concurrent_streams(limits::ETCD_STREAMS_PER_CONNECTION_MAX)
+                .add_routes(routes)
+                .serve_with_incoming_shutdown(connections, stop.clone().cancelled_owned())
+        });
     let grpc_server = tokio::spawn(async {
         match etcd {
             Some(etcd) => tokio::try_join!(native, etcd).map(drop),
@@ -143,18 +156,32 @@ pub(super) fn start(
     let http_closes = stop.child_token();
     let http_server = match listeners.http {
         Some((socket, _)) => {
-            let incoming = Incoming::new(socket, Arc::clone(&broker.slots.http), config.security.http);
-            tokio::spawn(http::serve(incoming, Arc::clone(broker), signposts, http_closes.clone()))
+            let incoming =
+                Incoming::new(socket, Arc::clone(&broker.slots.http), config.security.http);
+            tokio::spawn(http::serve(
+                incoming,
+                Arc::clone(broker),
+                signposts,
+                http_closes.clone(),
+            ))
         }
         None => tokio::spawn(http_closes.clone().cancelled_owned()),
     };
     let mut tasks = JoinSet::new();
     if let Some(((socket, _), listener)) = listeners.redis.zip(config.tables.redis.as_ref()) {
         let incoming = Incoming::new(socket, Arc::clone(&broker.slots.kafka), listener.security);
-        tasks.spawn(raftline_api_redis::serve(incoming, Arc::clone(broker), listener.security));
+        tasks.spawn(raftline_api_redis::serve(
+            incoming,
+            Arc::clone(broker),
+            listener.security,
+        ));
     }
     broker.spawn_tasks(&mut tasks);
-    tasks.spawn(leader_broadcast::broadcast(Arc::clone(view), node, peers.outbox()));
+    tasks.spawn(leader_broadcast::broadcast(
+        Arc::clone(view),
+        node,
+        peers.outbox(),
+    ));
     // Reserve the ballast before peers rely on this node, so that it can restart even if the disk fills up.
     if let Err(error) = ballast::reserve(&config.data_dir) {
         tracing::warn!(%error, "failed to reserve disk space for the next start, so this broker will be \
@@ -162,7 +189,13 @@ pub(super) fn start(
     }
     // Dial last, because a peer that sees this node connects back immediately.
     peers.dial(engine.heartbeat(), view, clock, stop, &mut tasks);
-    ServerTasks { grpc: grpc_server, kafka: kafka_server, http: http_server, http_closes, tasks }
+    ServerTasks {
+        grpc: grpc_server,
+        kafka: kafka_server,
+        http: http_server,
+        http_closes,
+        tasks,
+    }
 }
 
 fn grpc(
@@ -177,9 +210,10 @@ fn grpc(
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let of_strangers = limits::LOGIN_MESSAGE_BYTES_MAX as usize;
-    let health = HealthServer::new(HealthService(Arc::clone(broker))).max_decoding_message_size(of_strangers);
-    let logins =
-        AuthenticationServer::new(LoginService(Arc::clone(broker))).max_decoding_message_size(of_strangers);
+    let health = HealthServer::new(HealthService(Arc::clone(broker)))
+        .max_decoding_message_size(of_strangers);
+    let logins = AuthenticationServer::new(LoginService(Arc::clone(broker)))
+        .max_decoding_message_size(of_strangers);
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(raftline_proto::api::FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(raftline_proto::queues::FILE_DESCRIPTOR_SET)

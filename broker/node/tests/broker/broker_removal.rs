@@ -8,9 +8,24 @@ use raftline_proto::api::fetch_request::From;
 use raftline_proto::api::{FetchRequest, MetadataRequest, PartitionInfo, RemoveBrokerRequest};
 
 async fn remove(client: &mut Client, node: u32, is_lost: bool) -> Result<(), String> {
-    let found = client.metadata(MetadataRequest::default()).await.unwrap().into_inner().brokers;
-    let incarnation = found.iter().find(|broker| broker.node == node).unwrap().incarnation.clone();
-    let request = RemoveBrokerRequest { node, is_lost, incarnation, accepts_loss: false };
+    let found = client
+        .metadata(MetadataRequest::default())
+        .await
+        .unwrap()
+        .into_inner()
+        .brokers;
+    let incarnation = found
+        .iter()
+        .find(|broker| broker.node == node)
+        .unwrap()
+        .incarnation
+        .clone();
+    let request = RemoveBrokerRequest {
+        node,
+        is_lost,
+        incarnation,
+        accepts_loss: false,
+    };
     let reply = client.remove_broker(request).await.unwrap().into_inner();
     reply.error.map_or(Ok(()), |error| Err(error.message))
 }
@@ -19,36 +34,58 @@ async fn remove(client: &mut Client, node: u32, is_lost: bool) -> Result<(), Str
 async fn until(client: &mut Client, topic: &str, is_so: impl Fn(&PartitionInfo) -> bool) {
     let looking = async {
         loop {
-            let request =
-                MetadataRequest { topics: vec![topic.to_owned()], auto_create: false, consistency: 0 };
-            let found = client.metadata(request).await.unwrap().into_inner().topics.remove(0);
+            let request = MetadataRequest {
+                topics: vec![topic.to_owned()],
+                auto_create: false,
+                consistency: 0,
+            };
+            let found = client
+                .metadata(request)
+                .await
+                .unwrap()
+                .into_inner()
+                .topics
+                .remove(0);
             if is_so(&found.partitions[0]) {
                 return;
             }
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(TEST_TIMEOUT, looking).await.expect("the replicas are there");
+    tokio::time::timeout(TEST_TIMEOUT, looking)
+        .await
+        .expect("the replicas are there");
 }
 
 /// Waits until the metadata lists `count` brokers, and returns their ids.
 async fn brokers(client: &mut Client, count: usize) -> Vec<u32> {
     let looking = async {
         loop {
-            let found = client.metadata(MetadataRequest::default()).await.unwrap().into_inner().brokers;
+            let found = client
+                .metadata(MetadataRequest::default())
+                .await
+                .unwrap()
+                .into_inner()
+                .brokers;
             if found.len() == count {
                 return found.iter().map(|broker| broker.node).collect();
             }
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(TEST_TIMEOUT, looking).await.expect("as many brokers")
+    tokio::time::timeout(TEST_TIMEOUT, looking)
+        .await
+        .expect("as many brokers")
 }
 
 /// Starts a broker that must be rejected, and returns its error message.
 async fn startup_error(cluster: &Cluster, node: usize) -> String {
     let serving = server::serve(cluster.config(node), Stop::default());
-    tokio::time::timeout(TEST_TIMEOUT, serving).await.unwrap().unwrap_err().to_string()
+    tokio::time::timeout(TEST_TIMEOUT, serving)
+        .await
+        .unwrap()
+        .unwrap_err()
+        .to_string()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -57,7 +94,10 @@ async fn broker_that_lost_its_data_directory_rejoins_with_an_empty_one() {
     let mut cluster = Cluster::start(directory.path()).await;
     create(&mut cluster.client(1), "t", 1, &[]).await;
     let led = leaders(&mut cluster.client(1), "t").await[0] as usize;
-    ProduceStream::open(&mut cluster.client(led)).await.produce("t", 0, batch(0, &["before"])).await;
+    ProduceStream::open(&mut cluster.client(led))
+        .await
+        .produce("t", 0, batch(0, &["before"]))
+        .await;
     let refused = remove(&mut cluster.client(1), 3, true).await.unwrap_err();
     assert!(refused.contains("the broker is up"), "{refused}");
     cluster.stop_node(3).await;
@@ -74,15 +114,33 @@ async fn broker_that_lost_its_data_directory_rejoins_with_an_empty_one() {
     };
     tokio::time::timeout(TEST_TIMEOUT, removed).await.unwrap();
     cluster.start_node(3).await;
-    until(&mut cluster.client(1), "t", |found| found.in_sync.len() == 3 && found.adding.is_empty()).await;
+    until(&mut cluster.client(1), "t", |found| {
+        found.in_sync.len() == 3 && found.adding.is_empty()
+    })
+    .await;
     cluster.stop_node(1).await;
     let led = leaders(&mut cluster.client(3), "t").await[0] as usize;
-    let offset =
-        ProduceStream::open(&mut cluster.client(led)).await.produce("t", 0, batch(0, &["after"])).await;
+    let offset = ProduceStream::open(&mut cluster.client(led))
+        .await
+        .produce("t", 0, batch(0, &["after"]))
+        .await;
     assert_eq!(offset, 1);
-    let request =
-        FetchRequest { topic: "t".to_owned(), from: Some(From::Start(true)), ..FetchRequest::default() };
-    assert_eq!(values(&cluster.client(led).fetch(request).await.unwrap().into_inner()), ["before", "after"]);
+    let request = FetchRequest {
+        topic: "t".to_owned(),
+        from: Some(From::Start(true)),
+        ..FetchRequest::default()
+    };
+    assert_eq!(
+        values(
+            &cluster
+                .client(led)
+                .fetch(request)
+                .await
+                .unwrap()
+                .into_inner()
+        ),
+        ["before", "after"]
+    );
     cluster.start_node(1).await;
     // By now the cluster knows node 3 only by its new disk, so the old disk must be rejected.
     cluster.stop_node(3).await;
@@ -103,7 +161,10 @@ async fn removed_broker_exits_with_the_reason() {
     remove(&mut cluster.client(1), 2, false).await.unwrap();
     let removed = cluster.nodes[1].take().unwrap();
     let why = removed.ended().await.unwrap_err().to_string();
-    assert!(why.contains("broker 2 was removed from the cluster"), "{why}");
+    assert!(
+        why.contains("broker 2 was removed from the cluster"),
+        "{why}"
+    );
     assert_eq!(brokers(&mut cluster.client(3), 2).await, [1, 3]);
     create(&mut cluster.client(3), "t", 1, &[]).await;
     cluster.stop().await;

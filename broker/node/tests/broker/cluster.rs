@@ -7,8 +7,9 @@ use raftline_proto::api::fetch_request::From;
 use raftline_proto::api::produce_reply::Result as ProduceResult;
 use raftline_proto::api::{
     AlterTopicRequest, CommitOffsetsRequest, CommittedOffset, CreateTopicRequest,
-    DescribeConsumerGroupRequest, ErrorCode, FetchOffsetsRequest, FetchRequest, InitProducerRequest,
-    ListConsumerGroupsRequest, MetadataRequest, NodeStatusRequest, TransferRequest,
+    DescribeConsumerGroupRequest, ErrorCode, FetchOffsetsRequest, FetchRequest,
+    InitProducerRequest, ListConsumerGroupsRequest, MetadataRequest, NodeStatusRequest,
+    TransferRequest,
 };
 use raftline_proto::batch::{BatchHeader, BatchView, Builder, Codec};
 use raftline_proto::time::Timestamp;
@@ -24,21 +25,55 @@ async fn three_brokers_form_a_cluster_and_each_serves_admin_requests() {
         create(client, &format!("topic-{number}"), 3, &[]).await;
         // More ids than a broker reserves in one block.
         for _ in 0..1100 {
-            let given = client.init_producer(InitProducerRequest::default()).await.unwrap().into_inner();
-            assert!(given.error.is_none() && ids.insert(given.producer_id), "{given:?}");
+            let given = client
+                .init_producer(InitProducerRequest::default())
+                .await
+                .unwrap()
+                .into_inner();
+            assert!(
+                given.error.is_none() && ids.insert(given.producer_id),
+                "{given:?}"
+            );
         }
-        let again = CreateTopicRequest { name: "topic-1".to_owned(), ..CreateTopicRequest::default() };
-        let error = client.create_topic(again).await.unwrap().into_inner().error.unwrap();
-        assert_eq!(error.code(), ErrorCode::TopicExists, "through node {number}");
+        let again = CreateTopicRequest {
+            name: "topic-1".to_owned(),
+            ..CreateTopicRequest::default()
+        };
+        let error = client
+            .create_topic(again)
+            .await
+            .unwrap()
+            .into_inner()
+            .error
+            .unwrap();
+        assert_eq!(
+            error.code(),
+            ErrorCode::TopicExists,
+            "through node {number}"
+        );
     }
 
     let mut cluster_ids = BTreeSet::new();
     for client in &mut clients {
         let led = leaders(client, "topic-3").await;
-        assert_eq!(led.iter().collect::<BTreeSet<_>>().len(), 3, "leaders are spread: {led:?}");
-        let metadata = client.metadata(MetadataRequest::default()).await.unwrap().into_inner();
+        assert_eq!(
+            led.iter().collect::<BTreeSet<_>>().len(),
+            3,
+            "leaders are spread: {led:?}"
+        );
+        let metadata = client
+            .metadata(MetadataRequest::default())
+            .await
+            .unwrap()
+            .into_inner();
         assert_eq!((metadata.brokers.len(), metadata.topics.len()), (3, 3));
-        assert!(metadata.topics.iter().flat_map(|topic| &topic.partitions).all(|p| p.replicas.len() == 3));
+        assert!(
+            metadata
+                .topics
+                .iter()
+                .flat_map(|topic| &topic.partitions)
+                .all(|p| p.replicas.len() == 3)
+        );
         cluster_ids.insert(metadata.cluster_id);
     }
     assert_eq!(cluster_ids.len(), 1);
@@ -50,7 +85,10 @@ async fn three_brokers_form_a_cluster_and_each_serves_admin_requests() {
     match producing.reply().await.result.unwrap() {
         ProduceResult::Produced(produced) => {
             assert_eq!(produced.base_offset, 0);
-            assert!(produced.durable_on.len() >= 2, "the default durability is a majority: {produced:?}");
+            assert!(
+                produced.durable_on.len() >= 2,
+                "the default durability is a majority: {produced:?}"
+            );
         }
         ProduceResult::Error(error) => panic!("{}", error.message),
     }
@@ -61,10 +99,21 @@ async fn three_brokers_form_a_cluster_and_each_serves_admin_requests() {
         ..raftline_proto::api::ProduceRequest::default()
     };
     let error = refused.produce_error(request).await;
-    assert_eq!((error.code(), error.leader_node), (ErrorCode::NotLeader, Some(led[0])));
+    assert_eq!(
+        (error.code(), error.leader_node),
+        (ErrorCode::NotLeader, Some(led[0]))
+    );
 
-    let transfer = TransferRequest { topic: "topic-1".to_owned(), partition: 0, to_node: Some(led[1]) };
-    let reply = clients[other - 1].transfer(transfer).await.unwrap().into_inner();
+    let transfer = TransferRequest {
+        topic: "topic-1".to_owned(),
+        partition: 0,
+        to_node: Some(led[1]),
+    };
+    let reply = clients[other - 1]
+        .transfer(transfer)
+        .await
+        .unwrap()
+        .into_inner();
     assert_eq!(reply.error, None, "any broker forwards the transfer");
     while leaders(&mut clients[other - 1], "topic-1").await[0] != led[1] {}
     let mut producing = ProduceStream::open(&mut clients[other - 1]).await;
@@ -98,22 +147,45 @@ async fn restarted_broker_catches_up() {
 
     // The restarted broker receives the records that it missed.
     let mut back = connect(&cluster.addresses[leader - 1]).await;
-    let group =
-        client.metadata(MetadataRequest::default()).await.unwrap().into_inner().topics[0].partitions[0].group;
+    let group = client
+        .metadata(MetadataRequest::default())
+        .await
+        .unwrap()
+        .into_inner()
+        .topics[0]
+        .partitions[0]
+        .group;
     let caught_up = async {
         loop {
-            let request = NodeStatusRequest { groups: vec![group], without_safe_to_stop: true };
+            let request = NodeStatusRequest {
+                groups: vec![group],
+                without_safe_to_stop: true,
+            };
             let status = back.node_status(request).await.unwrap().into_inner();
-            if status.replicas.first().is_some_and(|replica| replica.high_watermark == 3) {
+            if status
+                .replicas
+                .first()
+                .is_some_and(|replica| replica.high_watermark == 3)
+            {
                 return;
             }
         }
     };
-    tokio::time::timeout(crate::common::TEST_TIMEOUT, caught_up).await.expect("it catches up");
-    let request =
-        FetchRequest { topic: "t".to_owned(), from: Some(From::Start(true)), ..FetchRequest::default() };
+    tokio::time::timeout(crate::common::TEST_TIMEOUT, caught_up)
+        .await
+        .expect("it catches up");
+    let request = FetchRequest {
+        topic: "t".to_owned(),
+        from: Some(From::Start(true)),
+        ..FetchRequest::default()
+    };
     let led = leaders(&mut back, "t").await[0] as usize;
-    let reply = cluster.client(led).fetch(request).await.unwrap().into_inner();
+    let reply = cluster
+        .client(led)
+        .fetch(request)
+        .await
+        .unwrap()
+        .into_inner();
     assert_eq!(values(&reply), ["before", "meanwhile", "after"]);
     drop(producing);
     cluster.stop().await;
@@ -122,18 +194,36 @@ async fn restarted_broker_catches_up() {
 /// Builds a batch with one keyed record.
 fn keyed(key: &str, value: Option<&str>) -> bytes::Bytes {
     let mut builder = Builder::new(Codec::None);
-    builder.push(Timestamp(1), Some(key.as_bytes()), value.map(str::as_bytes), &[]).unwrap();
+    builder
+        .push(
+            Timestamp(1),
+            Some(key.as_bytes()),
+            value.map(str::as_bytes),
+            &[],
+        )
+        .unwrap();
     builder.build()
 }
 
 /// Reads all records of a topic's only partition, each as its offset, its key and whether it has a value.
 async fn records(cluster: &Cluster, topic: &str) -> Vec<(u64, String, bool)> {
-    let mut any = cluster.nodes.iter().flatten().next().unwrap().client.clone();
+    let mut any = cluster
+        .nodes
+        .iter()
+        .flatten()
+        .next()
+        .unwrap()
+        .client
+        .clone();
     let leader = leaders(&mut any, topic).await[0] as usize;
     let mut client = cluster.client(leader);
     let (mut found, mut from) = (Vec::new(), From::Start(true));
     loop {
-        let request = FetchRequest { topic: topic.to_owned(), from: Some(from), ..FetchRequest::default() };
+        let request = FetchRequest {
+            topic: topic.to_owned(),
+            from: Some(from),
+            ..FetchRequest::default()
+        };
         let reply = client.fetch(request).await.unwrap().into_inner();
         assert_eq!(reply.error, None);
         let mut rest = reply.batches.clone();
@@ -158,7 +248,8 @@ async fn records(cluster: &Cluster, topic: &str) -> Vec<(u64, String, bool)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compacted_topic_keeps_the_last_record_of_each_key() {
     let directory = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start_with(directory.path(), &["--cleanup-interval-ms", "200"]).await;
+    let mut cluster =
+        Cluster::start_with(directory.path(), &["--cleanup-interval-ms", "200"]).await;
     let mut first = cluster.client(1);
     let configs = [
         ("cleanup.policy", "compact"),
@@ -180,22 +271,40 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
         })
         .await;
     assert_eq!(refused.code(), ErrorCode::InvalidBatch);
-    assert!(refused.message.contains("the record has no key"), "{}", refused.message);
+    assert!(
+        refused.message.contains("the record has no key"),
+        "{}",
+        refused.message
+    );
     let value = "x".repeat(300);
     for nth in 0..60 {
-        producing.produce("state", 0, keyed(["a", "b", "c"][nth % 3], Some(&value))).await;
+        producing
+            .produce("state", 0, keyed(["a", "b", "c"][nth % 3], Some(&value)))
+            .await;
     }
     producing.produce("state", 0, keyed("b", None)).await;
     let reset = vec!["min.compaction.lag.ms".to_owned()];
-    let at_once = AlterTopicRequest { name: "state".to_owned(), reset, ..AlterTopicRequest::default() };
-    assert_eq!(first.alter_topic(at_once).await.unwrap().into_inner().error, None);
+    let at_once = AlterTopicRequest {
+        name: "state".to_owned(),
+        reset,
+        ..AlterTopicRequest::default()
+    };
+    assert_eq!(
+        first.alter_topic(at_once).await.unwrap().into_inner().error,
+        None
+    );
     let compacted = |kept: Vec<(u64, &str, bool)>| {
-        let kept: Vec<(u64, String, bool)> =
-            kept.into_iter().map(|(offset, key, value)| (offset, key.to_owned(), value)).collect();
+        let kept: Vec<(u64, String, bool)> = kept
+            .into_iter()
+            .map(|(offset, key, value)| (offset, key.to_owned(), value))
+            .collect();
         let cluster = &cluster;
         async move {
             let read = async { while records(cluster, "state").await != kept {} };
-            if tokio::time::timeout(crate::common::TEST_TIMEOUT, read).await.is_err() {
+            if tokio::time::timeout(crate::common::TEST_TIMEOUT, read)
+                .await
+                .is_err()
+            {
                 panic!("{:?}, not {kept:?}", records(cluster, "state").await);
             }
         }
@@ -208,26 +317,43 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
     cluster.stop_node(leader).await;
     let mut other = cluster.client(leader % 3 + 1);
     while leaders(&mut other, "state").await[0] as usize == leader {}
-    assert_eq!(records(&cluster, "state").await, [(57, "a".to_owned(), true), (59, "c".to_owned(), true)]);
+    assert_eq!(
+        records(&cluster, "state").await,
+        [(57, "a".to_owned(), true), (59, "c".to_owned(), true)]
+    );
     let led = leaders(&mut other, "state").await[0] as usize;
     let mut producing = ProduceStream::open(&mut cluster.client(led)).await;
-    assert_eq!(producing.produce("state", 0, keyed("a", Some("new"))).await, 61, "offsets continue");
+    assert_eq!(
+        producing.produce("state", 0, keyed("a", Some("new"))).await,
+        61,
+        "offsets continue"
+    );
     drop(producing);
     cluster.start_node(leader).await;
-    let last = [(57, "a".to_owned(), true), (59, "c".to_owned(), true), (61, "a".to_owned(), true)];
+    let last = [
+        (57, "a".to_owned(), true),
+        (59, "c".to_owned(), true),
+        (61, "a".to_owned(), true),
+    ];
     assert_eq!(records(&cluster, "state").await, last);
     let back = async {
         loop {
             let mut client = cluster.client(led);
             let to_node = u32::try_from(leader).ok();
-            let transfer = TransferRequest { topic: "state".to_owned(), partition: 0, to_node };
+            let transfer = TransferRequest {
+                topic: "state".to_owned(),
+                partition: 0,
+                to_node,
+            };
             client.transfer(transfer).await.unwrap();
             if leaders(&mut client, "state").await[0] as usize == leader {
                 return;
             }
         }
     };
-    tokio::time::timeout(crate::common::TEST_TIMEOUT, back).await.expect("it takes the lead again");
+    tokio::time::timeout(crate::common::TEST_TIMEOUT, back)
+        .await
+        .expect("it takes the lead again");
     assert_eq!(records(&cluster, "state").await, last);
     cluster.stop().await;
 }
@@ -240,8 +366,11 @@ async fn any_broker_serves_every_consumer_group() {
     create(&mut clients[0], "t", 1, &[]).await;
     let groups: Vec<String> = (0..12).map(|number| format!("group-{number:02}")).collect();
     for (group, number) in groups.iter().zip(0_u64..) {
-        let offset =
-            CommittedOffset { topic: "t".to_owned(), offset: Some(number), ..CommittedOffset::default() };
+        let offset = CommittedOffset {
+            topic: "t".to_owned(),
+            offset: Some(number),
+            ..CommittedOffset::default()
+        };
         let request = CommitOffsetsRequest {
             group: group.clone(),
             offsets: vec![offset],
@@ -250,31 +379,62 @@ async fn any_broker_serves_every_consumer_group() {
         let client = &mut clients[usize::try_from(number).unwrap() % 3];
         let committed = async {
             loop {
-                let reply = client.commit_offsets(request.clone()).await.unwrap().into_inner();
+                let reply = client
+                    .commit_offsets(request.clone())
+                    .await
+                    .unwrap()
+                    .into_inner();
                 match reply.error.map(|error| error.code()) {
                     None => return,
                     // The group's coordinator is still starting.
                     Some(code) => {
-                        assert!(matches!(code, ErrorCode::Busy | ErrorCode::NotCoordinator), "{code:?}");
+                        assert!(
+                            matches!(code, ErrorCode::Busy | ErrorCode::NotCoordinator),
+                            "{code:?}"
+                        );
                     }
                 }
             }
         };
-        tokio::time::timeout(crate::common::TEST_TIMEOUT, committed).await.expect("it is committed");
+        tokio::time::timeout(crate::common::TEST_TIMEOUT, committed)
+            .await
+            .expect("it is committed");
     }
     let mut coordinators = BTreeSet::new();
     for client in &mut clients {
-        let listed = client.list_consumer_groups(ListConsumerGroupsRequest::default()).await.unwrap();
+        let listed = client
+            .list_consumer_groups(ListConsumerGroupsRequest::default())
+            .await
+            .unwrap();
         let listed = listed.into_inner();
         assert_eq!(listed.error, None);
-        assert_eq!(listed.groups.iter().map(|group| group.group.clone()).collect::<Vec<_>>(), groups);
+        assert_eq!(
+            listed
+                .groups
+                .iter()
+                .map(|group| group.group.clone())
+                .collect::<Vec<_>>(),
+            groups
+        );
         coordinators.extend(listed.groups.iter().map(|group| group.coordinator_node));
         for (group, number) in groups.iter().zip(0..) {
-            let request = FetchOffsetsRequest { group: group.clone(), ..FetchOffsetsRequest::default() };
+            let request = FetchOffsetsRequest {
+                group: group.clone(),
+                ..FetchOffsetsRequest::default()
+            };
             let fetched = client.fetch_offsets(request).await.unwrap().into_inner();
-            assert_eq!((fetched.error, fetched.offsets[0].offset), (None, Some(number)));
-            let request = DescribeConsumerGroupRequest { group: group.clone() };
-            let described = client.describe_consumer_group(request).await.unwrap().into_inner();
+            assert_eq!(
+                (fetched.error, fetched.offsets[0].offset),
+                (None, Some(number))
+            );
+            let request = DescribeConsumerGroupRequest {
+                group: group.clone(),
+            };
+            let described = client
+                .describe_consumer_group(request)
+                .await
+                .unwrap()
+                .into_inner();
             assert_eq!(described.error, None);
         }
     }

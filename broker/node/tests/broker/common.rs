@@ -9,7 +9,9 @@ use raftline_broker::gate::{Gate, OpenGate};
 use raftline_broker::server::{self, ADDRESS_FILE, HTTP_ADDRESS_FILE, ServeError};
 use raftline_broker::shutdown::Stop;
 use raftline_proto::api::broker_client::BrokerClient;
-use raftline_proto::api::{self, CreateTopicRequest, MetadataRequest, ProduceReply, ProduceRequest};
+use raftline_proto::api::{
+    self, CreateTopicRequest, MetadataRequest, ProduceReply, ProduceRequest,
+};
 use raftline_proto::batch::{Builder, Codec};
 use raftline_proto::time::Timestamp;
 use std::collections::BTreeMap;
@@ -42,7 +44,9 @@ pub struct RunningBroker {
 
 /// Parses a command line into a configuration.
 pub fn configured(args: &[&str]) -> Config {
-    let args = std::iter::once("raftlined").chain(args.iter().copied()).map(OsString::from);
+    let args = std::iter::once("raftlined")
+        .chain(args.iter().copied())
+        .map(OsString::from);
     match config::parse(args).unwrap() {
         Invocation::Run(config) | Invocation::Check(config) => *config,
         Invocation::Print { listing, .. } => panic!("printed {listing}"),
@@ -52,7 +56,17 @@ pub fn configured(args: &[&str]) -> Config {
 /// Starts a single broker on ephemeral ports.
 pub async fn start_single_broker(directory: &Path, more: &[&str]) -> RunningBroker {
     let data_dir = directory.to_str().unwrap();
-    let own = ["--dev", "--data-dir", data_dir, "--grpc", ANY, "--kafka", ANY, "--http", ANY];
+    let own = [
+        "--dev",
+        "--data-dir",
+        data_dir,
+        "--grpc",
+        ANY,
+        "--kafka",
+        ANY,
+        "--http",
+        ANY,
+    ];
     let args = [&own, more].concat();
     RunningBroker::start(configured(&args)).await
 }
@@ -85,31 +99,47 @@ impl RunningBroker {
         let http = std::fs::read_to_string(http_file)
             .ok()
             .map(|address| http::HttpClient(address.trim().to_owned()));
-        Self { address, client, http, stop, serving }
+        Self {
+            address,
+            client,
+            http,
+            stop,
+            serving,
+        }
     }
 
     /// Waits until the broker exits by itself.
     pub async fn ended(self) -> Result<(), ServeError> {
-        tokio::time::timeout(TEST_TIMEOUT, self.serving).await.expect("the broker ends").unwrap()
+        tokio::time::timeout(TEST_TIMEOUT, self.serving)
+            .await
+            .expect("the broker ends")
+            .unwrap()
     }
 
     /// Stops the broker gracefully.
     pub async fn stop(self) -> Result<(), ServeError> {
         self.stop.graceful.cancel();
-        tokio::time::timeout(TEST_TIMEOUT, self.serving).await.expect("the broker stops").unwrap()
+        tokio::time::timeout(TEST_TIMEOUT, self.serving)
+            .await
+            .expect("the broker stops")
+            .unwrap()
     }
 }
 
 pub async fn connect(address: &str) -> Client {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
     let channel = endpoint.connect().await.unwrap();
-    BrokerClient::new(channel).max_decoding_message_size(64 << 20).max_encoding_message_size(64 << 20)
+    BrokerClient::new(channel)
+        .max_decoding_message_size(64 << 20)
+        .max_encoding_message_size(64 << 20)
 }
 
 /// Creates a topic, and waits until `client`'s broker knows a leader for each partition.
 pub async fn create(client: &mut Client, name: &str, partitions: u32, configs: &[(&str, &str)]) {
-    let configs: BTreeMap<String, String> =
-        configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+    let configs: BTreeMap<String, String> = configs
+        .iter()
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+        .collect();
     let request = CreateTopicRequest {
         name: name.to_owned(),
         partitions,
@@ -127,25 +157,36 @@ pub async fn create(client: &mut Client, name: &str, partitions: u32, configs: &
 pub async fn leaders(client: &mut Client, topic: &str) -> Vec<u32> {
     let known = async {
         loop {
-            let request =
-                MetadataRequest { topics: vec![topic.to_owned()], auto_create: false, consistency: 0 };
+            let request = MetadataRequest {
+                topics: vec![topic.to_owned()],
+                auto_create: false,
+                consistency: 0,
+            };
             let mut reply = client.metadata(request).await.unwrap().into_inner();
             let topic = reply.topics.pop().unwrap();
-            let leaders: Option<Vec<u32>> = topic.partitions.iter().map(|found| found.leader_node).collect();
+            let leaders: Option<Vec<u32>> = topic
+                .partitions
+                .iter()
+                .map(|found| found.leader_node)
+                .collect();
             match leaders {
                 Some(leaders) if topic.error.is_none() => return leaders,
                 _ => tokio::task::yield_now().await,
             }
         }
     };
-    tokio::time::timeout(TEST_TIMEOUT, known).await.expect("every partition gets a leader")
+    tokio::time::timeout(TEST_TIMEOUT, known)
+        .await
+        .expect("every partition gets a leader")
 }
 
 /// Builds a batch of these values, with timestamps one millisecond apart from `timestamp`.
 pub fn batch(timestamp: i64, values: &[&str]) -> Bytes {
     let mut builder = Builder::new(Codec::None);
     for (value, at) in values.iter().zip(0..) {
-        builder.push(Timestamp(timestamp + at), None, Some(value.as_bytes()), &[]).unwrap();
+        builder
+            .push(Timestamp(timestamp + at), None, Some(value.as_bytes()), &[])
+            .unwrap();
     }
     builder.build()
 }
@@ -178,18 +219,30 @@ pub struct ProduceStream {
 impl ProduceStream {
     pub async fn open(client: &mut Client) -> Self {
         let (requests, outgoing) = mpsc::channel(64);
-        let replies = client.produce(ReceiverStream::new(outgoing)).await.unwrap().into_inner();
+        let replies = client
+            .produce(ReceiverStream::new(outgoing))
+            .await
+            .unwrap()
+            .into_inner();
         Self { requests, replies }
     }
 
     pub async fn send(&self, correlation_id: u64, topic: &str, partition: u32, batch: Bytes) {
         let topic = topic.to_owned();
-        let request = ProduceRequest { correlation_id, topic, partition, batch, ..ProduceRequest::default() };
+        let request = ProduceRequest {
+            correlation_id,
+            topic,
+            partition,
+            batch,
+            ..ProduceRequest::default()
+        };
         self.requests.send(request).await.unwrap();
     }
 
     pub async fn reply(&mut self) -> ProduceReply {
-        let reply = tokio::time::timeout(TEST_TIMEOUT, self.replies.message()).await.expect("a reply comes");
+        let reply = tokio::time::timeout(TEST_TIMEOUT, self.replies.message())
+            .await
+            .expect("a reply comes");
         reply.unwrap().expect("the stream is open")
     }
 

@@ -19,7 +19,12 @@ async fn until(door: &HttpClient, path: &str, status: u16) -> Value {
     until_body_contains(door, path, status, "").await.json()
 }
 
-async fn until_body_contains(door: &HttpClient, path: &str, status: u16, words: &str) -> HttpResponse {
+async fn until_body_contains(
+    door: &HttpClient,
+    path: &str,
+    status: u16,
+    words: &str,
+) -> HttpResponse {
     let mut last = None;
     let said = async {
         loop {
@@ -51,11 +56,25 @@ async fn health_checks_follow_brokers_that_stop_and_restart() {
     let door = cluster.nodes[0].as_ref().unwrap().http.clone().unwrap();
     cluster.stop_node(3).await;
     // One leader may report the missing replica before this broker notices that the node is down.
-    let told =
-        until_body_contains(&door, "/health/safe-to-stop", 503, "the metadata log, t/0, t/1").await.json();
-    assert_eq!(until(&door, "/health/ready", 200).await, well, "it serves all the same");
+    let told = until_body_contains(
+        &door,
+        "/health/safe-to-stop",
+        503,
+        "the metadata log, t/0, t/1",
+    )
+    .await
+    .json();
+    assert_eq!(
+        until(&door, "/health/ready", 200).await,
+        well,
+        "it serves all the same"
+    );
     // `raftline cluster health` gets the same reasons.
-    let status = client.node_status(NodeStatusRequest::default()).await.unwrap().into_inner();
+    let status = client
+        .node_status(NodeStatusRequest::default())
+        .await
+        .unwrap()
+        .into_inner();
     let health = status.health.unwrap();
     assert!(health.not_live.is_empty() && health.not_ready.is_empty());
     assert_eq!(json!(health.not_safe_to_stop), told["reasons"]);
@@ -63,7 +82,13 @@ async fn health_checks_follow_brokers_that_stop_and_restart() {
     cluster.stop_node(2).await;
     until_body_contains(&door, "/health/ready", 503, "no contact with a controller").await;
     // Each group detects separately that it has lost its majority.
-    until_body_contains(&door, "/metrics", 200, "\nraftline_partitions_leaderless 2\n").await;
+    until_body_contains(
+        &door,
+        "/metrics",
+        200,
+        "\nraftline_partitions_leaderless 2\n",
+    )
+    .await;
     cluster.start_node(2).await;
     cluster.start_node(3).await;
     let back = cluster.nodes[2].as_ref().unwrap().http.clone().unwrap();
@@ -82,22 +107,45 @@ async fn failed_health_checks_give_their_reasons() {
     until(&door, "/health/ready", 200).await;
     let told = door.get("/health/safe-to-stop").await;
     assert_eq!(told.status, 503);
-    assert!(told.body.contains("no other broker has an online, in-sync voting replica"), "{told:?}");
+    assert!(
+        told.body
+            .contains("no other broker has an online, in-sync voting replica"),
+        "{told:?}"
+    );
     broker.stop().await.unwrap();
 
     let directory = tempfile::tempdir().unwrap();
     let [own, away] =
-        <[String; 2]>::try_from(raftline_broker::free_addresses::free_addresses(2).unwrap()).unwrap();
+        <[String; 2]>::try_from(raftline_broker::free_addresses::free_addresses(2).unwrap())
+            .unwrap();
     let peers = [format!("--peer=1={own}"), format!("--peer=2={away}")];
     let data_dir = directory.path().to_str().unwrap();
-    let args =
-        ["--cluster", "c", "--node-id", "1", "--data-dir", data_dir, "--http", ANY, &peers[0], &peers[1]];
+    let args = [
+        "--cluster",
+        "c",
+        "--node-id",
+        "1",
+        "--data-dir",
+        data_dir,
+        "--http",
+        ANY,
+        &peers[0],
+        &peers[1],
+    ];
     let alone = RunningBroker::start(configured(&args)).await;
     let door = alone.http.clone().unwrap();
     let told = door.get("/health/ready").await;
     assert_eq!(told.status, 503);
-    assert!(told.body.contains("not formed yet: start a majority of the brokers"), "{told:?}");
-    assert_eq!(door.get("/health/live").await.status, 200, "starting it again would not help");
+    assert!(
+        told.body
+            .contains("not formed yet: start a majority of the brokers"),
+        "{told:?}"
+    );
+    assert_eq!(
+        door.get("/health/live").await.status,
+        200,
+        "starting it again would not help"
+    );
     alone.stop().await.unwrap();
 }
 
@@ -118,7 +166,17 @@ async fn stopping_broker_is_not_ready() {
     let directory = tempfile::tempdir().unwrap();
     let data_dir = directory.path().to_str().unwrap();
     let gate = Arc::new(StopOnHealthCheck::default());
-    let config = configured(&["--dev", "--data-dir", data_dir, "--grpc", ANY, "--kafka", ANY, "--http", ANY]);
+    let config = configured(&[
+        "--dev",
+        "--data-dir",
+        data_dir,
+        "--grpc",
+        ANY,
+        "--kafka",
+        ANY,
+        "--http",
+        ANY,
+    ]);
     let broker = RunningBroker::start_with_gate(Arc::clone(&gate) as Arc<dyn Gate>, config).await;
     gate.0.set(broker.stop.clone()).unwrap();
     let told = broker.http.as_ref().unwrap().get("/health/ready").await;
@@ -132,20 +190,36 @@ async fn grpc_health_service_reports_serving_and_unknown_services() {
     let directory = tempfile::tempdir().unwrap();
     let broker = start_single_broker(directory.path(), &[]).await;
     until(broker.http.as_ref().unwrap(), "/health/ready", 200).await;
-    let channel =
-        Endpoint::from_shared(format!("http://{}", broker.address)).unwrap().connect().await.unwrap();
+    let channel = Endpoint::from_shared(format!("http://{}", broker.address))
+        .unwrap()
+        .connect()
+        .await
+        .unwrap();
     let mut client = HealthClient::new(channel);
-    let of = |service: &str| HealthCheckRequest { service: service.to_owned() };
+    let of = |service: &str| HealthCheckRequest {
+        service: service.to_owned(),
+    };
     for service in ["", "raftline.api.v1.Broker"] {
-        let status = client.check(of(service)).await.unwrap().into_inner().status();
+        let status = client
+            .check(of(service))
+            .await
+            .unwrap()
+            .into_inner()
+            .status();
         assert_eq!(status, ServingStatus::Serving, "{service}");
     }
     let unknown = client.check(of("none")).await.unwrap_err();
     assert_eq!(unknown.code(), tonic::Code::NotFound);
     let mut watched = client.watch(of("none")).await.unwrap().into_inner();
-    assert_eq!(watched.message().await.unwrap().unwrap().status(), ServingStatus::ServiceUnknown);
+    assert_eq!(
+        watched.message().await.unwrap().unwrap().status(),
+        ServingStatus::ServiceUnknown
+    );
     let mut watched = client.watch(of("")).await.unwrap().into_inner();
-    assert_eq!(watched.message().await.unwrap().unwrap().status(), ServingStatus::Serving);
+    assert_eq!(
+        watched.message().await.unwrap().unwrap().status(),
+        ServingStatus::Serving
+    );
     broker.stop().await.unwrap();
 }
 
@@ -158,10 +232,16 @@ async fn idle_connections_do_not_block_health_probes() {
     until(&door, "/health/live", 200).await;
     let mut silent = Vec::new();
     let metric = |text: &str, name: &str| -> usize {
-        let value = text.lines().find_map(|line| line.strip_prefix(name)).unwrap();
+        let value = text
+            .lines()
+            .find_map(|line| line.strip_prefix(name))
+            .unwrap();
         value.trim().parse().unwrap()
     };
-    let places = metric(&door.get("/metrics").await.body, "raftline_connections_max{door=\"http\"}");
+    let places = metric(
+        &door.get("/metrics").await.body,
+        "raftline_connections_max{door=\"http\"}",
+    );
     for _ in 0..places {
         silent.push(TcpStream::connect(&door.0).await.unwrap());
     }
@@ -172,8 +252,14 @@ async fn idle_connections_do_not_block_health_probes() {
             .contains(" 200 ")
         {}
     };
-    tokio::time::timeout(TEST_TIMEOUT, asked).await.expect("an idle connection is evicted");
-    assert_eq!(door.get("/health/live").await.status, 200, "the next probe succeeds too");
+    tokio::time::timeout(TEST_TIMEOUT, asked)
+        .await
+        .expect("an idle connection is evicted");
+    assert_eq!(
+        door.get("/health/live").await.status,
+        200,
+        "the next probe succeeds too"
+    );
     drop(silent);
     broker.stop().await.unwrap();
 }
@@ -187,16 +273,50 @@ async fn reassignment_does_not_keep_a_restarted_broker_from_being_ready() {
     let mut client = cluster.client(1);
     create(&mut client, "on-all", 1, &[]).await;
     let assignment = vec![raftline_proto::api::Replicas { nodes: vec![1, 3] }];
-    let request = CreateTopicRequest { name: "t".into(), assignment, ..CreateTopicRequest::default() };
-    assert_eq!(client.create_topic(request).await.unwrap().into_inner().error, None);
+    let request = CreateTopicRequest {
+        name: "t".into(),
+        assignment,
+        ..CreateTopicRequest::default()
+    };
+    assert_eq!(
+        client
+            .create_topic(request)
+            .await
+            .unwrap()
+            .into_inner()
+            .error,
+        None
+    );
     cluster.stop_node(3).await;
-    let request =
-        MovePartitionRequest { topic: "t".into(), partition: 0, replicas: vec![1, 2], ..<_>::default() };
-    assert_eq!(client.move_partition(request).await.unwrap().into_inner().error, None);
+    let request = MovePartitionRequest {
+        topic: "t".into(),
+        partition: 0,
+        replicas: vec![1, 2],
+        ..<_>::default()
+    };
+    assert_eq!(
+        client
+            .move_partition(request)
+            .await
+            .unwrap()
+            .into_inner()
+            .error,
+        None
+    );
     cluster.stop_node(2).await;
     for node in [2, 3] {
         cluster.start_node(node).await;
-        until(cluster.nodes[node - 1].as_ref().unwrap().http.as_ref().unwrap(), "/health/ready", 200).await;
+        until(
+            cluster.nodes[node - 1]
+                .as_ref()
+                .unwrap()
+                .http
+                .as_ref()
+                .unwrap(),
+            "/health/ready",
+            200,
+        )
+        .await;
     }
     cluster.stop().await;
 }

@@ -20,8 +20,18 @@ use std::path::Path;
 fn joining(directory: &Path, node: u32, grpc: &str, cluster: &str, by: &[&str]) -> Config {
     let (node, data_dir) = (node.to_string(), directory.join(format!("n{node}")));
     let data_dir = data_dir.to_str().unwrap();
-    let own =
-        ["--cluster", cluster, "--node-id", &node, "--data-dir", data_dir, "--grpc", grpc, "--workers", "1"];
+    let own = [
+        "--cluster",
+        cluster,
+        "--node-id",
+        &node,
+        "--data-dir",
+        data_dir,
+        "--grpc",
+        grpc,
+        "--workers",
+        "1",
+    ];
     let by = by.iter().flat_map(|address| ["--join", address]);
     configured(&own.into_iter().chain(by).collect::<Vec<_>>())
 }
@@ -37,16 +47,27 @@ async fn move_to(client: &mut Client, topic: &str, replicas: &[u32]) {
     assert_eq!(reply.error, None);
     let moved = async {
         loop {
-            let request =
-                MetadataRequest { topics: vec![topic.to_owned()], auto_create: false, consistency: 0 };
-            let found = client.metadata(request).await.unwrap().into_inner().topics.remove(0);
+            let request = MetadataRequest {
+                topics: vec![topic.to_owned()],
+                auto_create: false,
+                consistency: 0,
+            };
+            let found = client
+                .metadata(request)
+                .await
+                .unwrap()
+                .into_inner()
+                .topics
+                .remove(0);
             if found.partitions[0].replicas == replicas {
                 return;
             }
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(TEST_TIMEOUT, moved).await.expect("the replicas move");
+    tokio::time::timeout(TEST_TIMEOUT, moved)
+        .await
+        .expect("the replicas move");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -72,15 +93,30 @@ async fn fourth_broker_joins_and_takes_over_partitions() {
     for node in 1..=3 {
         cluster.stop_node(node).await;
     }
-    let fourth = tokio::spawn(RunningBroker::start(joining(directory.path(), 4, &own, "test", &[&nobody])));
+    let fourth = tokio::spawn(RunningBroker::start(joining(
+        directory.path(),
+        4,
+        &own,
+        "test",
+        &[&nobody],
+    )));
     for node in 1..=3 {
         cluster.start_node(node).await;
     }
     let fourth = fourth.await.unwrap();
     assert_eq!(leaders(&mut cluster.client(1), "t").await, [4]);
-    let request =
-        FetchRequest { topic: "t".to_owned(), from: Some(From::Start(true)), ..FetchRequest::default() };
-    let reply = fourth.client.clone().fetch(request).await.unwrap().into_inner();
+    let request = FetchRequest {
+        topic: "t".to_owned(),
+        from: Some(From::Start(true)),
+        ..FetchRequest::default()
+    };
+    let reply = fourth
+        .client
+        .clone()
+        .fetch(request)
+        .await
+        .unwrap()
+        .into_inner();
     assert_eq!(values(&reply), ["before", "after"]);
     // New topics also get replicas on the new broker.
     create(&mut cluster.client(2), "wide", 8, &[]).await;
@@ -95,10 +131,25 @@ async fn single_broker_grows_to_three() {
     let first = start_single_broker(&directory.path().join("n1"), &[]).await;
     let more = [2, 3].map(|node| joining(directory.path(), node, ANY, "dev", &[&first.address]));
     let [second, third] = more;
-    let (second, third) = (RunningBroker::start(second).await, RunningBroker::start(third).await);
+    let (second, third) = (
+        RunningBroker::start(second).await,
+        RunningBroker::start(third).await,
+    );
     create(&mut third.client.clone(), "t", 3, &[]).await;
-    let found = second.client.clone().metadata(MetadataRequest::default()).await.unwrap().into_inner();
-    assert!(found.topics[0].partitions.iter().all(|partition| partition.replicas.len() == 3), "{found:?}");
+    let found = second
+        .client
+        .clone()
+        .metadata(MetadataRequest::default())
+        .await
+        .unwrap()
+        .into_inner();
+    assert!(
+        found.topics[0]
+            .partitions
+            .iter()
+            .all(|partition| partition.replicas.len() == 3),
+        "{found:?}"
+    );
     for broker in [second, third, first] {
         broker.stop().await.unwrap();
     }
@@ -111,11 +162,22 @@ async fn single_broker_is_safe_to_stop_only_once_the_new_brokers_are_voters() {
     let more = [2, 3].map(|node| joining(directory.path(), node, ANY, "dev", &[&first.address]));
     let more = more.map(|config| tokio::spawn(RunningBroker::start(config)));
     let mut client = first.client.clone();
-    let mut status = async || client.node_status(NodeStatusRequest::default()).await.unwrap().into_inner();
+    let mut status = async || {
+        client
+            .node_status(NodeStatusRequest::default())
+            .await
+            .unwrap()
+            .into_inner()
+    };
     let safe = async { while !status().await.health.unwrap().not_safe_to_stop.is_empty() {} };
-    tokio::time::timeout(TEST_TIMEOUT, safe).await.expect("the new brokers become voters");
+    tokio::time::timeout(TEST_TIMEOUT, safe)
+        .await
+        .expect("the new brokers become voters");
     let coordinator = status().await.replicas.remove(0);
-    assert_eq!((coordinator.voters, coordinator.voters_before), (vec![1, 2, 3], vec![]));
+    assert_eq!(
+        (coordinator.voters, coordinator.voters_before),
+        (vec![1, 2, 3], vec![])
+    );
     for broker in more {
         broker.await.unwrap().stop().await.unwrap();
     }
@@ -124,8 +186,19 @@ async fn single_broker_is_safe_to_stop_only_once_the_new_brokers_are_voters() {
 
 /// Returns the status of the broker's replica of the metadata group.
 async fn metadata_replica(broker: &RunningBroker) -> ReplicaStatus {
-    let request = NodeStatusRequest { groups: vec![0], without_safe_to_stop: true };
-    broker.client.clone().node_status(request).await.unwrap().into_inner().replicas.remove(0)
+    let request = NodeStatusRequest {
+        groups: vec![0],
+        without_safe_to_stop: true,
+    };
+    broker
+        .client
+        .clone()
+        .node_status(request)
+        .await
+        .unwrap()
+        .into_inner()
+        .replicas
+        .remove(0)
 }
 
 /// The broker that restarts does not know the current controller, which joined while it was down.
@@ -137,9 +210,21 @@ async fn returning_broker_learns_of_brokers_that_joined_while_it_was_down() {
         1 => {
             let data_dir = directory.path().join("n1");
             let listeners = ["--grpc", &addresses[0], "--kafka", ANY, "--http", ANY];
-            configured(&[&["--dev", "--data-dir", data_dir.to_str().unwrap()], &listeners[..]].concat())
+            configured(
+                &[
+                    &["--dev", "--data-dir", data_dir.to_str().unwrap()],
+                    &listeners[..],
+                ]
+                .concat(),
+            )
         }
-        _ => joining(directory.path(), node, &addresses[node as usize - 1], "dev", &[&addresses[0]]),
+        _ => joining(
+            directory.path(),
+            node,
+            &addresses[node as usize - 1],
+            "dev",
+            &[&addresses[0]],
+        ),
     };
     let first = RunningBroker::start(config(1)).await;
     // Broker 2's own log must contain its registration. Otherwise it would register again at its next start, and learn
@@ -147,9 +232,14 @@ async fn returning_broker_learns_of_brokers_that_joined_while_it_was_down() {
     let second = RunningBroker::start(config(2)).await;
     let registered = metadata_replica(&first).await.commit_index;
     let copied = async { while metadata_replica(&second).await.commit_index < registered {} };
-    tokio::time::timeout(TEST_TIMEOUT, copied).await.expect("it has a copy of the metadata");
+    tokio::time::timeout(TEST_TIMEOUT, copied)
+        .await
+        .expect("it has a copy of the metadata");
     second.stop().await.unwrap();
-    let (third, fourth) = (RunningBroker::start(config(3)).await, RunningBroker::start(config(4)).await);
+    let (third, fourth) = (
+        RunningBroker::start(config(3)).await,
+        RunningBroker::start(config(4)).await,
+    );
     create(&mut fourth.client.clone(), "t", 1, &[]).await;
     let decide = async {
         loop {
@@ -159,14 +249,23 @@ async fn returning_broker_learns_of_brokers_that_joined_while_it_was_down() {
             }
         }
     };
-    tokio::time::timeout(TEST_TIMEOUT, decide).await.expect("the metadata group has three voters");
+    tokio::time::timeout(TEST_TIMEOUT, decide)
+        .await
+        .expect("the metadata group has three voters");
     // Make one of the new brokers the controller.
     first.stop().await.unwrap();
     create(&mut fourth.client.clone(), "u", 1, &[]).await;
     let first = RunningBroker::start(config(1)).await;
     // With `--join`, broker 2 would ask for the member list at startup.
-    let peers = [1, 2].map(|node| (NodeId(node), addresses[node as usize - 1].clone())).into();
-    let second = RunningBroker::start(Config { peers, join: Vec::new(), ..config(2) }).await;
+    let peers = [1, 2]
+        .map(|node| (NodeId(node), addresses[node as usize - 1].clone()))
+        .into();
+    let second = RunningBroker::start(Config {
+        peers,
+        join: Vec::new(),
+        ..config(2)
+    })
+    .await;
     leaders(&mut second.client.clone(), "u").await;
     for broker in [second, first, third, fourth] {
         broker.stop().await.unwrap();
@@ -178,11 +277,23 @@ async fn join_with_the_wrong_cluster_name_or_a_used_node_id_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let first = start_single_broker(&directory.path().join("n1"), &[]).await;
     for (node, cluster, told) in [
-        (2, "other", "a broker with --cluster `other` contacted a broker of cluster `dev`"),
+        (
+            2,
+            "other",
+            "a broker with --cluster `other` contacted a broker of cluster `dev`",
+        ),
         (1, "dev", "broker 1"),
     ] {
-        let config = joining(&directory.path().join("new"), node, ANY, cluster, &[&first.address]);
-        let ended = tokio::time::timeout(TEST_TIMEOUT, server::serve(config, Stop::default())).await.unwrap();
+        let config = joining(
+            &directory.path().join("new"),
+            node,
+            ANY,
+            cluster,
+            &[&first.address],
+        );
+        let ended = tokio::time::timeout(TEST_TIMEOUT, server::serve(config, Stop::default()))
+            .await
+            .unwrap();
         let refused = ended.unwrap_err().to_string();
         assert!(refused.contains(told), "{refused}");
     }

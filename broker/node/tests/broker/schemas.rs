@@ -18,8 +18,12 @@ fn avro(schema: &Value) -> Value {
 
 /// Builds an Avro record schema with `fields`, followed by `with_default`, whose fields have defaults.
 fn record(fields: &[&str], with_default: &[&str]) -> Value {
-    let plain = fields.iter().map(|name| json!({ "name": name, "type": "int" }));
-    let others = with_default.iter().map(|name| json!({ "name": name, "type": "int", "default": 0 }));
+    let plain = fields
+        .iter()
+        .map(|name| json!({ "name": name, "type": "int" }));
+    let others = with_default
+        .iter()
+        .map(|name| json!({ "name": name, "type": "int", "default": 0 }));
     json!({ "type": "record", "name": "R", "fields": plain.chain(others).collect::<Vec<_>>() })
 }
 
@@ -30,85 +34,213 @@ async fn schema_lifecycle_matches_confluents_registry() {
     let door = broker.http.clone().unwrap();
     assert_eq!(door.get("/").await.json(), json!({}));
     assert_eq!(door.get("/subjects").await.json(), json!([]));
-    assert_eq!(door.get("/schemas/types").await.json(), json!(["PROTOBUF", "JSON", "AVRO"]));
+    assert_eq!(
+        door.get("/schemas/types").await.json(),
+        json!(["PROTOBUF", "JSON", "AVRO"])
+    );
     assert_eq!(door.get("/subjects/a/versions").await.code(), (404, 40401));
     assert_eq!(door.get("/schemas/ids/1").await.code(), (404, 40403));
 
     let first = record(&["a"], &[]);
     let registered = door.send("/subjects/a/versions", &avro(&first)).await;
-    assert_eq!((registered.status, &registered.json()["id"]), (200, &json!(1)));
+    assert_eq!(
+        (registered.status, &registered.json()["id"]),
+        (200, &json!(1))
+    );
     assert!(
-        registered.headers.contains("content-type: application/vnd.schemaregistry.v1+json"),
+        registered
+            .headers
+            .contains("content-type: application/vnd.schemaregistry.v1+json"),
         "{registered:?}"
     );
     // The same schema keeps its id when it is formatted differently, or registered under another subject.
     let spaced = json!({ "schema": serde_json::to_string_pretty(&first).unwrap() });
-    assert_eq!(door.send("/subjects/a/versions", &spaced).await.json()["id"], 1);
-    assert_eq!(door.send("/subjects/b/versions", &avro(&first)).await.json()["id"], 1);
-    let unfit = door.send("/subjects/a/versions", &avro(&record(&["a", "b"], &[]))).await;
+    assert_eq!(
+        door.send("/subjects/a/versions", &spaced).await.json()["id"],
+        1
+    );
+    assert_eq!(
+        door.send("/subjects/b/versions", &avro(&first))
+            .await
+            .json()["id"],
+        1
+    );
+    let unfit = door
+        .send("/subjects/a/versions", &avro(&record(&["a", "b"], &[])))
+        .await;
     assert_eq!(unfit.code(), (409, 409));
-    assert!(unfit.body.contains("READER_FIELD_MISSING_DEFAULT_VALUE"), "{unfit:?}");
-    assert_eq!(door.send("/subjects/a/versions", &avro(&record(&["a"], &["b"]))).await.json()["id"], 2);
+    assert!(
+        unfit.body.contains("READER_FIELD_MISSING_DEFAULT_VALUE"),
+        "{unfit:?}"
+    );
+    assert_eq!(
+        door.send("/subjects/a/versions", &avro(&record(&["a"], &["b"])))
+            .await
+            .json()["id"],
+        2
+    );
     assert_eq!(door.get("/subjects/a/versions").await.json(), json!([1, 2]));
     assert_eq!(door.get("/schemas/ids/1").await.json(), avro(&first));
-    assert_eq!(door.get("/schemas/ids/1/schema").await.body, first.to_string());
-    assert_eq!(door.get("/schemas/ids/1/subjects").await.json(), json!(["a", "b"]));
+    assert_eq!(
+        door.get("/schemas/ids/1/schema").await.body,
+        first.to_string()
+    );
+    assert_eq!(
+        door.get("/schemas/ids/1/subjects").await.json(),
+        json!(["a", "b"])
+    );
     let versions = json!([{ "subject": "a", "version": 1 }, { "subject": "b", "version": 1 }]);
     assert_eq!(door.get("/schemas/ids/1/versions").await.json(), versions);
     let latest = door.get("/subjects/a/versions/latest").await.json();
-    assert_eq!((&latest["subject"], &latest["version"], &latest["id"]), (&json!("a"), &json!(2), &json!(2)));
+    assert_eq!(
+        (&latest["subject"], &latest["version"], &latest["id"]),
+        (&json!("a"), &json!(2), &json!(2))
+    );
     let found = door.send("/subjects/a", &avro(&first)).await.json();
     let guid = found["guid"].as_str().unwrap();
     assert_eq!(registered.json()["guid"], guid);
-    assert_eq!(door.get(format!("/schemas/guids/{guid}")).await.json(), avro(&first));
+    assert_eq!(
+        door.get(format!("/schemas/guids/{guid}")).await.json(),
+        avro(&first)
+    );
     let places = json!([{ "context": ".", "id": 1 }]);
     assert_eq!(
-        door.get(format!("/schemas/guids/{guid}/ids/?x=1")).await.json(),
+        door.get(format!("/schemas/guids/{guid}/ids/?x=1"))
+            .await
+            .json(),
         places,
         "a trailing slash is ignored"
     );
     assert_eq!((&found["version"], &found["id"]), (&json!(1), &json!(1)));
-    assert_eq!(door.send("/subjects/a", &avro(&record(&["x"], &[]))).await.code(), (404, 40403));
-    assert_eq!(door.send("/subjects/c", &avro(&first)).await.code(), (404, 40401));
+    assert_eq!(
+        door.send("/subjects/a", &avro(&record(&["x"], &[])))
+            .await
+            .code(),
+        (404, 40403)
+    );
+    assert_eq!(
+        door.send("/subjects/c", &avro(&first)).await.code(),
+        (404, 40401)
+    );
     for (path, code) in [
         ("/subjects/a/versions/9", (404, 40402)),
         ("/subjects/a/versions/0", (422, 42202)),
         ("/subjects/a/versions/x", (422, 42202)),
         ("/schemas/ids/x", (400, 400)),
         ("/schemas/guids/x", (400, 400)),
-        ("/schemas/guids/00000000-0000-0000-0000-000000000000", (404, 40403)),
+        (
+            "/schemas/guids/00000000-0000-0000-0000-000000000000",
+            (404, 40403),
+        ),
         ("/nowhere", (404, 404)),
     ] {
         assert_eq!(door.get(path).await.code(), code, "{path}");
     }
     assert_eq!(door.ask("PATCH", "/subjects", "").await.code(), (405, 405));
-    assert_eq!(door.send("/subjects/a/versions", &json!({ "schema": "{" })).await.code(), (422, 42201));
     assert_eq!(
-        door.send("/subjects/a/versions", &json!({ "schema": "\"int\"", "schemaType": "XML" })).await.code(),
+        door.send("/subjects/a/versions", &json!({ "schema": "{" }))
+            .await
+            .code(),
         (422, 42201)
     );
-    assert_eq!(door.ask("POST", "/subjects/a/versions", "{").await.code(), (400, 400));
-    assert_eq!(door.send("/subjects/%20/versions", &avro(&first)).await.code(), (422, 42208));
+    assert_eq!(
+        door.send(
+            "/subjects/a/versions",
+            &json!({ "schema": "\"int\"", "schemaType": "XML" })
+        )
+        .await
+        .code(),
+        (422, 42201)
+    );
+    assert_eq!(
+        door.ask("POST", "/subjects/a/versions", "{").await.code(),
+        (400, 400)
+    );
+    assert_eq!(
+        door.send("/subjects/%20/versions", &avro(&first))
+            .await
+            .code(),
+        (422, 42208)
+    );
 
     // A soft delete must precede a permanent delete.
-    assert_eq!(door.ask("DELETE", "/subjects/a/versions/1?permanent=true", "").await.code(), (404, 40407));
-    assert_eq!(door.ask("DELETE", "/subjects/a/versions/1", "").await.json(), json!(1));
-    assert_eq!(door.ask("DELETE", "/subjects/a/versions/1", "").await.code(), (404, 40406));
+    assert_eq!(
+        door.ask("DELETE", "/subjects/a/versions/1?permanent=true", "")
+            .await
+            .code(),
+        (404, 40407)
+    );
+    assert_eq!(
+        door.ask("DELETE", "/subjects/a/versions/1", "")
+            .await
+            .json(),
+        json!(1)
+    );
+    assert_eq!(
+        door.ask("DELETE", "/subjects/a/versions/1", "")
+            .await
+            .code(),
+        (404, 40406)
+    );
     assert_eq!(door.get("/subjects/a/versions").await.json(), json!([2]));
-    assert_eq!(door.get("/subjects/a/versions?deleted=true").await.json(), json!([1, 2]));
-    assert_eq!(door.get("/subjects/a/versions?deletedOnly=true").await.json(), json!([1]));
-    assert_eq!(door.ask("DELETE", "/subjects/a?permanent=true", "").await.code(), (404, 40405));
-    assert_eq!(door.ask("DELETE", "/subjects/a", "").await.json(), json!([2]));
-    assert_eq!(door.ask("DELETE", "/subjects/a", "").await.code(), (404, 40404));
+    assert_eq!(
+        door.get("/subjects/a/versions?deleted=true").await.json(),
+        json!([1, 2])
+    );
+    assert_eq!(
+        door.get("/subjects/a/versions?deletedOnly=true")
+            .await
+            .json(),
+        json!([1])
+    );
+    assert_eq!(
+        door.ask("DELETE", "/subjects/a?permanent=true", "")
+            .await
+            .code(),
+        (404, 40405)
+    );
+    assert_eq!(
+        door.ask("DELETE", "/subjects/a", "").await.json(),
+        json!([2])
+    );
+    assert_eq!(
+        door.ask("DELETE", "/subjects/a", "").await.code(),
+        (404, 40404)
+    );
     assert_eq!(door.get("/subjects").await.json(), json!(["b"]));
-    assert_eq!(door.get("/subjects?deleted=true").await.json(), json!(["a", "b"]));
-    assert_eq!(door.get("/subjects?deleted=True").await.json(), json!(["a", "b"]), "as Python writes it");
+    assert_eq!(
+        door.get("/subjects?deleted=true").await.json(),
+        json!(["a", "b"])
+    );
+    assert_eq!(
+        door.get("/subjects?deleted=True").await.json(),
+        json!(["a", "b"]),
+        "as Python writes it"
+    );
     assert_eq!(door.get("/subjects?deleted=yes").await.code(), (400, 400));
-    assert_eq!(door.get("/schemas/ids/2").await.status, 200, "a soft-deleted id still resolves");
-    assert_eq!(door.ask("DELETE", "/subjects/a?permanent=true", "").await.json(), json!([1, 2]));
+    assert_eq!(
+        door.get("/schemas/ids/2").await.status,
+        200,
+        "a soft-deleted id still resolves"
+    );
+    assert_eq!(
+        door.ask("DELETE", "/subjects/a?permanent=true", "")
+            .await
+            .json(),
+        json!([1, 2])
+    );
     assert_eq!(door.get("/schemas/ids/2").await.code(), (404, 40403));
-    assert_eq!(door.get("/schemas/ids/1").await.status, 200, "another subject has it");
-    assert_eq!(door.send("/subjects/a/versions", &avro(&record(&["z"], &[]))).await.json()["id"], 3);
+    assert_eq!(
+        door.get("/schemas/ids/1").await.status,
+        200,
+        "another subject has it"
+    );
+    assert_eq!(
+        door.send("/subjects/a/versions", &avro(&record(&["z"], &[])))
+            .await
+            .json()["id"],
+        3
+    );
     broker.stop().await.unwrap();
 }
 
@@ -118,55 +250,136 @@ async fn subject_compatibility_and_mode_are_enforced() {
     let broker = start_single_broker(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
     let (one, two) = (avro(&record(&["a"], &[])), avro(&record(&["a", "b"], &[])));
-    assert_eq!(door.get("/config").await.json(), json!({ "compatibilityLevel": "BACKWARD" }));
+    assert_eq!(
+        door.get("/config").await.json(),
+        json!({ "compatibilityLevel": "BACKWARD" })
+    );
     assert_eq!(door.get("/config/a").await.code(), (404, 40408));
     assert_eq!(
         door.get("/config/a?defaultToGlobal=true").await.json(),
         json!({ "compatibilityLevel": "BACKWARD" })
     );
-    assert_eq!(door.ask("PUT", "/config/a", r#"{"compatibility":"SOME"}"#).await.code(), (422, 42203));
+    assert_eq!(
+        door.ask("PUT", "/config/a", r#"{"compatibility":"SOME"}"#)
+            .await
+            .code(),
+        (422, 42203)
+    );
     door.send("/subjects/a/versions", &one).await;
     let check = |path: &'static str| {
         let (door, two) = (door.clone(), two.clone());
         async move { door.send(path, &two).await.json() }
     };
-    assert_eq!(check("/compatibility/subjects/a/versions/latest").await, json!({ "is_compatible": false }));
-    assert_eq!(check("/compatibility/subjects/none/versions/latest").await, json!({ "is_compatible": true }));
-    let verbose = check("/compatibility/subjects/a/versions?verbose=true").await;
-    assert!(verbose["messages"][0].as_str().unwrap().contains("/fields/1"), "{verbose}");
-    let forward = r#"{"compatibility":"FORWARD"}"#;
-    assert_eq!(door.ask("PUT", "/config/a", forward).await.json(), json!({ "compatibility": "FORWARD" }));
-    assert_eq!(check("/compatibility/subjects/a/versions/1").await, json!({ "is_compatible": true }));
-    assert_eq!(door.send("/subjects/a/versions", &two).await.json()["id"], 2);
-    assert_eq!(door.ask("DELETE", "/config/a", "").await.json(), json!({ "compatibilityLevel": "FORWARD" }));
-    assert_eq!(door.get("/config/a").await.code(), (404, 40408));
-    door.ask("PUT", "/config", r#"{"compatibility":"none"}"#).await;
-    let text = json!({ "schema": "\"string\"" });
-    assert_eq!(door.send("/subjects/a/versions", &text).await.json()["id"], 3);
-
-    assert_eq!(door.get("/mode").await.json(), json!({ "mode": "READWRITE" }));
-    assert_eq!(door.get("/mode/a").await.code(), (404, 40409));
-    assert_eq!(door.ask("PUT", "/mode/a", r#"{"mode":"CLOSED"}"#).await.code(), (422, 42204));
     assert_eq!(
-        door.ask("PUT", "/mode/a", r#"{"mode":"READONLY"}"#).await.json(),
+        check("/compatibility/subjects/a/versions/latest").await,
+        json!({ "is_compatible": false })
+    );
+    assert_eq!(
+        check("/compatibility/subjects/none/versions/latest").await,
+        json!({ "is_compatible": true })
+    );
+    let verbose = check("/compatibility/subjects/a/versions?verbose=true").await;
+    assert!(
+        verbose["messages"][0]
+            .as_str()
+            .unwrap()
+            .contains("/fields/1"),
+        "{verbose}"
+    );
+    let forward = r#"{"compatibility":"FORWARD"}"#;
+    assert_eq!(
+        door.ask("PUT", "/config/a", forward).await.json(),
+        json!({ "compatibility": "FORWARD" })
+    );
+    assert_eq!(
+        check("/compatibility/subjects/a/versions/1").await,
+        json!({ "is_compatible": true })
+    );
+    assert_eq!(
+        door.send("/subjects/a/versions", &two).await.json()["id"],
+        2
+    );
+    assert_eq!(
+        door.ask("DELETE", "/config/a", "").await.json(),
+        json!({ "compatibilityLevel": "FORWARD" })
+    );
+    assert_eq!(door.get("/config/a").await.code(), (404, 40408));
+    door.ask("PUT", "/config", r#"{"compatibility":"none"}"#)
+        .await;
+    let text = json!({ "schema": "\"string\"" });
+    assert_eq!(
+        door.send("/subjects/a/versions", &text).await.json()["id"],
+        3
+    );
+
+    assert_eq!(
+        door.get("/mode").await.json(),
+        json!({ "mode": "READWRITE" })
+    );
+    assert_eq!(door.get("/mode/a").await.code(), (404, 40409));
+    assert_eq!(
+        door.ask("PUT", "/mode/a", r#"{"mode":"CLOSED"}"#)
+            .await
+            .code(),
+        (422, 42204)
+    );
+    assert_eq!(
+        door.ask("PUT", "/mode/a", r#"{"mode":"READONLY"}"#)
+            .await
+            .json(),
         json!({ "mode": "READONLY" })
     );
-    assert_eq!(door.send("/subjects/a/versions", &avro(&json!("bytes"))).await.code(), (422, 42205));
-    assert_eq!(door.ask("DELETE", "/subjects/a", "").await.code(), (422, 42205));
-    assert_eq!(door.ask("DELETE", "/mode/a", "").await.json(), json!({ "mode": "READONLY" }));
+    assert_eq!(
+        door.send("/subjects/a/versions", &avro(&json!("bytes")))
+            .await
+            .code(),
+        (422, 42205)
+    );
+    assert_eq!(
+        door.ask("DELETE", "/subjects/a", "").await.code(),
+        (422, 42205)
+    );
+    assert_eq!(
+        door.ask("DELETE", "/mode/a", "").await.json(),
+        json!({ "mode": "READONLY" })
+    );
 
     // Import another registry's schemas, with their ids, into a separate context.
     let import = r#"{"mode":"IMPORT"}"#;
-    assert_eq!(door.ask("PUT", "/mode/a", import).await.code(), (422, 42205), "it has versions");
+    assert_eq!(
+        door.ask("PUT", "/mode/a", import).await.code(),
+        (422, 42205),
+        "it has versions"
+    );
     assert_eq!(door.ask("PUT", "/mode/:.copy:", import).await.status, 200);
     let copied = json!({ "schema": "\"long\"", "id": 77, "version": 5 });
-    assert_eq!(door.send("/subjects/:.copy:x/versions", &copied).await.json()["id"], 77);
-    assert_eq!(door.get("/subjects/:.copy:x/versions").await.json(), json!([5]));
-    assert_eq!(door.get("/schemas/ids/77").await.code(), (404, 40403), "ids count in their context");
-    assert_eq!(door.get("/schemas/ids/77?subject=:.copy:x").await.json(), json!({ "schema": "\"long\"" }));
+    assert_eq!(
+        door.send("/subjects/:.copy:x/versions", &copied)
+            .await
+            .json()["id"],
+        77
+    );
+    assert_eq!(
+        door.get("/subjects/:.copy:x/versions").await.json(),
+        json!([5])
+    );
+    assert_eq!(
+        door.get("/schemas/ids/77").await.code(),
+        (404, 40403),
+        "ids count in their context"
+    );
+    assert_eq!(
+        door.get("/schemas/ids/77?subject=:.copy:x").await.json(),
+        json!({ "schema": "\"long\"" })
+    );
     assert_eq!(door.get("/contexts").await.json(), json!([".", ".copy"]));
     let other = json!({ "schema": "\"int\"", "id": 77 });
-    assert_eq!(door.send("/subjects/:.copy:y/versions", &other).await.code(), (422, 42205));
+    assert_eq!(
+        door.send("/subjects/:.copy:y/versions", &other)
+            .await
+            .code(),
+        (422, 42205)
+    );
     broker.stop().await.unwrap();
 }
 
@@ -180,45 +393,100 @@ async fn base_url_may_include_a_context() {
         json!({ "schema": "\"string\"", "metadata": metadata })
     };
     for major in ["1", "2", "3"] {
-        let registered = door.send("/contexts/.shop/subjects/s/versions", &sent(major)).await;
+        let registered = door
+            .send("/contexts/.shop/subjects/s/versions", &sent(major))
+            .await;
         assert_eq!(registered.json()["id"].to_string(), major, "{registered:?}");
     }
-    assert_eq!(door.get("/contexts/.shop/subjects").await.json(), json!([":.shop:s"]));
-    assert_eq!(door.get("/contexts/.shop/schemas/ids/1/schema").await.body, "\"string\"");
+    assert_eq!(
+        door.get("/contexts/.shop/subjects").await.json(),
+        json!([":.shop:s"])
+    );
+    assert_eq!(
+        door.get("/contexts/.shop/schemas/ids/1/schema").await.body,
+        "\"string\""
+    );
     assert_eq!(door.get("/schemas/ids/1").await.code(), (404, 40403));
-    let found = door.get("/subjects/:.shop:s/metadata?key=major&value=2&key=by&value=me").await.json();
-    assert_eq!((&found["version"], &found["metadata"]["properties"]["major"]), (&json!(2), &json!("2")));
-    assert_eq!(door.get("/subjects/:.shop:s/metadata?key=major&value=9").await.code(), (404, 40403));
-    assert_eq!(door.get("/subjects/t/metadata?key=major&value=9").await.code(), (404, 40401));
+    let found = door
+        .get("/subjects/:.shop:s/metadata?key=major&value=2&key=by&value=me")
+        .await
+        .json();
+    assert_eq!(
+        (&found["version"], &found["metadata"]["properties"]["major"]),
+        (&json!(2), &json!("2"))
+    );
+    assert_eq!(
+        door.get("/subjects/:.shop:s/metadata?key=major&value=9")
+            .await
+            .code(),
+        (404, 40403)
+    );
+    assert_eq!(
+        door.get("/subjects/t/metadata?key=major&value=9")
+            .await
+            .code(),
+        (404, 40401)
+    );
 
     // The default context's settings do not apply to other contexts, but the global settings do.
     let none = json!({ "compatibility": "NONE" });
     door.ask("PUT", "/config", &none.to_string()).await;
     let of = async |path: &str| {
-        door.get(format!("{path}?defaultToGlobal=true")).await.json()["compatibilityLevel"].clone()
+        door.get(format!("{path}?defaultToGlobal=true"))
+            .await
+            .json()["compatibilityLevel"]
+            .clone()
     };
-    assert_eq!((of("/config/x").await, of("/config/:.shop:x").await), (json!("NONE"), json!("BACKWARD")));
+    assert_eq!(
+        (of("/config/x").await, of("/config/:.shop:x").await),
+        (json!("NONE"), json!("BACKWARD"))
+    );
     for (path, told) in [
-        ("/config/__GLOBAL", json!({ "compatibilityLevel": "BACKWARD" })),
+        (
+            "/config/__GLOBAL",
+            json!({ "compatibilityLevel": "BACKWARD" }),
+        ),
         ("/mode/__GLOBAL", json!({ "mode": "READWRITE" })),
     ] {
-        assert_eq!(door.get(path).await.json(), told, "the defaults apply while nothing is set");
+        assert_eq!(
+            door.get(path).await.json(),
+            told,
+            "the defaults apply while nothing is set"
+        );
         assert_eq!(door.ask("DELETE", path, "").await.json(), told);
     }
-    door.ask("PUT", "/config/__GLOBAL", &json!({ "compatibility": "FULL" }).to_string()).await;
-    assert_eq!((of("/config/x").await, of("/config/:.shop:x").await), (json!("NONE"), json!("FULL")));
-    door.ask("PUT", "/contexts/.shop/config", &none.to_string()).await;
+    door.ask(
+        "PUT",
+        "/config/__GLOBAL",
+        &json!({ "compatibility": "FULL" }).to_string(),
+    )
+    .await;
+    assert_eq!(
+        (of("/config/x").await, of("/config/:.shop:x").await),
+        (json!("NONE"), json!("FULL"))
+    );
+    door.ask("PUT", "/contexts/.shop/config", &none.to_string())
+        .await;
     assert_eq!(of("/config/:.shop:x").await, json!("NONE"));
     // Import mode needs an empty scope. The default context is empty, but the registry as a whole is not.
     let import = json!({ "mode": "IMPORT" }).to_string();
-    assert_eq!(door.ask("PUT", "/mode/__GLOBAL", &import).await.code(), (422, 42205));
+    assert_eq!(
+        door.ask("PUT", "/mode/__GLOBAL", &import).await.code(),
+        (422, 42205)
+    );
     assert_eq!(door.ask("PUT", "/mode", &import).await.status, 200);
     assert_eq!(door.ask("DELETE", "/mode", "").await.status, 200);
     let alias = json!({ "alias": "t" }).to_string();
-    assert_eq!(door.ask("PUT", "/config/s", &alias).await.code(), (422, 42205));
+    assert_eq!(
+        door.ask("PUT", "/config/s", &alias).await.code(),
+        (422, 42205)
+    );
     let same = json!({ "name": "a", "subject": "s", "version": 1 });
     let many = json!({ "schema": "\"int\"", "references": vec![same; 300] });
-    assert_eq!(door.send("/subjects/t/versions", &many).await.code(), (422, 42201));
+    assert_eq!(
+        door.send("/subjects/t/versions", &many).await.code(),
+        (422, 42201)
+    );
     broker.stop().await.unwrap();
 }
 
@@ -247,27 +515,58 @@ async fn references_work_in_every_schema_language() {
     for (nth, (user, order, name)) in cases.into_iter().enumerate() {
         let (users, orders) = (format!("users-{nth}"), format!("orders-{nth}"));
         assert_eq!(
-            door.send(format!("/subjects/{orders}/versions"), &order).await.code(),
+            door.send(format!("/subjects/{orders}/versions"), &order)
+                .await
+                .code(),
             (422, 42201),
             "{name}"
         );
-        assert_eq!(door.send(format!("/subjects/{users}/versions"), &user).await.status, 200);
+        assert_eq!(
+            door.send(format!("/subjects/{users}/versions"), &user)
+                .await
+                .status,
+            200
+        );
         let mut named = order.clone();
         named["references"] = json!([{ "name": name, "subject": users, "version": 1 }]);
-        let id =
-            door.send(format!("/subjects/{orders}/versions"), &named).await.json()["id"].as_u64().unwrap();
+        let id = door
+            .send(format!("/subjects/{orders}/versions"), &named)
+            .await
+            .json()["id"]
+            .as_u64()
+            .unwrap();
         let told = door.get(format!("/schemas/ids/{id}")).await.json();
-        assert_eq!((&told["references"], &told["schemaType"]), (&named["references"], &named["schemaType"]));
-        let referrers = door.get(format!("/subjects/{users}/versions/1/referencedby")).await.json();
+        assert_eq!(
+            (&told["references"], &told["schemaType"]),
+            (&named["references"], &named["schemaType"])
+        );
+        let referrers = door
+            .get(format!("/subjects/{users}/versions/1/referencedby"))
+            .await
+            .json();
         assert_eq!(referrers, json!([id]));
-        assert_eq!(door.ask("DELETE", format!("/subjects/{users}"), "").await.code(), (422, 42206));
+        assert_eq!(
+            door.ask("DELETE", format!("/subjects/{users}"), "")
+                .await
+                .code(),
+            (422, 42206)
+        );
     }
     // The serialised descriptor, which some clients use instead of a `.proto` file, is the same schema.
     let text = door.get("/subjects/users-2/versions/1").await.json();
-    let described = door.get("/subjects/users-2/versions/1?format=serialized").await.json()["schema"].clone();
+    let described = door
+        .get("/subjects/users-2/versions/1?format=serialized")
+        .await
+        .json()["schema"]
+        .clone();
     assert_ne!(described, text["schema"]);
     let sent = json!({ "schemaType": "PROTOBUF", "schema": described });
-    assert_eq!(door.send("/subjects/described/versions", &sent).await.json()["id"], text["id"]);
+    assert_eq!(
+        door.send("/subjects/described/versions", &sent)
+            .await
+            .json()["id"],
+        text["id"]
+    );
     broker.stop().await.unwrap();
 }
 
@@ -277,24 +576,44 @@ async fn imports_keep_their_ids_and_versions_within_limits() {
     let broker = start_single_broker(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
     let versions = "/subjects/:.copy:a/versions";
-    assert_eq!(door.ask("PUT", "/mode/:.copy:", r#"{"mode":"IMPORT"}"#).await.status, 200);
-    let copy =
-        |schema: &str, id: i64, version: i64| json!({ "schema": schema, "id": id, "version": version });
-    for (id, version) in [(i64::from(u32::MAX), 1), (1 << 40, 1), (5, i64::from(i32::MAX))] {
+    assert_eq!(
+        door.ask("PUT", "/mode/:.copy:", r#"{"mode":"IMPORT"}"#)
+            .await
+            .status,
+        200
+    );
+    let copy = |schema: &str, id: i64, version: i64| json!({ "schema": schema, "id": id, "version": version });
+    for (id, version) in [
+        (i64::from(u32::MAX), 1),
+        (1 << 40, 1),
+        (5, i64::from(i32::MAX)),
+    ] {
         assert_eq!(
-            door.send(versions, &copy("\"int\"", id, version)).await.code(),
+            door.send(versions, &copy("\"int\"", id, version))
+                .await
+                .code(),
             (422, 42201),
             "{id} {version}"
         );
     }
     for _ in 0..2 {
-        assert_eq!(door.send(versions, &copy("\"int\"", 500, 1)).await.json()["id"], 500);
+        assert_eq!(
+            door.send(versions, &copy("\"int\"", 500, 1)).await.json()["id"],
+            500
+        );
     }
     // These conflicts can never succeed, so they are rejected at once.
-    assert_eq!(door.send(versions, &copy("\"int\"", 501, 1)).await.code(), (422, 42205));
-    assert_eq!(door.send(versions, &copy("\"long\"", 500, 1)).await.code(), (422, 42205));
+    assert_eq!(
+        door.send(versions, &copy("\"int\"", 501, 1)).await.code(),
+        (422, 42205)
+    );
+    assert_eq!(
+        door.send(versions, &copy("\"long\"", 500, 1)).await.code(),
+        (422, 42205)
+    );
 
-    door.send("/subjects/b/versions", &avro(&record(&["a"], &[]))).await;
+    door.send("/subjects/b/versions", &avro(&record(&["a"], &[])))
+        .await;
     for (prefix, subjects) in [
         ("", json!([":.copy:a", "b"])),
         (":.:", json!(["b"])),
@@ -302,14 +621,31 @@ async fn imports_keep_their_ids_and_versions_within_limits() {
         (":*:a", json!([":.copy:a"])),
         (":*:", json!([":.copy:a", "b"])),
     ] {
-        assert_eq!(door.get(format!("/subjects?subjectPrefix={prefix}")).await.json(), subjects, "{prefix}");
+        assert_eq!(
+            door.get(format!("/subjects?subjectPrefix={prefix}"))
+                .await
+                .json(),
+            subjects,
+            "{prefix}"
+        );
     }
     let using = json!({ "schema": r#"{"type":"array","items":"R"}"#, "references": [{ "name": "R", "subject": "b", "version": -1 }] });
     let id = door.send("/subjects/c/versions", &using).await.json()["id"].clone();
-    assert_eq!(door.get(format!("/schemas/ids/{id}")).await.json()["references"][0]["version"], 1);
+    assert_eq!(
+        door.get(format!("/schemas/ids/{id}")).await.json()["references"][0]["version"],
+        1
+    );
     let none = json!({ "schema": "{" });
-    let verbose = door.send("/compatibility/subjects/b/versions/latest?verbose=true", &none).await;
-    assert_eq!((verbose.status, &verbose.json()["is_compatible"]), (200, &json!(false)));
+    let verbose = door
+        .send(
+            "/compatibility/subjects/b/versions/latest?verbose=true",
+            &none,
+        )
+        .await;
+    assert_eq!(
+        (verbose.status, &verbose.json()["is_compatible"]),
+        (200, &json!(false))
+    );
     assert_eq!(door.get("/subjects/%ff/versions").await.code(), (400, 400));
     broker.stop().await.unwrap();
 }
@@ -334,7 +670,17 @@ async fn gate_denial_returns_403_on_every_route() {
     let directory = tempfile::tempdir().unwrap();
     let data_dir = directory.path().to_str().unwrap();
     let gate = Arc::new(DenyHttp::default());
-    let config = configured(&["--dev", "--data-dir", data_dir, "--grpc", ANY, "--kafka", ANY, "--http", ANY]);
+    let config = configured(&[
+        "--dev",
+        "--data-dir",
+        data_dir,
+        "--grpc",
+        ANY,
+        "--kafka",
+        ANY,
+        "--http",
+        ANY,
+    ]);
     let broker = RunningBroker::start_with_gate(Arc::clone(&gate) as Arc<dyn Gate>, config).await;
     let door = broker.http.clone().unwrap();
     let paths: [(&str, &[&str]); 27] = [
@@ -383,9 +729,19 @@ async fn wrong_protocols_and_oversized_bodies_are_rejected() {
     let door = broker.http.clone().unwrap();
     let told = door.raw(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await;
     assert!(told.contains(&broker.address), "{told}");
-    assert_eq!(door.raw(&[0, 0, 0, 20, 0, 18, 0, 0]).await, "", "a Kafka client is cut off");
-    assert!(door.raw(b"nonsense\r\n\r\n").await.starts_with("HTTP/1.1 400"));
-    let large = door.ask("POST", "/subjects/a/versions", &"x".repeat(5 << 20)).await;
+    assert_eq!(
+        door.raw(&[0, 0, 0, 20, 0, 18, 0, 0]).await,
+        "",
+        "a Kafka client is cut off"
+    );
+    assert!(
+        door.raw(b"nonsense\r\n\r\n")
+            .await
+            .starts_with("HTTP/1.1 400")
+    );
+    let large = door
+        .ask("POST", "/subjects/a/versions", &"x".repeat(5 << 20))
+        .await;
     assert_eq!(large.code(), (413, 413));
     broker.stop().await.unwrap();
 }
@@ -394,8 +750,11 @@ async fn wrong_protocols_and_oversized_bodies_are_rejected() {
 async fn concurrent_registrations_on_all_brokers_agree() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start_with(directory.path(), &["--http", ANY]).await;
-    let doors: Vec<HttpClient> =
-        cluster.nodes.iter().map(|node| node.as_ref().unwrap().http.clone().unwrap()).collect();
+    let doors: Vec<HttpClient> = cluster
+        .nodes
+        .iter()
+        .map(|node| node.as_ref().unwrap().http.clone().unwrap())
+        .collect();
     let mut ids = BTreeSet::new();
     for round in 0..30 {
         // All three brokers register the same schema concurrently.
@@ -407,19 +766,43 @@ async fn concurrent_registrations_on_all_brokers_agree() {
             doors[2].send(&path, &same)
         );
         assert_eq!(one.status, 200, "{one:?}");
-        assert_eq!((one.json(), one.json()), (two.json(), three.json()), "round {round}");
-        assert!(ids.insert(one.json()["id"].as_u64().unwrap()), "round {round}: {one:?}");
+        assert_eq!(
+            (one.json(), one.json()),
+            (two.json(), three.json()),
+            "round {round}"
+        );
+        assert!(
+            ids.insert(one.json()["id"].as_u64().unwrap()),
+            "round {round}: {one:?}"
+        );
         for door in &doors {
             assert_eq!(door.get(&path).await.json(), json!([1]), "round {round}");
-            assert_eq!(door.get(format!("/schemas/ids/{}", one.json()["id"])).await.json(), same);
+            assert_eq!(
+                door.get(format!("/schemas/ids/{}", one.json()["id"]))
+                    .await
+                    .json(),
+                same
+            );
         }
     }
     // The schemas are available while one broker is down, and on that broker after it restarts.
     cluster.stop_node(1).await;
-    assert_eq!(doors[1].get("/subjects").await.json().as_array().unwrap().len(), 30);
+    assert_eq!(
+        doors[1]
+            .get("/subjects")
+            .await
+            .json()
+            .as_array()
+            .unwrap()
+            .len(),
+        30
+    );
     cluster.start_node(1).await;
     let door = cluster.nodes[0].as_ref().unwrap().http.clone().unwrap();
-    assert_eq!(door.get("/subjects").await.json().as_array().unwrap().len(), 30);
+    assert_eq!(
+        door.get("/subjects").await.json().as_array().unwrap().len(),
+        30
+    );
     cluster.stop().await;
 }
 
@@ -438,7 +821,10 @@ async fn stopping_broker_finishes_requests_in_progress() {
         "POST /subjects/s/versions HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: {}\r\n\r\n",
         schema.len()
     );
-    asking.write_all(format!("{head}{first}").as_bytes()).await.unwrap();
+    asking
+        .write_all(format!("{head}{first}").as_bytes())
+        .await
+        .unwrap();
     let heard = b"HTTP/1.1 100 Continue\r\n\r\n";
     let mut said = [0; 25];
     asking.read_exact(&mut said).await.unwrap();
@@ -450,7 +836,10 @@ async fn stopping_broker_finishes_requests_in_progress() {
     asking.write_all(rest.as_bytes()).await.unwrap();
     let mut answer = String::new();
     asking.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200") && answer.contains("\"id\":1"), "{answer}");
+    assert!(
+        answer.starts_with("HTTP/1.1 200") && answer.contains("\"id\":1"),
+        "{answer}"
+    );
     stopping.stop().await.unwrap();
     cluster.stop().await;
 }
@@ -462,21 +851,47 @@ async fn lookups_match_other_contexts_inlined_references_and_read_only_subjects(
     let broker = start_single_broker(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
     let plain = |kind: &str| avro(&json!(kind));
-    door.send("/subjects/other/versions", &plain("string")).await;
-    door.send("/subjects/:.shop:orders/versions", &plain("long")).await;
+    door.send("/subjects/other/versions", &plain("string"))
+        .await;
+    door.send("/subjects/:.shop:orders/versions", &plain("long"))
+        .await;
 
     // A subject in another context.
-    assert_eq!(door.get("/schemas/ids/1?subject=orders").await.json(), plain("long"));
-    assert_eq!(door.get("/schemas/ids/1?subject=other").await.json(), plain("string"));
-    assert_eq!(door.get("/schemas/ids/1?subject=nobodys").await.json(), plain("string"));
-    assert_eq!(door.get("/schemas/ids/1/subjects?subject=orders").await.json(), json!([":.shop:orders"]));
-    assert_eq!(door.get("/subjects/orders/versions/latest").await.json()["subject"], ":.shop:orders");
-    assert_eq!(door.send("/subjects/orders", &plain("long")).await.json()["subject"], ":.shop:orders");
-    assert_eq!(door.get("/subjects/nobodys/versions/latest").await.code(), (404, 40401));
+    assert_eq!(
+        door.get("/schemas/ids/1?subject=orders").await.json(),
+        plain("long")
+    );
+    assert_eq!(
+        door.get("/schemas/ids/1?subject=other").await.json(),
+        plain("string")
+    );
+    assert_eq!(
+        door.get("/schemas/ids/1?subject=nobodys").await.json(),
+        plain("string")
+    );
+    assert_eq!(
+        door.get("/schemas/ids/1/subjects?subject=orders")
+            .await
+            .json(),
+        json!([":.shop:orders"])
+    );
+    assert_eq!(
+        door.get("/subjects/orders/versions/latest").await.json()["subject"],
+        ":.shop:orders"
+    );
+    assert_eq!(
+        door.send("/subjects/orders", &plain("long")).await.json()["subject"],
+        ":.shop:orders"
+    );
+    assert_eq!(
+        door.get("/subjects/nobodys/versions/latest").await.code(),
+        (404, 40401)
+    );
 
     // A schema with its references inlined.
     let address = record(&["street"], &[]);
-    door.send("/subjects/address/versions", &avro(&address)).await;
+    door.send("/subjects/address/versions", &avro(&address))
+        .await;
     let person = |home: Value| json!({ "type": "record", "name": "Person", "fields": [{ "name": "home", "type": home }] });
     let reference = json!([{ "name": "R", "subject": "address", "version": 1 }]);
     let named = json!({ "schema": person(json!("R")).to_string(), "references": reference });
@@ -485,13 +900,32 @@ async fn lookups_match_other_contexts_inlined_references_and_read_only_subjects(
     for path in ["/subjects/person", "/subjects/person/versions"] {
         assert_eq!(door.send(path, &whole).await.json()["id"], id, "{path}");
     }
-    assert_eq!(door.get("/subjects/person/versions").await.json(), json!([1]));
+    assert_eq!(
+        door.get("/subjects/person/versions").await.json(),
+        json!([1])
+    );
 
     // An existing schema in a mode that forbids new registrations.
     for mode in ["READONLY", "IMPORT"] {
-        door.ask("PUT", "/mode/other?force=true", &json!({ "mode": mode }).to_string()).await;
-        assert_eq!(door.send("/subjects/other/versions", &plain("string")).await.json()["id"], 1, "{mode}");
-        assert_eq!(door.send("/subjects/other/versions", &plain("bytes")).await.code(), (422, 42205));
+        door.ask(
+            "PUT",
+            "/mode/other?force=true",
+            &json!({ "mode": mode }).to_string(),
+        )
+        .await;
+        assert_eq!(
+            door.send("/subjects/other/versions", &plain("string"))
+                .await
+                .json()["id"],
+            1,
+            "{mode}"
+        );
+        assert_eq!(
+            door.send("/subjects/other/versions", &plain("bytes"))
+                .await
+                .code(),
+            (422, 42205)
+        );
     }
     broker.stop().await.unwrap();
 }
@@ -504,15 +938,44 @@ async fn compatibility_is_checked_within_a_compatibility_group() {
     let broker = start_single_broker(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
     let set = json!({ "compatibility": "BACKWARD", "compatibilityGroup": "major" });
-    assert_eq!(door.ask("PUT", "/config/s", &set.to_string()).await.json(), set);
+    assert_eq!(
+        door.ask("PUT", "/config/s", &set.to_string()).await.json(),
+        set
+    );
     let told = json!({ "compatibilityLevel": "BACKWARD", "compatibilityGroup": "major" });
     assert_eq!(door.get("/config/s").await.json(), told);
     let of = |major: &str, schema: Value| json!({ "schema": schema.to_string(), "metadata": { "properties": { "major": major } } });
-    assert_eq!(door.send("/subjects/s/versions", &of("1", record(&["a"], &[]))).await.status, 200);
-    assert_eq!(door.send("/subjects/s/versions", &of("1", record(&["b"], &[]))).await.status, 409);
-    assert_eq!(door.send("/subjects/s/versions", &of("2", record(&["b"], &[]))).await.status, 200);
-    assert_eq!(door.send("/subjects/s/versions", &of("1", record(&["a"], &["c"]))).await.status, 200);
-    let refused = door.ask("PUT", "/config/s", r#"{"overrideMetadata":{"properties":{}}}"#).await;
+    assert_eq!(
+        door.send("/subjects/s/versions", &of("1", record(&["a"], &[])))
+            .await
+            .status,
+        200
+    );
+    assert_eq!(
+        door.send("/subjects/s/versions", &of("1", record(&["b"], &[])))
+            .await
+            .status,
+        409
+    );
+    assert_eq!(
+        door.send("/subjects/s/versions", &of("2", record(&["b"], &[])))
+            .await
+            .status,
+        200
+    );
+    assert_eq!(
+        door.send("/subjects/s/versions", &of("1", record(&["a"], &["c"])))
+            .await
+            .status,
+        200
+    );
+    let refused = door
+        .ask(
+            "PUT",
+            "/config/s",
+            r#"{"overrideMetadata":{"properties":{}}}"#,
+        )
+        .await;
     assert_eq!(refused.code(), (422, 42205));
     assert!(refused.body.contains("overrideMetadata"), "{refused:?}");
     broker.stop().await.unwrap();
@@ -527,11 +990,17 @@ async fn only_registry_media_types_are_accepted_and_returned() {
     let door = broker.http.clone().unwrap();
     let ask = async |method: &str, headers: &str, body: &str| {
         let length = body.len();
-        let path = if method == "GET" { "/subjects" } else { "/subjects/s/versions" };
+        let path = if method == "GET" {
+            "/subjects"
+        } else {
+            "/subjects/s/versions"
+        };
         let head = format!(
             "{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {length}\r\n"
         );
-        door.raw(format!("{head}{headers}\r\n{body}").as_bytes()).await.to_lowercase()
+        door.raw(format!("{head}{headers}\r\n{body}").as_bytes())
+            .await
+            .to_lowercase()
     };
     let schema = r#"{"schema":"\"int\""}"#;
     for (headers, status) in [
@@ -541,17 +1010,30 @@ async fn only_registry_media_types_are_accepted_and_returned() {
         ("", "200"),
     ] {
         let answer = ask("POST", headers, schema).await;
-        assert!(answer.starts_with(&format!("http/1.1 {status}")), "{headers}: {answer}");
+        assert!(
+            answer.starts_with(&format!("http/1.1 {status}")),
+            "{headers}: {answer}"
+        );
     }
     for (wanted, told) in [
         ("*/*", "application/vnd.schemaregistry.v1+json"),
         ("text/html, application/json;q=0.5", "application/json"),
-        ("application/vnd.schemaregistry+json", "application/vnd.schemaregistry+json"),
+        (
+            "application/vnd.schemaregistry+json",
+            "application/vnd.schemaregistry+json",
+        ),
     ] {
         let answer = ask("GET", &format!("Accept: {wanted}\r\n"), "").await;
-        assert!(answer.contains(&format!("content-type: {told}\r\n")), "{wanted}: {answer}");
+        assert!(
+            answer.contains(&format!("content-type: {told}\r\n")),
+            "{wanted}: {answer}"
+        );
     }
-    assert!(ask("GET", "Accept: text/html\r\n", "").await.starts_with("http/1.1 406"));
+    assert!(
+        ask("GET", "Accept: text/html\r\n", "")
+            .await
+            .starts_with("http/1.1 406")
+    );
     assert!(ask("POST", "", "[]").await.starts_with("http/1.1 400"));
     broker.stop().await.unwrap();
 }
@@ -562,9 +1044,19 @@ async fn registrations_wait_for_the_next_controller() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start_with(directory.path(), &["--http", ANY]).await;
     create(&mut cluster.client(1), "t", 1, &[]).await;
-    let told = cluster.client(1).metadata(MetadataRequest::default()).await.unwrap().into_inner();
+    let told = cluster
+        .client(1)
+        .metadata(MetadataRequest::default())
+        .await
+        .unwrap()
+        .into_inner();
     let leader = told.coordinator_node.unwrap() as usize;
-    let door = cluster.nodes[leader % 3].as_ref().unwrap().http.clone().unwrap();
+    let door = cluster.nodes[leader % 3]
+        .as_ref()
+        .unwrap()
+        .http
+        .clone()
+        .unwrap();
     let stopped = CancellationToken::new();
     let registering = (0..6).map(|client| {
         let (door, stopped) = (door.clone(), stopped.clone());
@@ -573,8 +1065,14 @@ async fn registrations_wait_for_the_next_controller() {
             // Make at least five registrations, so that some reach the new controller.
             while !stopped.is_cancelled() || nth < 5 {
                 nth += 1;
-                let schema = json!({ "type": "enum", "name": format!("E{client}_{nth}"), "symbols": ["A"] });
-                let answer = door.send(format!("/subjects/s{client}-{nth}/versions"), &avro(&schema)).await;
+                let schema =
+                    json!({ "type": "enum", "name": format!("E{client}_{nth}"), "symbols": ["A"] });
+                let answer = door
+                    .send(
+                        format!("/subjects/s{client}-{nth}/versions"),
+                        &avro(&schema),
+                    )
+                    .await;
                 refused.extend(Some(answer).filter(|answer| answer.status != 200));
             }
             refused

@@ -18,18 +18,26 @@ pub(super) fn encode(message: SideMessage, entries: Vec<Bytes>) -> pb::Side {
         SideMessage::HasReaders => Body::HasReaders(pb::Done {}),
         SideMessage::Reopened => Body::Reopened(pb::Done {}),
         SideMessage::Chunk(chunk) => Body::Chunk(put_chunk(chunk)),
-        SideMessage::Stored { chunk, bytes } => {
-            Body::Stored(pb::ChunkStored { chunk: Some(put_chunk(chunk)), bytes })
-        }
-        SideMessage::Install { term, range } => {
-            Body::Install(pb::InstallSegments { term: term.0, range: Some(put(range)) })
-        }
+        SideMessage::Stored { chunk, bytes } => Body::Stored(pb::ChunkStored {
+            chunk: Some(put_chunk(chunk)),
+            bytes,
+        }),
+        SideMessage::Install { term, range } => Body::Install(pb::InstallSegments {
+            term: term.0,
+            range: Some(put(range)),
+        }),
         SideMessage::ReadIndex { ticket } => Body::ReadIndex(ticket),
         SideMessage::ReadIndexReply { ticket, commit } => {
-            Body::ReadIndexReply(pb::ReadIndexReply { ticket, commit: commit.0 })
+            Body::ReadIndexReply(pb::ReadIndexReply {
+                ticket,
+                commit: commit.0,
+            })
         }
     };
-    pb::Side { message: Some(body), entries: joined(entries) }
+    pb::Side {
+        message: Some(body),
+        entries: joined(entries),
+    }
 }
 
 /// Decodes a message that replicas exchange outside Raft. Its entries are verified later, when they are written.
@@ -48,22 +56,36 @@ pub(super) fn decode(fields: &Fields, side: pb::Side) -> Result<Inbound, Malform
         Body::Reopened(_) => SideMessage::Reopened,
         Body::Chunk(chunk) => SideMessage::Chunk(get_chunk(chunk)),
         Body::Stored(stored) => SideMessage::Stored {
-            chunk: get_chunk(stored.chunk.ok_or(Malformed::Missing { group, field: "chunk" })?),
+            chunk: get_chunk(stored.chunk.ok_or(Malformed::Missing {
+                group,
+                field: "chunk",
+            })?),
             bytes: stored.bytes,
         },
-        Body::Install(install) => {
-            SideMessage::Install { term: Term(install.term), range: get(install.range.unwrap_or_default())? }
-        }
+        Body::Install(install) => SideMessage::Install {
+            term: Term(install.term),
+            range: get(install.range.unwrap_or_default())?,
+        },
         Body::ReadIndex(ticket) => SideMessage::ReadIndex { ticket },
         Body::ReadIndexReply(reply) => SideMessage::ReadIndexReply {
             ticket: reply.ticket,
             commit: fields.index("commit", reply.commit)?,
         },
     };
-    Ok(Inbound::Side { group, message, payload: Some(side.entries).filter(|entries| !entries.is_empty()) })
+    Ok(Inbound::Side {
+        group,
+        message,
+        payload: Some(side.entries).filter(|entries| !entries.is_empty()),
+    })
 }
 
-const fn put_chunk(SegmentChunk { previous, segment, at }: SegmentChunk) -> pb::SegmentChunk {
+const fn put_chunk(
+    SegmentChunk {
+        previous,
+        segment,
+        at,
+    }: SegmentChunk,
+) -> pb::SegmentChunk {
     pb::SegmentChunk {
         previous: previous.0,
         first: segment.first.0,
@@ -75,6 +97,22 @@ const fn put_chunk(SegmentChunk { previous, segment, at }: SegmentChunk) -> pb::
 
 /// Decodes the description of a segment chunk. It needs no bounds checks, because the numbers are only compared with
 /// known values.
-const fn get_chunk(pb::SegmentChunk { previous, first, bytes, tag, at }: pb::SegmentChunk) -> SegmentChunk {
-    SegmentChunk { previous: Index(previous), segment: SealedSegment { first: Index(first), bytes, tag }, at }
+const fn get_chunk(
+    pb::SegmentChunk {
+        previous,
+        first,
+        bytes,
+        tag,
+        at,
+    }: pb::SegmentChunk,
+) -> SegmentChunk {
+    SegmentChunk {
+        previous: Index(previous),
+        segment: SealedSegment {
+            first: Index(first),
+            bytes,
+            tag,
+        },
+        at,
+    }
 }

@@ -40,21 +40,31 @@ pub(super) const FIRST_RELEASE: &str = "the other broker runs the first release 
 /// Finds out why a peer closed a Raft connection without a reply, by sending it an empty gRPC request.
 ///
 /// Returns `None` if that request shows nothing wrong, or times out.
-pub(super) async fn diagnose(connector: &PeerConnector, node: NodeId, address: &str) -> Option<LinkFailure> {
+pub(super) async fn diagnose(
+    connector: &PeerConnector,
+    node: NodeId,
+    address: &str,
+) -> Option<LinkFailure> {
     let asking = async {
         let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
         let channel = match connector.channel(endpoint, Some(node)).await {
             Ok(channel) => channel,
             Err(error) => return Some(not_reached(&error)),
         };
-        let status = PeerClient::new(channel).coordinate(CoordinateRequest::default()).await.err()?;
+        let status = PeerClient::new(channel)
+            .coordinate(CoordinateRequest::default())
+            .await
+            .err()?;
         let error = if status.code() == Code::Unimplemented {
             FIRST_RELEASE.to_owned()
         } else {
             // The status's own `Display` would add the debug form of its cause.
             with_causes(status.message().to_owned(), status.source())
         };
-        Some(LinkFailure::NotReached { error, found: AddressState::Listener })
+        Some(LinkFailure::NotReached {
+            error,
+            found: AddressState::Listener,
+        })
     };
     timeout(limits::PEER_HANDSHAKE_TIMEOUT, asking).await.ok()?
 }
@@ -62,7 +72,10 @@ pub(super) async fn diagnose(connector: &PeerConnector, node: NodeId, address: &
 fn not_reached(error: &(dyn Error + 'static)) -> LinkFailure {
     // rustls puts this prefix before the reason why a certificate was rejected.
     let text = error_chain(error).replace("unexpected error: ", "");
-    LinkFailure::NotReached { error: text, found: address_state(error) }
+    LinkFailure::NotReached {
+        error: text,
+        found: address_state(error),
+    }
 }
 
 /// A connection whose handshake the peer has answered. Frames are written only while [`OutboundConnection::verdict`] is
@@ -82,8 +95,12 @@ impl OutboundConnection {
         frames: Frames,
     ) -> Result<(Self, PeerVerdict), LinkFailure> {
         let (from, to) = tokio::io::split(socket);
-        let outflow =
-            FrameWriter::new(Arc::clone(&frames.queue), frames, SendBuffer::with_preface(class), to);
+        let outflow = FrameWriter::new(
+            Arc::clone(&frames.queue),
+            frames,
+            SendBuffer::with_preface(class),
+            to,
+        );
         let mut reader = FrameReader::new(from);
         let answered = tokio::select! {
             biased;
@@ -94,17 +111,28 @@ impl OutboundConnection {
             error: error.to_string(),
             found: AddressState::NoFrames,
         })?;
-        let mut line = Self { watch: reader.keep_alive_timer(class), reader, writer: outflow };
+        let mut line = Self {
+            watch: reader.keep_alive_timer(class),
+            reader,
+            writer: outflow,
+        };
         let verdict = line
             .verdict()
             .await
-            .map_err(|error| LinkFailure::NotReached { error, found: AddressState::Listener })?;
+            .map_err(|error| LinkFailure::NotReached {
+                error,
+                found: AddressState::Listener,
+            })?;
         Ok((line, verdict))
     }
 
     /// Keeps sending frames, and returns the peer's next acceptance or refusal, or the reason why the connection ended.
     pub(super) async fn verdict(&mut self) -> Result<PeerVerdict, String> {
-        let Self { reader, writer: outflow, watch } = self;
+        let Self {
+            reader,
+            writer: outflow,
+            watch,
+        } = self;
         let keeping_alive = async {
             loop {
                 match watch.tick().await {
@@ -144,9 +172,14 @@ fn with_causes(mut text: String, mut source: Option<&(dyn Error + 'static)>) -> 
 /// Classifies the address from the error of a failed connection attempt.
 fn address_state(error: &(dyn Error + 'static)) -> AddressState {
     let mut causes = std::iter::successors(Some(error), |cause| (*cause).source());
-    match causes.find_map(|cause| cause.downcast_ref::<io::Error>()).map(io::Error::kind) {
+    match causes
+        .find_map(|cause| cause.downcast_ref::<io::Error>())
+        .map(io::Error::kind)
+    {
         Some(io::ErrorKind::ConnectionRefused) => AddressState::ClosedPort,
-        Some(io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe) | None => AddressState::Listener,
+        Some(io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe) | None => {
+            AddressState::Listener
+        }
         Some(_) => AddressState::Nothing,
     }
 }

@@ -10,7 +10,9 @@ use std::collections::HashSet;
 pub(super) fn canonicalize(schema: &mut Value, defined: &mut HashSet<String>) {
     match schema {
         Value::String(name) => *name = resolved(name, defined),
-        Value::Array(variants) => variants.iter_mut().for_each(|variant| canonicalize(variant, defined)),
+        Value::Array(variants) => variants
+            .iter_mut()
+            .for_each(|variant| canonicalize(variant, defined)),
         Value::Object(attributes) => {
             if let Some(shorter) = object(attributes, defined) {
                 *schema = shorter;
@@ -23,7 +25,11 @@ pub(super) fn canonicalize(schema: &mut Value, defined: &mut HashSet<String>) {
 /// Canonicalises the attributes of a JSON object. If they add nothing to the object's `type`, returns the shorter
 /// schema that replaces the object.
 fn object(attributes: &mut Map<String, Value>, defined: &mut HashSet<String>) -> Option<Value> {
-    let kind = attributes.get("type").and_then(Value::as_str).unwrap_or_default().to_owned();
+    let kind = attributes
+        .get("type")
+        .and_then(Value::as_str)
+        .unwrap_or_default()
+        .to_owned();
     let own_attributes: &[&str] = match kind.as_str() {
         "record" | "error" => &["name", "namespace", "doc", "aliases", "fields"],
         "enum" => &["name", "namespace", "doc", "aliases", "symbols"],
@@ -38,27 +44,56 @@ fn object(attributes: &mut Map<String, Value>, defined: &mut HashSet<String>) ->
             return Some(of);
         }
     };
-    attributes
-        .retain(|name, _| !RESERVED.contains(&name.as_str()) || own_attributes.contains(&name.as_str()));
-    if kind == "enum" && attributes.get("default").is_some_and(|default| !default.is_string()) {
+    attributes.retain(|name, _| {
+        !RESERVED.contains(&name.as_str()) || own_attributes.contains(&name.as_str())
+    });
+    if kind == "enum"
+        && attributes
+            .get("default")
+            .is_some_and(|default| !default.is_string())
+    {
         attributes.remove("default");
     }
     annotations(attributes);
-    defined.extend(attributes.get("name").and_then(Value::as_str).map(str::to_owned));
+    defined.extend(
+        attributes
+            .get("name")
+            .and_then(Value::as_str)
+            .map(str::to_owned),
+    );
     for part in ["items", "values"] {
-        attributes.get_mut(part).into_iter().for_each(|part| canonicalize(part, defined));
+        attributes
+            .get_mut(part)
+            .into_iter()
+            .for_each(|part| canonicalize(part, defined));
     }
-    let fields = attributes.get_mut("fields").and_then(Value::as_array_mut).into_iter().flatten();
+    let fields = attributes
+        .get_mut("fields")
+        .and_then(Value::as_array_mut)
+        .into_iter()
+        .flatten();
     for field in fields.filter_map(Value::as_object_mut) {
         annotations(field);
-        let order = field.remove("order").and_then(|order| order.as_str().map(str::to_lowercase));
+        let order = field
+            .remove("order")
+            .and_then(|order| order.as_str().map(str::to_lowercase));
         field.extend(
-            order.filter(|order| order != "ascending").map(|order| ("order".to_owned(), order.into())),
+            order
+                .filter(|order| order != "ascending")
+                .map(|order| ("order".to_owned(), order.into())),
         );
-        field.get_mut("type").into_iter().for_each(|of| canonicalize(of, defined));
-        let is_float = field.get("type").is_some_and(|of| of == "float" || of == "double");
+        field
+            .get_mut("type")
+            .into_iter()
+            .for_each(|of| canonicalize(of, defined));
+        let is_float = field
+            .get("type")
+            .is_some_and(|of| of == "float" || of == "double");
         if let Some(default) = field.get_mut("default") {
-            let quoted = default.as_str().filter(|_| is_float).and_then(|text| text.parse::<f64>().ok());
+            let quoted = default
+                .as_str()
+                .filter(|_| is_float)
+                .and_then(|text| text.parse::<f64>().ok());
             if let Some(number) = quoted.filter(|number| number.is_finite()) {
                 *default = number.into();
             }
@@ -69,16 +104,26 @@ fn object(attributes: &mut Map<String, Value>, defined: &mut HashSet<String>) ->
 }
 
 /// The attributes that Avro's Java parser reads on some types and drops on all others.
-const RESERVED: [&str; 9] =
-    ["name", "namespace", "doc", "aliases", "fields", "symbols", "size", "items", "values"];
+const RESERVED: [&str; 9] = [
+    "name",
+    "namespace",
+    "doc",
+    "aliases",
+    "fields",
+    "symbols",
+    "size",
+    "items",
+    "values",
+];
 
 /// Drops a `doc` that is not a string, drops an empty list of aliases, and sorts the aliases.
 fn annotations(attributes: &mut Map<String, Value>) {
     if attributes.get("doc").is_some_and(|doc| !doc.is_string()) {
         attributes.remove("doc");
     }
-    if let Some(Value::Array(mut aliases)) =
-        attributes.remove("aliases").filter(|aliases| aliases[0] != Value::Null)
+    if let Some(Value::Array(mut aliases)) = attributes
+        .remove("aliases")
+        .filter(|aliases| aliases[0] != Value::Null)
     {
         aliases.sort_by_cached_key(Value::to_string);
         aliases.dedup();
@@ -90,8 +135,10 @@ fn annotations(attributes: &mut Map<String, Value>) {
 fn numbers(value: &mut Value) {
     match value {
         Value::Number(number) => {
-            if let Some(whole) =
-                number.to_string().strip_suffix(".0").and_then(|whole| whole.parse::<i64>().ok())
+            if let Some(whole) = number
+                .to_string()
+                .strip_suffix(".0")
+                .and_then(|whole| whole.parse::<i64>().ok())
             {
                 *value = whole.into();
             }
@@ -105,5 +152,9 @@ fn numbers(value: &mut Value) {
 /// Resolves a type name. If its namespace defines no such type, the type of that name without a namespace is used.
 fn resolved(full: &str, defined: &HashSet<String>) -> String {
     let short = full[namespace_of(full).len()..].trim_start_matches('.');
-    if !defined.contains(full) && defined.contains(short) { format!(".{short}") } else { full.to_owned() }
+    if !defined.contains(full) && defined.contains(short) {
+        format!(".{short}")
+    } else {
+        full.to_owned()
+    }
 }

@@ -26,8 +26,13 @@ pub fn inline_references(text: &str, references: &[Reference<'_>]) -> Result<Str
     let schema = read(text)?;
     // A type that is used before its definition moves to its first use.
     collect(&schema, &mut known);
-    let mut writer = Writer { known, defined: BTreeSet::new() };
-    Ok(stacker::grow(STACK_BYTES, || json_text::sorted(&writer.write(schema, 0))))
+    let mut writer = Writer {
+        known,
+        defined: BTreeSet::new(),
+    };
+    Ok(stacker::grow(STACK_BYTES, || {
+        json_text::sorted(&writer.write(schema, 0))
+    }))
 }
 
 /// The deepest level at which a reference is inlined. Deeper references remain names.
@@ -51,14 +56,23 @@ fn collect(schema: &Value, known: &mut BTreeMap<String, Value>) {
 fn defined(attributes: &Map<String, Value>) -> Option<&str> {
     let name = attributes.get("name")?.as_str()?;
     let kind = attributes.get("type")?.as_str()?;
-    ["record", "error", "enum", "fixed"].contains(&kind).then(|| plain(name))
+    ["record", "error", "enum", "fixed"]
+        .contains(&kind)
+        .then(|| plain(name))
 }
 
 /// Returns the schemas that are nested directly in these attributes.
 fn parts(attributes: &Map<String, Value>) -> impl Iterator<Item = &Value> {
-    let fields = attributes.get("fields").and_then(Value::as_array).into_iter().flatten();
+    let fields = attributes
+        .get("fields")
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten();
     let fields = fields.filter_map(|field| field.get("type"));
-    ["type", "items", "values"].into_iter().filter_map(|name| attributes.get(name)).chain(fields)
+    ["type", "items", "values"]
+        .into_iter()
+        .filter_map(|name| attributes.get(name))
+        .chain(fields)
 }
 
 fn plain(name: &str) -> &str {
@@ -84,9 +98,10 @@ impl Writer {
                     _ => Value::from(name),
                 }
             }
-            Value::Array(variants) => {
-                variants.into_iter().map(|variant| self.write(variant, depth + 1)).collect()
-            }
+            Value::Array(variants) => variants
+                .into_iter()
+                .map(|variant| self.write(variant, depth + 1))
+                .collect(),
             Value::Object(attributes) => self.object(attributes, depth + 1),
             other => other,
         }
@@ -125,7 +140,10 @@ mod tests {
         r#"{"type":"record","name":"Address","fields":[{"name":"street","type":"string"}]}"#;
 
     fn same(named: &str, others: &[&str], whole: &str) -> bool {
-        let others: Vec<Reference<'_>> = others.iter().map(|text| Reference { name: "", text }).collect();
+        let others: Vec<Reference<'_>> = others
+            .iter()
+            .map(|text| Reference { name: "", text })
+            .collect();
         inline_references(named, &others).unwrap() == inline_references(whole, &[]).unwrap()
     }
 
@@ -147,18 +165,34 @@ mod tests {
         // Indirect references are inlined too.
         let city = r#"{"type":"record","name":"City","fields":[{"name":"main","type":"Address"}]}"#;
         let map = r#"{"type":"map","values":"City"}"#;
-        let whole = format!(r#"{{"type":"map","values":{}}}"#, city.replace("\"Address\"", ADDRESS));
+        let whole = format!(
+            r#"{{"type":"map","values":{}}}"#,
+            city.replace("\"Address\"", ADDRESS)
+        );
         assert!(same(map, &[ADDRESS, city], &whole));
     }
 
     #[test]
     fn long_reference_chain_does_not_overflow_the_stack() {
         let link = |nth: u32| {
-            let next = if nth == 0 { "\"int\"".to_owned() } else { format!("\"L{}\"", nth - 1) };
-            format!(r#"{{"type":"record","name":"L{nth}","fields":[{{"name":"next","type":{next}}}]}}"#)
+            let next = if nth == 0 {
+                "\"int\"".to_owned()
+            } else {
+                format!("\"L{}\"", nth - 1)
+            };
+            format!(
+                r#"{{"type":"record","name":"L{nth}","fields":[{{"name":"next","type":{next}}}]}}"#
+            )
         };
         let links: Vec<String> = (0..2000).map(link).collect();
-        let others: Vec<Reference<'_>> = links.iter().map(|text| Reference { name: "", text }).collect();
-        assert!(inline_references("\"L1999\"", &others).unwrap().contains("L1900"));
+        let others: Vec<Reference<'_>> = links
+            .iter()
+            .map(|text| Reference { name: "", text })
+            .collect();
+        assert!(
+            inline_references("\"L1999\"", &others)
+                .unwrap()
+                .contains("L1900")
+        );
     }
 }

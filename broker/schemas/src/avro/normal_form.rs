@@ -15,7 +15,10 @@ pub(super) fn normal_form(schema: &Value) -> String {
 pub(super) fn normal(schema: &Value, within: &str) -> Value {
     match schema {
         Value::String(name) => Value::String(normal_name(name, within)),
-        Value::Array(variants) => variants.iter().map(|variant| normal(variant, within)).collect(),
+        Value::Array(variants) => variants
+            .iter()
+            .map(|variant| normal(variant, within))
+            .collect(),
         Value::Object(attributes) => object(attributes, within),
         other => other.clone(),
     }
@@ -23,7 +26,8 @@ pub(super) fn normal(schema: &Value, within: &str) -> Value {
 
 fn object(attributes: &Map<String, Value>, within: &str) -> Value {
     let mut attributes = attributes.clone();
-    let text = |attributes: &Map<String, Value>, name| attributes.get(name)?.as_str().map(str::to_owned);
+    let text =
+        |attributes: &Map<String, Value>, name| attributes.get(name)?.as_str().map(str::to_owned);
     let mut inner = within.to_owned();
     let kind = text(&attributes, "type").unwrap_or_default();
     if ["record", "error", "enum", "fixed"].contains(&kind.as_str())

@@ -34,7 +34,11 @@ impl AvroReader {
 
     /// Parses one schema. Lenient validation checks neither names nor defaults, like Avro's Java parser with validation
     /// turned off.
-    pub(super) fn read(&mut self, schema: &Value, validation: Validation) -> Result<TypeId, SchemaError> {
+    pub(super) fn read(
+        &mut self,
+        schema: &Value,
+        validation: Validation,
+    ) -> Result<TypeId, SchemaError> {
         self.validation = validation;
         self.schema(schema, "")
     }
@@ -44,7 +48,10 @@ impl AvroReader {
         if let Some((name, _)) = self.named.iter().find(|(_, id)| self.types[id.0].is_none()) {
             return Err(SchemaError::Unknown(name.clone()));
         }
-        let graph = AvroGraph { types: self.types.into_iter().flatten().collect(), root };
+        let graph = AvroGraph {
+            types: self.types.into_iter().flatten().collect(),
+            root,
+        };
         let mut steps = DEFAULT_STEPS_MAX;
         for (field, of, default) in &self.defaults {
             if !is_valid_default(&graph, *of, default, &mut steps) {
@@ -61,7 +68,9 @@ impl AvroReader {
             Value::String(name) => self.of_name(name, within),
             Value::Array(variants) => self.union(variants, within),
             Value::Object(attributes) => self.object(attributes, within),
-            other => Err(invalid(format!("a schema must be a name, a list or an object, not {other}"))),
+            other => Err(invalid(format!(
+                "a schema must be a name, a list or an object, not {other}"
+            ))),
         }
     }
 
@@ -92,7 +101,9 @@ impl AvroReader {
             Some(Value::String(of)) => of.as_str(),
             Some(of @ (Value::Array(_) | Value::Object(_))) => return self.schema(of, within),
             Some(other) => {
-                return Err(invalid(format!("a `type` must be a name, a list or an object, not {other}")));
+                return Err(invalid(format!(
+                    "a `type` must be a name, a list or an object, not {other}"
+                )));
             }
             None => return Err(invalid("an object that defines a schema has no `type`")),
         };
@@ -103,7 +114,11 @@ impl AvroReader {
                     .get(part)
                     .ok_or_else(|| invalid(format!("the {of} schema has no `{part}`")))?;
                 let inner = self.schema(inner, within)?;
-                Ok(self.add(if of == "array" { Type::Array(inner) } else { Type::Map(inner) }))
+                Ok(self.add(if of == "array" {
+                    Type::Array(inner)
+                } else {
+                    Type::Map(inner)
+                }))
             }
             "record" | "error" | "enum" | "fixed" => self.named_type(of, attributes, within),
             _ => self.of_name(of, within),
@@ -126,46 +141,69 @@ impl AvroReader {
                 None => ("", Some(id)),
             };
             if !seen.insert(key) {
-                return Err(invalid(format!("a union contains the type {variant} twice")));
+                return Err(invalid(format!(
+                    "a union contains the type {variant} twice"
+                )));
             }
             ids.push(id);
         }
         Ok(self.add(Type::Union(ids)))
     }
 
-    fn named_type(&mut self, of: &str, attributes: &Attributes, within: &str) -> Result<TypeId, SchemaError> {
-        let name =
-            text(attributes, "name").ok_or_else(|| invalid(format!("the {of} schema has no `name`")))?;
+    fn named_type(
+        &mut self,
+        of: &str,
+        attributes: &Attributes,
+        within: &str,
+    ) -> Result<TypeId, SchemaError> {
+        let name = text(attributes, "name")
+            .ok_or_else(|| invalid(format!("the {of} schema has no `name`")))?;
         let full = full_name(name, text(attributes, "namespace").unwrap_or(within));
         check_name(&full, self.validation)?;
         if PRIMITIVES.contains(&full.as_str()) {
-            return Err(invalid(format!("`{full}` is a built-in Avro type and cannot be redefined")));
+            return Err(invalid(format!(
+                "`{full}` is a built-in Avro type and cannot be redefined"
+            )));
         }
         let id = self.id_of(&full)?;
         let earlier = self.types[id.0].take();
         let inner = namespace_of(&full).to_owned();
         let aliases = texts(attributes, "aliases", &full)?;
-        let aliases = aliases.iter().map(|alias| full_name(alias, &inner)).collect();
-        let name = TypeName { full: full.clone(), aliases };
+        let aliases = aliases
+            .iter()
+            .map(|alias| full_name(alias, &inner))
+            .collect();
+        let name = TypeName {
+            full: full.clone(),
+            aliases,
+        };
         let found = match of {
             "enum" => enumeration(name, attributes, self.validation)?,
             "fixed" => {
                 let size = attributes.get("size").and_then(Value::as_u64);
                 let size = size.ok_or_else(|| {
-                    invalid(format!("the `size` of `{}` is not a whole number of bytes", name.full))
+                    invalid(format!(
+                        "the `size` of `{}` is not a whole number of bytes",
+                        name.full
+                    ))
                 })?;
                 Type::Fixed { name, size }
             }
             _ => {
                 // The record is registered first, because its fields may refer to it.
-                self.types[id.0] = Some(Type::Record { name: name.clone(), fields: Vec::new() });
+                self.types[id.0] = Some(Type::Record {
+                    name: name.clone(),
+                    fields: Vec::new(),
+                });
                 let fields = self.fields(&name.full, attributes, &inner)?;
                 Type::Record { name, fields }
             }
         };
         // Java's parser allows a definition to be repeated.
         if earlier.is_some_and(|earlier| !self.is_same_definition(&earlier, &found)) {
-            return Err(invalid(format!("the type `{full}` is defined twice, in different ways")));
+            return Err(invalid(format!(
+                "the type `{full}` is defined twice, in different ways"
+            )));
         }
         self.types[id.0] = Some(found);
         Ok(id)
@@ -191,7 +229,10 @@ impl AvroReader {
             | (Some(Type::Map(one)), Some(Type::Map(other))) => self.is_same_type(*one, *other),
             (Some(Type::Union(one)), Some(Type::Union(other))) => {
                 one.len() == other.len()
-                    && one.iter().zip(other).all(|(one, other)| self.is_same_type(*one, *other))
+                    && one
+                        .iter()
+                        .zip(other)
+                        .all(|(one, other)| self.is_same_type(*one, *other))
             }
             _ => one == other,
         }
@@ -204,12 +245,18 @@ impl AvroReader {
         within: &str,
     ) -> Result<Vec<RecordField>, SchemaError> {
         let Some(Value::Array(fields)) = attributes.get("fields") else {
-            return Err(invalid(format!("the record `{record}` has no list of `fields`")));
+            return Err(invalid(format!(
+                "the record `{record}` has no list of `fields`"
+            )));
         };
         let mut names = HashSet::new();
         let mut read = Vec::with_capacity(fields.len());
         for (field, nth) in fields.iter().zip(1_usize..) {
-            let faulty = |problem| invalid(format!("item {nth} in the `fields` of `{record}` {problem}"));
+            let faulty = |problem| {
+                invalid(format!(
+                    "item {nth} in the `fields` of `{record}` {problem}"
+                ))
+            };
             let field = field
                 .as_object()
                 .ok_or_else(|| faulty("must be a JSON object with a `name` and a `type`"))?;
@@ -217,18 +264,30 @@ impl AvroReader {
             check_name(name, self.validation)?;
             let is_strict = self.validation == Validation::Strict;
             if (is_strict && name.contains('.')) || !names.insert(name) {
-                let problem =
-                    if is_strict && name.contains('.') { "has a dot in its name" } else { "is duplicated" };
-                return Err(invalid(format!("the field `{name}` of `{record}` {problem}")));
+                let problem = if is_strict && name.contains('.') {
+                    "has a dot in its name"
+                } else {
+                    "is duplicated"
+                };
+                return Err(invalid(format!(
+                    "the field `{name}` of `{record}` {problem}"
+                )));
             }
-            let order = text(field, "order").map(str::to_ascii_lowercase).filter(|_| is_strict);
-            if !matches!(order.as_deref(), None | Some("ascending" | "descending" | "ignore")) {
+            let order = text(field, "order")
+                .map(str::to_ascii_lowercase)
+                .filter(|_| is_strict);
+            if !matches!(
+                order.as_deref(),
+                None | Some("ascending" | "descending" | "ignore")
+            ) {
                 return Err(invalid(format!(
                     "the `order` of the field `{name}` of `{record}` must be ascending, descending or ignore"
                 )));
             }
             let of = field.get("type");
-            let of = of.ok_or_else(|| invalid(format!("the field `{name}` of `{record}` has no `type`")))?;
+            let of = of.ok_or_else(|| {
+                invalid(format!("the field `{name}` of `{record}` has no `type`"))
+            })?;
             let of = self.schema(of, within)?;
             let default = field.get("default");
             self.defaults.extend(
@@ -238,7 +297,10 @@ impl AvroReader {
             );
             read.push(RecordField {
                 name: name.to_owned(),
-                aliases: texts(field, "aliases", name)?.into_iter().map(str::to_owned).collect(),
+                aliases: texts(field, "aliases", name)?
+                    .into_iter()
+                    .map(str::to_owned)
+                    .collect(),
                 has_default: default.is_some(),
                 of,
             });
@@ -272,27 +334,36 @@ const DEFAULT_STEPS_MAX: u32 = 100_000;
 /// Returns whether a default is a valid value of the type (Avro specification, "Complex Types"). Since version 1.12, a
 /// union's default may match any variant.
 fn is_valid_default(graph: &AvroGraph, of: TypeId, value: &Value, steps: &mut u32) -> bool {
-    let Some(left) = steps.checked_sub(1) else { return true };
+    let Some(left) = steps.checked_sub(1) else {
+        return true;
+    };
     *steps = left;
     match graph.get(of) {
         Type::Null => value.is_null(),
         Type::Boolean => value.is_boolean(),
-        Type::Int => value.as_i64().is_some_and(|number| i32::try_from(number).is_ok()),
+        Type::Int => value
+            .as_i64()
+            .is_some_and(|number| i32::try_from(number).is_ok()),
         Type::Long => value.is_i64(),
         // JSON has no NaN or Infinity, so Java's parser also accepts a number in a string.
         Type::Float | Type::Double => {
-            value.is_number() || value.as_str().is_some_and(|text| text.parse::<f64>().is_ok())
+            value.is_number()
+                || value
+                    .as_str()
+                    .is_some_and(|text| text.parse::<f64>().is_ok())
         }
         Type::Bytes | Type::String | Type::Fixed { .. } | Type::Enum { .. } => value.is_string(),
-        Type::Array(items) => value
-            .as_array()
-            .is_some_and(|list| list.iter().all(|item| is_valid_default(graph, *items, item, steps))),
-        Type::Map(values) => value
-            .as_object()
-            .is_some_and(|map| map.values().all(|value| is_valid_default(graph, *values, value, steps))),
-        Type::Union(variants) => {
-            variants.iter().any(|variant| is_valid_default(graph, *variant, value, steps))
-        }
+        Type::Array(items) => value.as_array().is_some_and(|list| {
+            list.iter()
+                .all(|item| is_valid_default(graph, *items, item, steps))
+        }),
+        Type::Map(values) => value.as_object().is_some_and(|map| {
+            map.values()
+                .all(|value| is_valid_default(graph, *values, value, steps))
+        }),
+        Type::Union(variants) => variants
+            .iter()
+            .any(|variant| is_valid_default(graph, *variant, value, steps)),
         Type::Record { fields, .. } => value.as_object().is_some_and(|members| {
             fields.iter().all(|field| match members.get(&field.name) {
                 Some(value) => is_valid_default(graph, field.of, value, steps),
@@ -302,25 +373,43 @@ fn is_valid_default(graph: &AvroGraph, of: TypeId, value: &Value, steps: &mut u3
     }
 }
 
-fn enumeration(name: TypeName, attributes: &Attributes, validation: Validation) -> Result<Type, SchemaError> {
+fn enumeration(
+    name: TypeName,
+    attributes: &Attributes,
+    validation: Validation,
+) -> Result<Type, SchemaError> {
     let symbols = texts(attributes, "symbols", &name.full)?;
     let mut seen = HashSet::new();
     for symbol in &symbols {
         check_name(symbol, validation)?;
         let has_dot = validation == Validation::Strict && symbol.contains('.');
         if has_dot || !seen.insert(*symbol) {
-            let problem = if has_dot { "has a dot in it" } else { "is duplicated" };
-            return Err(invalid(format!("the symbol `{symbol}` of `{}` {problem}", name.full)));
+            let problem = if has_dot {
+                "has a dot in it"
+            } else {
+                "is duplicated"
+            };
+            return Err(invalid(format!(
+                "the symbol `{symbol}` of `{}` {problem}",
+                name.full
+            )));
         }
     }
     let default = text(attributes, "default");
     if let Some(default) =
         default.filter(|default| validation == Validation::Strict && !seen.contains(default))
     {
-        return Err(invalid(format!("the default `{default}` of `{}` is not one of its symbols", name.full)));
+        return Err(invalid(format!(
+            "the default `{default}` of `{}` is not one of its symbols",
+            name.full
+        )));
     }
     let symbols = symbols.into_iter().map(str::to_owned).collect();
-    Ok(Type::Enum { name, symbols, has_default: default.is_some() })
+    Ok(Type::Enum {
+        name,
+        symbols,
+        has_default: default.is_some(),
+    })
 }
 
 fn text<'a>(attributes: &'a Attributes, name: &str) -> Option<&'a str> {
@@ -328,7 +417,11 @@ fn text<'a>(attributes: &'a Attributes, name: &str) -> Option<&'a str> {
 }
 
 /// Reads an attribute that must be a list of strings. A missing attribute yields an empty list.
-fn texts<'a>(attributes: &'a Attributes, name: &str, of: &str) -> Result<Vec<&'a str>, SchemaError> {
+fn texts<'a>(
+    attributes: &'a Attributes,
+    name: &str,
+    of: &str,
+) -> Result<Vec<&'a str>, SchemaError> {
     let list = match attributes.get(name) {
         None | Some(Value::Null) => return Ok(Vec::new()),
         Some(Value::Array(list)) => list.iter().map(Value::as_str).collect::<Option<_>>(),

@@ -4,14 +4,19 @@
 
 use super::AvroSchema;
 use super::graph::{AvroGraph, RecordField, Type, TypeId, TypeName};
-use crate::comparison::{Comparison, ComparisonResult, Incompatibility, Rules, TooComplex, compare};
+use crate::comparison::{
+    Comparison, ComparisonResult, Incompatibility, Rules, TooComplex, compare,
+};
 use std::collections::{HashMap, HashSet};
 
 pub(crate) fn incompatibilities(
     reader: &AvroSchema,
     writer: &AvroSchema,
 ) -> Result<Vec<Incompatibility>, TooComplex> {
-    let resolution = Resolution { reader: &reader.graph, writer: &writer.graph };
+    let resolution = Resolution {
+        reader: &reader.graph,
+        writer: &writer.graph,
+    };
     compare(&resolution, (reader.graph.root(), writer.graph.root()))
 }
 
@@ -60,7 +65,10 @@ impl Rules for Resolution<'_> {
                         return Ok(Vec::new());
                     }
                 }
-                Ok(vec![comparison.incompatibility("MISSING_UNION_BRANCH", kind_name(written))])
+                Ok(vec![comparison.incompatibility(
+                    "MISSING_UNION_BRANCH",
+                    kind_name(written),
+                )])
             }
             (Type::Array(read), Type::Array(written)) => {
                 comparison.below("items", |comparison| comparison.check((*read, *written)))
@@ -68,23 +76,41 @@ impl Rules for Resolution<'_> {
             (Type::Map(read), Type::Map(written)) => {
                 comparison.below("values", |comparison| comparison.check((*read, *written)))
             }
-            (Type::Fixed { name, size }, Type::Fixed { name: before, size: written }) => {
+            (
+                Type::Fixed { name, size },
+                Type::Fixed {
+                    name: before,
+                    size: written,
+                },
+            ) => {
                 let mut found = names(name, before, comparison);
                 if size != written {
-                    let about = format!("the writer's size is {written} bytes, but the reader's is {size}");
+                    let about =
+                        format!("the writer's size is {written} bytes, but the reader's is {size}");
                     found.push(comparison.incompatibility_at("size", "FIXED_SIZE_MISMATCH", about));
                 }
                 Ok(found)
             }
             (
-                Type::Enum { name, symbols, has_default },
-                Type::Enum { name: before, symbols: written, .. },
+                Type::Enum {
+                    name,
+                    symbols,
+                    has_default,
+                },
+                Type::Enum {
+                    name: before,
+                    symbols: written,
+                    ..
+                },
             ) => {
                 comparison.work(symbols.len() + written.len())?;
                 let mut found = names(name, before, comparison);
                 let known: HashSet<&String> = symbols.iter().collect();
-                let unknown: Vec<&str> =
-                    written.iter().filter(|symbol| !known.contains(symbol)).map(String::as_str).collect();
+                let unknown: Vec<&str> = written
+                    .iter()
+                    .filter(|symbol| !known.contains(symbol))
+                    .map(String::as_str)
+                    .collect();
                 if !unknown.is_empty() && !has_default {
                     found.push(comparison.incompatibility_at(
                         "symbols",
@@ -94,14 +120,23 @@ impl Rules for Resolution<'_> {
                 }
                 Ok(found)
             }
-            (Type::Record { name, fields }, Type::Record { name: before, fields: written }) => {
+            (
+                Type::Record { name, fields },
+                Type::Record {
+                    name: before,
+                    fields: written,
+                },
+            ) => {
                 comparison.work(fields.len() + written.len())?;
                 let mut found = names(name, before, comparison);
-                let written: HashMap<&str, TypeId> =
-                    written.iter().map(|field| (field.name.as_str(), field.of)).collect();
+                let written: HashMap<&str, TypeId> = written
+                    .iter()
+                    .map(|field| (field.name.as_str(), field.of))
+                    .collect();
                 for (nth, field) in fields.iter().enumerate() {
-                    let judge =
-                        |comparison: &mut AvroComparison<'_, '_>| read_field(field, &written, comparison);
+                    let judge = |comparison: &mut AvroComparison<'_, '_>| {
+                        read_field(field, &written, comparison)
+                    };
                     found.extend(comparison.below(format!("fields/{nth}"), judge)?);
                 }
                 Ok(found)
@@ -126,12 +161,18 @@ fn read_field(
 ) -> ComparisonResult {
     comparison.work(field.aliases.len())?;
     let names = std::iter::once(&field.name).chain(&field.aliases);
-    match names.into_iter().find_map(|name| written.get(name.as_str())) {
-        Some(written) => comparison.below("type", |comparison| comparison.check((field.of, *written))),
-        None if field.has_default => Ok(Vec::new()),
-        None => {
-            Ok(vec![comparison.incompatibility("READER_FIELD_MISSING_DEFAULT_VALUE", field.name.as_str())])
+    match names
+        .into_iter()
+        .find_map(|name| written.get(name.as_str()))
+    {
+        Some(written) => {
+            comparison.below("type", |comparison| comparison.check((field.of, *written)))
         }
+        None if field.has_default => Ok(Vec::new()),
+        None => Ok(vec![comparison.incompatibility(
+            "READER_FIELD_MISSING_DEFAULT_VALUE",
+            field.name.as_str(),
+        )]),
     }
 }
 

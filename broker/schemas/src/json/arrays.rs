@@ -17,9 +17,9 @@ pub(super) fn compare(
     let ((was, old), (is, new)) = (before, now);
     comparison.work(old.first.len() + new.first.len())?;
     let mut found = match (old.items, new.items) {
-        (Some(old), Some(new)) => {
-            comparison.below("items", |comparison| comparison.check((was.to(old), is.to(new))))?
-        }
+        (Some(old), Some(new)) => comparison.below("items", |comparison| {
+            comparison.check((was.to(old), is.to(new)))
+        })?,
         (None, Some(_)) => {
             vec![comparison.incompatibility_at(
                 "items",
@@ -30,7 +30,9 @@ pub(super) fn compare(
         (_, None) => Vec::new(),
     };
     for nth in 0..old.first.len().max(new.first.len()) {
-        let judge = |comparison: &mut JsonComparison<'_, '_>| item(difference, nth, before, now, comparison);
+        let judge = |comparison: &mut JsonComparison<'_, '_>| {
+            item(difference, nth, before, now, comparison)
+        };
         found.extend(comparison.below(format!("items/{nth}"), judge)?);
     }
     let codes = ["ADDITIONAL_ITEMS_REMOVED", "ADDITIONAL_ITEMS_NARROWED"];
@@ -44,14 +46,37 @@ pub(super) fn compare(
     found.extend(unevaluated(
         difference,
         "unevaluatedItems",
-        (old.unevaluated.map(|node| was.to(node)), new.unevaluated.map(|node| is.to(node))),
+        (
+            old.unevaluated.map(|node| was.to(node)),
+            new.unevaluated.map(|node| is.to(node)),
+        ),
         ["UNEVALUATED_ITEMS_REMOVED", "UNEVALUATED_ITEMS_NARROWED"],
         comparison,
     )?);
-    found.extend(bound(&MAX, Bound::Upper, (old.count_max, new.count_max), comparison));
-    found.extend(bound(&MIN, Bound::Lower, (old.count_min, new.count_min), comparison));
-    found.extend(bound(&CONTAINED_MAX, Bound::Upper, (old.contained_max, new.contained_max), comparison));
-    found.extend(bound(&CONTAINED_MIN, Bound::Lower, (old.contained_min, new.contained_min), comparison));
+    found.extend(bound(
+        &MAX,
+        Bound::Upper,
+        (old.count_max, new.count_max),
+        comparison,
+    ));
+    found.extend(bound(
+        &MIN,
+        Bound::Lower,
+        (old.count_min, new.count_min),
+        comparison,
+    ));
+    found.extend(bound(
+        &CONTAINED_MAX,
+        Bound::Upper,
+        (old.contained_max, new.contained_max),
+        comparison,
+    ));
+    found.extend(bound(
+        &CONTAINED_MIN,
+        Bound::Lower,
+        (old.contained_min, new.contained_min),
+        comparison,
+    ));
     if new.is_unique && !old.is_unique {
         found.push(comparison.incompatibility_at(
             "uniqueItems",
@@ -62,14 +87,26 @@ pub(super) fn compare(
     Ok(found)
 }
 
-const MAX: BoundCodes =
-    BoundCodes { keyword: "maxItems", added: "MAX_ITEMS_ADDED", tightened: "MAX_ITEMS_DECREASED" };
-const MIN: BoundCodes =
-    BoundCodes { keyword: "minItems", added: "MIN_ITEMS_ADDED", tightened: "MIN_ITEMS_INCREASED" };
-const CONTAINED_MAX: BoundCodes =
-    BoundCodes { keyword: "maxContains", added: "MAX_CONTAINS_ADDED", tightened: "MAX_CONTAINS_DECREASED" };
-const CONTAINED_MIN: BoundCodes =
-    BoundCodes { keyword: "minContains", added: "MIN_CONTAINS_ADDED", tightened: "MIN_CONTAINS_INCREASED" };
+const MAX: BoundCodes = BoundCodes {
+    keyword: "maxItems",
+    added: "MAX_ITEMS_ADDED",
+    tightened: "MAX_ITEMS_DECREASED",
+};
+const MIN: BoundCodes = BoundCodes {
+    keyword: "minItems",
+    added: "MIN_ITEMS_ADDED",
+    tightened: "MIN_ITEMS_INCREASED",
+};
+const CONTAINED_MAX: BoundCodes = BoundCodes {
+    keyword: "maxContains",
+    added: "MAX_CONTAINS_ADDED",
+    tightened: "MAX_CONTAINS_DECREASED",
+};
+const CONTAINED_MIN: BoundCodes = BoundCodes {
+    keyword: "minContains",
+    added: "MIN_CONTAINS_ADDED",
+    tightened: "MIN_CONTAINS_INCREASED",
+};
 
 /// Compares the tuple item at position `nth`, which has its own schema in at least one version.
 fn item(
@@ -92,12 +129,17 @@ fn item(
             }
             Covering::None if difference.is_nothing(old) => Ok(Vec::new()),
             Covering::None => {
-                Ok(vec![comparison.incompatibility("ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL", name)])
+                Ok(vec![comparison.incompatibility(
+                    "ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL",
+                    name,
+                )])
             }
         },
         (None, Some(new)) => match covering(difference, before) {
             Covering::All if difference.is_anything(new) => Ok(Vec::new()),
-            Covering::All => Ok(vec![comparison.incompatibility("ITEM_ADDED_TO_OPEN_CONTENT_MODEL", name)]),
+            Covering::All => Ok(vec![
+                comparison.incompatibility("ITEM_ADDED_TO_OPEN_CONTENT_MODEL", name),
+            ]),
             Covering::Some(covering) => {
                 let code = "ITEM_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL";
                 covered((covering, new), code, &name, comparison)
@@ -118,7 +160,10 @@ enum Covering {
 }
 
 fn covering(difference: &JsonDifference<'_>, (place, rules): Arrays<'_>) -> Covering {
-    match (rules.additional, rules.unevaluated.map(|node| place.to(node))) {
+    match (
+        rules.additional,
+        rules.unevaluated.map(|node| place.to(node)),
+    ) {
         (Additional::Closed, _) => Covering::None,
         (Additional::Of(node), _) => Covering::Some(place.to(node)),
         (Additional::Open, None) => Covering::All,

@@ -4,15 +4,22 @@
 
 use super::graph::{Criterion, JsonGraph, Node, NodeId, NumberRules, Shape, StringRules};
 use super::{JsonSchema, arrays, objects};
-use crate::comparison::{Comparison, ComparisonResult, Incompatibility, Rules, TooComplex, compare};
+use crate::comparison::{
+    Comparison, ComparisonResult, Incompatibility, Rules, TooComplex, compare,
+};
 use serde_json::Value;
 
 pub(crate) fn incompatibilities(
     reader: &JsonSchema,
     writer: &JsonSchema,
 ) -> Result<Vec<Incompatibility>, TooComplex> {
-    let difference = JsonDifference { graphs: [&writer.graph, &reader.graph] };
-    let root = |side: Side| NodeRef { side, at: difference.graphs[side as usize].root() };
+    let difference = JsonDifference {
+        graphs: [&writer.graph, &reader.graph],
+    };
+    let root = |side: Side| NodeRef {
+        side,
+        at: difference.graphs[side as usize].root(),
+    };
     compare(&difference, (root(Side::Writer), root(Side::Reader)))
 }
 
@@ -39,7 +46,10 @@ pub(super) struct NodeRef {
 impl NodeRef {
     /// Returns another node of the same schema.
     pub(super) const fn to(self, at: NodeId) -> Self {
-        Self { side: self.side, at }
+        Self {
+            side: self.side,
+            at,
+        }
     }
 }
 
@@ -67,7 +77,11 @@ impl Rules for JsonDifference<'_> {
     /// The old schema, and the new schema that must accept all its values.
     type Pair = (NodeRef, NodeRef);
 
-    fn compare(&self, (before, now): Self::Pair, comparison: &mut Comparison<'_, Self>) -> ComparisonResult {
+    fn compare(
+        &self,
+        (before, now): Self::Pair,
+        comparison: &mut Comparison<'_, Self>,
+    ) -> ComparisonResult {
         let (old, new) = (self.node(before), self.node(now));
         for pair in alternatives((before, &old.shape), (now, &new.shape)) {
             if comparison.is_compatible(pair)? {
@@ -123,13 +137,20 @@ impl Rules for JsonDifference<'_> {
 
 /// Returns the pairs of subschemas to compare when only one schema is a combinator (`allOf`, `anyOf` or `oneOf`). One
 /// compatible pair is enough.
-fn alternatives((before, old): (NodeRef, &Shape), (now, new): (NodeRef, &Shape)) -> Vec<(NodeRef, NodeRef)> {
+fn alternatives(
+    (before, old): (NodeRef, &Shape),
+    (now, new): (NodeRef, &Shape),
+) -> Vec<(NodeRef, NodeRef)> {
     match (old, new) {
         (Shape::Combined(..), Shape::Combined(..)) => Vec::new(),
-        (_, Shape::Combined(criterion, parts)) if parts.len() == 1 || *criterion != Criterion::All => {
+        (_, Shape::Combined(criterion, parts))
+            if parts.len() == 1 || *criterion != Criterion::All =>
+        {
             parts.iter().map(|part| (before, now.to(*part))).collect()
         }
-        (Shape::Combined(criterion, parts), _) if parts.len() == 1 || *criterion == Criterion::All => {
+        (Shape::Combined(criterion, parts), _)
+            if parts.len() == 1 || *criterion == Criterion::All =>
+        {
             parts.iter().map(|part| (before.to(*part), now)).collect()
         }
         _ => Vec::new(),
@@ -162,15 +183,25 @@ pub(super) fn bound(
         return Some(comparison.incompatibility_at(
             codes.keyword,
             codes.added,
-            format!("the reader sets `{}` to {new}, but the writer has no such limit", codes.keyword),
+            format!(
+                "the reader sets `{}` to {new}, but the writer has no such limit",
+                codes.keyword
+            ),
         ));
     };
-    let is_tighter = if which == Bound::Upper { new < old } else { new > old };
+    let is_tighter = if which == Bound::Upper {
+        new < old
+    } else {
+        new > old
+    };
     is_tighter.then(|| {
         comparison.incompatibility_at(
             codes.keyword,
             codes.tightened,
-            format!("the reader's `{}` ({new}) is stricter than the writer's ({old})", codes.keyword),
+            format!(
+                "the reader's `{}` ({new}) is stricter than the writer's ({old})",
+                codes.keyword
+            ),
         )
     })
 }
@@ -180,13 +211,29 @@ fn strings(
     new: &StringRules,
     comparison: &mut JsonComparison<'_, '_>,
 ) -> Vec<Incompatibility> {
-    const MAX: BoundCodes =
-        BoundCodes { keyword: "maxLength", added: "MAX_LENGTH_ADDED", tightened: "MAX_LENGTH_DECREASED" };
-    const MIN: BoundCodes =
-        BoundCodes { keyword: "minLength", added: "MIN_LENGTH_ADDED", tightened: "MIN_LENGTH_INCREASED" };
+    const MAX: BoundCodes = BoundCodes {
+        keyword: "maxLength",
+        added: "MAX_LENGTH_ADDED",
+        tightened: "MAX_LENGTH_DECREASED",
+    };
+    const MIN: BoundCodes = BoundCodes {
+        keyword: "minLength",
+        added: "MIN_LENGTH_ADDED",
+        tightened: "MIN_LENGTH_INCREASED",
+    };
     let mut found: Vec<Incompatibility> = Vec::new();
-    found.extend(bound(&MAX, Bound::Upper, (old.length_max, new.length_max), comparison));
-    found.extend(bound(&MIN, Bound::Lower, (old.length_min, new.length_min), comparison));
+    found.extend(bound(
+        &MAX,
+        Bound::Upper,
+        (old.length_max, new.length_max),
+        comparison,
+    ));
+    found.extend(bound(
+        &MIN,
+        Bound::Lower,
+        (old.length_min, new.length_min),
+        comparison,
+    ));
     match (&old.pattern, &new.pattern) {
         (None, Some(new)) => {
             found.push(comparison.incompatibility_at("pattern", "PATTERN_ADDED", new.as_str()))
@@ -204,10 +251,16 @@ fn numbers(
     new: &NumberRules,
     comparison: &mut JsonComparison<'_, '_>,
 ) -> Vec<Incompatibility> {
-    const MAX: BoundCodes =
-        BoundCodes { keyword: "maximum", added: "MAXIMUM_ADDED", tightened: "MAXIMUM_DECREASED" };
-    const MIN: BoundCodes =
-        BoundCodes { keyword: "minimum", added: "MINIMUM_ADDED", tightened: "MINIMUM_INCREASED" };
+    const MAX: BoundCodes = BoundCodes {
+        keyword: "maximum",
+        added: "MAXIMUM_ADDED",
+        tightened: "MAXIMUM_DECREASED",
+    };
+    const MIN: BoundCodes = BoundCodes {
+        keyword: "minimum",
+        added: "MINIMUM_ADDED",
+        tightened: "MINIMUM_INCREASED",
+    };
     const BELOW: BoundCodes = BoundCodes {
         keyword: "exclusiveMaximum",
         added: "EXCLUSIVE_MAXIMUM_ADDED",
@@ -221,8 +274,18 @@ fn numbers(
     let mut found: Vec<Incompatibility> = Vec::new();
     found.extend(bound(&MAX, Bound::Upper, (old.max, new.max), comparison));
     found.extend(bound(&MIN, Bound::Lower, (old.min, new.min), comparison));
-    found.extend(bound(&BELOW, Bound::Upper, (old.below, new.below), comparison));
-    found.extend(bound(&ABOVE, Bound::Lower, (old.above, new.above), comparison));
+    found.extend(bound(
+        &BELOW,
+        Bound::Upper,
+        (old.below, new.below),
+        comparison,
+    ));
+    found.extend(bound(
+        &ABOVE,
+        Bound::Lower,
+        (old.above, new.above),
+        comparison,
+    ));
     let code = match (old.multiple_of, new.multiple_of) {
         (None, Some(_)) => Some("MULTIPLE_OF_ADDED"),
         (Some(old), Some(new)) if is_multiple(old, new) => None,
@@ -234,7 +297,9 @@ fn numbers(
         found.push(comparison.incompatibility_at(
             "multipleOf",
             code,
-            format!("the reader accepts only multiples of {new}, but the writer allows other numbers"),
+            format!(
+                "the reader accepts only multiples of {new}, but the writer allows other numbers"
+            ),
         ));
     }
     if new.is_integer && !old.is_integer {
@@ -252,14 +317,24 @@ fn is_multiple(number: f64, of: f64) -> bool {
     (times - times.round()).abs() <= times.abs() * 1e-12
 }
 
-fn values(old: &[Value], new: &[Value], comparison: &mut JsonComparison<'_, '_>) -> ComparisonResult {
+fn values(
+    old: &[Value],
+    new: &[Value],
+    comparison: &mut JsonComparison<'_, '_>,
+) -> ComparisonResult {
     comparison.work(old.len() + new.len())?;
     let taken: std::collections::HashSet<&Value> = new.iter().collect();
     let missing: Vec<&Value> = old.iter().filter(|value| !taken.contains(value)).collect();
-    let Some(first) = missing.first() else { return Ok(Vec::new()) };
+    let Some(first) = missing.first() else {
+        return Ok(Vec::new());
+    };
     let was: std::collections::HashSet<&Value> = old.iter().collect();
     let is_narrowed = new.iter().all(|value| was.contains(value));
-    let code = if is_narrowed { "ENUM_ARRAY_NARROWED" } else { "ENUM_ARRAY_CHANGED" };
+    let code = if is_narrowed {
+        "ENUM_ARRAY_NARROWED"
+    } else {
+        "ENUM_ARRAY_CHANGED"
+    };
     let first: String = first.to_string().chars().take(100).collect();
     let about = match missing.len() {
         1 => format!("the reader's enum lacks the value {first}"),
@@ -280,9 +355,14 @@ fn combined(
         || (was_one && (is_one || new == Criterion::One))
         || (is_one && old == Criterion::All);
     if old != new && !is_extended {
-        let about =
-            format!("the writer uses {}, but the reader uses {}", criterion_name(old), criterion_name(new));
-        return Ok(vec![comparison.incompatibility("COMBINED_TYPE_CHANGED", about)]);
+        let about = format!(
+            "the writer uses {}, but the reader uses {}",
+            criterion_name(old),
+            criterion_name(new)
+        );
+        return Ok(vec![
+            comparison.incompatibility("COMBINED_TYPE_CHANGED", about),
+        ]);
     }
     let mut found = Vec::new();
     if parts.len() < now_parts.len() && new == Criterion::All {

@@ -19,8 +19,9 @@ pub(super) fn compare(
     comparison.work(old.properties.len() + new.properties.len() + old.required.len())?;
     let mut found = Vec::new();
     for (name, property) in &new.properties {
-        let is_new_need =
-            old.properties.contains_key(name) && new.required.contains(name) && !old.required.contains(name);
+        let is_new_need = old.properties.contains_key(name)
+            && new.required.contains(name)
+            && !old.required.contains(name);
         if is_new_need && !difference.node(now.0.to(*property)).has_default {
             let misfit = |comparison: &mut JsonComparison<'_, '_>| {
                 comparison.incompatibility_at(name, "REQUIRED_ATTRIBUTE_ADDED", name.as_str())
@@ -30,21 +31,40 @@ pub(super) fn compare(
     }
     let names: BTreeSet<&String> = old.properties.keys().chain(new.properties.keys()).collect();
     for name in names {
-        let judge =
-            |comparison: &mut JsonComparison<'_, '_>| property(difference, name, before, now, comparison);
+        let judge = |comparison: &mut JsonComparison<'_, '_>| {
+            property(difference, name, before, now, comparison)
+        };
         found.extend(comparison.below(format!("properties/{}", pointer_segment(name)), judge)?);
     }
-    found.extend(comparison.below("dependencies", |comparison| dependencies(before, now, comparison))?);
+    found.extend(comparison.below("dependencies", |comparison| {
+        dependencies(before, now, comparison)
+    })?);
     found.extend(rest(before, now, comparison)?);
     found.extend(unevaluated(
         difference,
         "unevaluatedProperties",
-        (old.unevaluated.map(|node| before.0.to(node)), new.unevaluated.map(|node| now.0.to(node))),
-        ["UNEVALUATED_PROPERTIES_REMOVED", "UNEVALUATED_PROPERTIES_NARROWED"],
+        (
+            old.unevaluated.map(|node| before.0.to(node)),
+            new.unevaluated.map(|node| now.0.to(node)),
+        ),
+        [
+            "UNEVALUATED_PROPERTIES_REMOVED",
+            "UNEVALUATED_PROPERTIES_NARROWED",
+        ],
         comparison,
     )?);
-    found.extend(bound(&MAX, Bound::Upper, (old.count_max, new.count_max), comparison));
-    found.extend(bound(&MIN, Bound::Lower, (old.count_min, new.count_min), comparison));
+    found.extend(bound(
+        &MAX,
+        Bound::Upper,
+        (old.count_max, new.count_max),
+        comparison,
+    ));
+    found.extend(bound(
+        &MIN,
+        Bound::Lower,
+        (old.count_min, new.count_min),
+        comparison,
+    ));
     Ok(found)
 }
 
@@ -80,9 +100,10 @@ fn property(
                     covered((old, covering), code, name, comparison)
                 }
                 None if difference.is_nothing(old) => Ok(Vec::new()),
-                None => {
-                    Ok(vec![comparison.incompatibility("PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL", name)])
-                }
+                None => Ok(vec![comparison.incompatibility(
+                    "PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL",
+                    name,
+                )]),
             }
         }
         (None, Some(new)) => {
@@ -104,7 +125,8 @@ fn property(
             }
             if is_required && !has_default {
                 found.push(
-                    comparison.incompatibility("REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL", name),
+                    comparison
+                        .incompatibility("REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL", name),
                 );
             }
             Ok(found)
@@ -132,7 +154,9 @@ pub(super) fn covered(
 fn is_open(difference: &JsonDifference<'_>, (place, rules): Objects<'_>) -> bool {
     rules.additional == Additional::Open
         && rules.patterns.is_empty()
-        && rules.unevaluated.is_none_or(|node| difference.is_anything(place.to(node)))
+        && rules
+            .unevaluated
+            .is_none_or(|node| difference.is_anything(place.to(node)))
 }
 
 /// Returns the catch-all schema that applies to an undeclared property, if there is one.
@@ -144,7 +168,9 @@ fn covering(
 ) -> Option<NodeRef> {
     let matches = |pattern: &str| {
         // A pattern that is invalid for this library, or too large, matches nothing.
-        let pattern = RegexBuilder::new(pattern).size_limit(PATTERN_BYTES_MAX).build();
+        let pattern = RegexBuilder::new(pattern)
+            .size_limit(PATTERN_BYTES_MAX)
+            .build();
         pattern.is_ok_and(|pattern| pattern.is_match(name))
     };
     for (pattern, node) in &rules.patterns {
@@ -185,8 +211,11 @@ fn dependencies(
         found.push(comparison.incompatibility_at(&pointer_segment(name), code, name.as_str()));
     }
     for (name, node) in &new.dependent_schemas {
-        let judge = |comparison: &mut JsonComparison<'_, '_>| match old.dependent_schemas.get(name) {
-            None => Ok(vec![comparison.incompatibility("DEPENDENCY_SCHEMA_ADDED", name.as_str())]),
+        let judge = |comparison: &mut JsonComparison<'_, '_>| match old.dependent_schemas.get(name)
+        {
+            None => Ok(vec![
+                comparison.incompatibility("DEPENDENCY_SCHEMA_ADDED", name.as_str()),
+            ]),
             Some(old) => comparison.check((was.to(*old), is.to(*node))),
         };
         found.extend(comparison.below(pointer_segment(name), judge)?);
@@ -199,8 +228,17 @@ fn rest(
     (is, new): Objects<'_>,
     comparison: &mut JsonComparison<'_, '_>,
 ) -> ComparisonResult {
-    let codes = ["ADDITIONAL_PROPERTIES_REMOVED", "ADDITIONAL_PROPERTIES_NARROWED"];
-    additional("additionalProperties", (was, old.additional), (is, new.additional), codes, comparison)
+    let codes = [
+        "ADDITIONAL_PROPERTIES_REMOVED",
+        "ADDITIONAL_PROPERTIES_NARROWED",
+    ];
+    additional(
+        "additionalProperties",
+        (was, old.additional),
+        (is, new.additional),
+        codes,
+        comparison,
+    )
 }
 
 /// Compares `additionalProperties` or `additionalItems` of two schemas. Reports the code `removed` if the new schema
@@ -239,11 +277,15 @@ pub(super) fn unevaluated(
     [removed, narrowed]: [&'static str; 2],
     comparison: &mut JsonComparison<'_, '_>,
 ) -> ComparisonResult {
-    let Some(new) = new else { return Ok(Vec::new()) };
+    let Some(new) = new else {
+        return Ok(Vec::new());
+    };
     let values = governed_values(keyword);
     let misfit = |code, verb: &'static str| {
         move |comparison: &mut JsonComparison<'_, '_>| -> Vec<Incompatibility> {
-            let about = format!("the reader {verb} {values} that it does not list, but the writer does not");
+            let about = format!(
+                "the reader {verb} {values} that it does not list, but the writer does not"
+            );
             vec![comparison.incompatibility(code, about)]
         }
     };
@@ -260,7 +302,11 @@ pub(super) fn unevaluated(
 
 /// Names the values to which a keyword such as `additionalItems` applies.
 fn governed_values(keyword: &str) -> &'static str {
-    if keyword.ends_with("Items") { "array items" } else { "properties" }
+    if keyword.ends_with("Items") {
+        "array items"
+    } else {
+        "properties"
+    }
 }
 
 /// Escapes a name for use as a segment of a JSON pointer.

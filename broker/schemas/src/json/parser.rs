@@ -2,7 +2,8 @@
 //! `allOf` of them, as in the Everit library that Confluent's registry uses for comparing.
 
 use super::graph::{
-    Additional, ArrayRules, Criterion, JsonGraph, Node, NodeId, NumberRules, ObjectRules, Shape, StringRules,
+    Additional, ArrayRules, Criterion, JsonGraph, Node, NodeId, NumberRules, ObjectRules, Shape,
+    StringRules,
 };
 use referencing::{Draft, Error, Resolver};
 use serde_json::{Map, Value};
@@ -41,24 +42,54 @@ impl Scope<'_, '_> {
 }
 
 /// Builds the graph of a schema. The resolver must know every referenced document.
-pub(super) fn read<'r>(schema: &'r Value, resolver: Resolver<'r>, draft: Draft) -> Result<JsonGraph, Error> {
-    let mut reader = JsonReader { nodes: Vec::new(), places: HashMap::new(), waiting: VecDeque::new() };
+pub(super) fn read<'r>(
+    schema: &'r Value,
+    resolver: Resolver<'r>,
+    draft: Draft,
+) -> Result<JsonGraph, Error> {
+    let mut reader = JsonReader {
+        nodes: Vec::new(),
+        places: HashMap::new(),
+        waiting: VecDeque::new(),
+    };
     reader.id_of(schema, resolver, draft);
     // A work queue avoids recursion, because reference chains can be arbitrarily long.
-    while let Some(PendingSchema { at, schema, resolver, draft }) = reader.waiting.pop_front() {
-        let node = reader.node(schema, Scope { resolver: &resolver, draft })?;
+    while let Some(PendingSchema {
+        at,
+        schema,
+        resolver,
+        draft,
+    }) = reader.waiting.pop_front()
+    {
+        let node = reader.node(
+            schema,
+            Scope {
+                resolver: &resolver,
+                draft,
+            },
+        )?;
         reader.nodes[at.0] = Some(node);
     }
-    Ok(JsonGraph { nodes: reader.nodes.into_iter().flatten().collect() })
+    Ok(JsonGraph {
+        nodes: reader.nodes.into_iter().flatten().collect(),
+    })
 }
 
 impl<'r> JsonReader<'r> {
     fn id_of(&mut self, schema: &'r Value, resolver: Resolver<'r>, draft: Draft) -> NodeId {
         let next = NodeId(self.nodes.len());
-        let at = *self.places.entry(std::ptr::from_ref(schema)).or_insert(next);
+        let at = *self
+            .places
+            .entry(std::ptr::from_ref(schema))
+            .or_insert(next);
         if at == next {
             self.nodes.push(None);
-            self.waiting.push_back(PendingSchema { at, schema, resolver, draft });
+            self.waiting.push_back(PendingSchema {
+                at,
+                schema,
+                resolver,
+                draft,
+            });
         }
         at
     }
@@ -66,14 +97,24 @@ impl<'r> JsonReader<'r> {
     /// Queues a nested schema for parsing, and returns its id.
     fn child(&mut self, schema: &'r Value, scope: Scope<'_, 'r>) -> Result<NodeId, Error> {
         let draft = scope.draft;
-        let resolver = scope.resolver.in_subresource(draft.create_resource_ref(schema))?;
+        let resolver = scope
+            .resolver
+            .in_subresource(draft.create_resource_ref(schema))?;
         Ok(self.id_of(schema, resolver, draft))
     }
 
     fn node(&mut self, schema: &'r Value, scope: Scope<'_, 'r>) -> Result<Node, Error> {
         let Value::Object(members) = schema else {
-            let shape = if *schema == Value::Bool(false) { Shape::Nothing } else { Shape::Anything };
-            return Ok(Node { shape, has_default: false, is_bytes: false });
+            let shape = if *schema == Value::Bool(false) {
+                Shape::Nothing
+            } else {
+                Shape::Anything
+            };
+            return Ok(Node {
+                shape,
+                has_default: false,
+                is_bytes: false,
+            });
         };
         let mut parts = self.parts(members, scope)?;
         let shape = match parts.len() {
@@ -85,7 +126,11 @@ impl<'r> JsonReader<'r> {
             }
         };
         let is_bytes = text(members, "connect.type") == Some("bytes");
-        Ok(Node { shape, has_default: members.contains_key("default"), is_bytes })
+        Ok(Node {
+            shape,
+            has_default: members.contains_key("default"),
+            is_bytes,
+        })
     }
 
     /// Returns each independent constraint of a schema.
@@ -103,21 +148,28 @@ impl<'r> JsonReader<'r> {
         if let Some(Value::Array(values)) = members.get("enum") {
             parts.push(Shape::Enum(values.clone()));
         }
-        for (name, criterion) in
-            [("allOf", Criterion::All), ("anyOf", Criterion::Any), ("oneOf", Criterion::One)]
-        {
+        for (name, criterion) in [
+            ("allOf", Criterion::All),
+            ("anyOf", Criterion::Any),
+            ("oneOf", Criterion::One),
+        ] {
             if let Some(Value::Array(schemas)) = members.get(name) {
                 // Duplicate subschemas are dropped.
                 let mut seen = HashSet::new();
                 let schemas = schemas.iter().filter(|schema| seen.insert(*schema));
-                let schemas = schemas.map(|schema| self.child(schema, scope)).collect::<Result<_, _>>()?;
+                let schemas = schemas
+                    .map(|schema| self.child(schema, scope))
+                    .collect::<Result<_, _>>()?;
                 parts.push(Shape::Combined(criterion, schemas));
             }
         }
         if let Some(schema) = members.get("not") {
             parts.push(Shape::Not(self.child(schema, scope)?));
         }
-        if let Some(value) = members.get("const").filter(|_| scope.draft != Draft::Draft4) {
+        if let Some(value) = members
+            .get("const")
+            .filter(|_| scope.draft != Draft::Draft4)
+        {
             parts.push(Shape::Const(value.clone()));
         }
         let types: Vec<&str> = match members.get("type") {
@@ -138,21 +190,36 @@ impl<'r> JsonReader<'r> {
             _ => {}
         }
         // Keywords of a type that `type` does not list still constrain values of that type.
-        for (name, keywords) in [("array", ARRAY), ("object", OBJECT), ("number", NUMBER), ("string", STRING)]
-        {
+        for (name, keywords) in [
+            ("array", ARRAY),
+            ("object", OBJECT),
+            ("number", NUMBER),
+            ("string", STRING),
+        ] {
             let is_said = types.contains(&name) || (name == "number" && types.contains(&"integer"));
-            if !is_said && keywords.iter().any(|keyword| members.contains_key(*keyword)) {
+            if !is_said
+                && keywords
+                    .iter()
+                    .any(|keyword| members.contains_key(*keyword))
+            {
                 parts.push(self.typed(name, members, scope)?);
             }
         }
-        let is_conditional = ["if", "then", "else"].iter().any(|name| members.contains_key(*name));
+        let is_conditional = ["if", "then", "else"]
+            .iter()
+            .any(|name| members.contains_key(*name));
         if is_conditional && !matches!(scope.draft, Draft::Draft4 | Draft::Draft6) {
             parts.push(Shape::Conditional);
         }
         Ok(parts)
     }
 
-    fn typed(&mut self, name: &str, members: &'r Members, scope: Scope<'_, 'r>) -> Result<Shape, Error> {
+    fn typed(
+        &mut self,
+        name: &str,
+        members: &'r Members,
+        scope: Scope<'_, 'r>,
+    ) -> Result<Shape, Error> {
         Ok(match name {
             "null" => Shape::Null,
             "boolean" => Shape::Boolean,
@@ -169,22 +236,37 @@ impl<'r> JsonReader<'r> {
 
     fn object(&mut self, members: &'r Members, scope: Scope<'_, 'r>) -> Result<ObjectRules, Error> {
         let mut rules = ObjectRules {
-            properties: self.children(members, "properties", scope)?.into_iter().collect(),
+            properties: self
+                .children(members, "properties", scope)?
+                .into_iter()
+                .collect(),
             required: names(members.get("required")).collect(),
             patterns: self.children(members, "patternProperties", scope)?,
             additional: self.rest(members.get("additionalProperties"), scope)?,
             unevaluated: self.modern_child(members, "unevaluatedProperties", scope)?,
             dependent_names: Default::default(),
-            dependent_schemas: self.children(members, "dependentSchemas", scope)?.into_iter().collect(),
+            dependent_schemas: self
+                .children(members, "dependentSchemas", scope)?
+                .into_iter()
+                .collect(),
             count_max: number(members, "maxProperties"),
             count_min: number(members, "minProperties"),
         };
         for keyword in ["dependencies", "dependentRequired"] {
-            for (name, dependency) in members.get(keyword).and_then(Value::as_object).into_iter().flatten() {
+            for (name, dependency) in members
+                .get(keyword)
+                .and_then(Value::as_object)
+                .into_iter()
+                .flatten()
+            {
                 if dependency.is_array() {
-                    rules.dependent_names.insert(name.clone(), names(Some(dependency)).collect());
+                    rules
+                        .dependent_names
+                        .insert(name.clone(), names(Some(dependency)).collect());
                 } else {
-                    rules.dependent_schemas.insert(name.clone(), self.child(dependency, scope)?);
+                    rules
+                        .dependent_schemas
+                        .insert(name.clone(), self.child(dependency, scope)?);
                 }
             }
         }
@@ -202,7 +284,9 @@ impl<'r> JsonReader<'r> {
         let first = first.and_then(Value::as_array).into_iter().flatten();
         Ok(ArrayRules {
             items: items.map(|items| self.child(items, scope)).transpose()?,
-            first: first.map(|schema| self.child(schema, scope)).collect::<Result<_, _>>()?,
+            first: first
+                .map(|schema| self.child(schema, scope))
+                .collect::<Result<_, _>>()?,
             additional: self.rest(others, scope)?,
             unevaluated: self.modern_child(members, "unevaluatedItems", scope)?,
             count_max: number(members, "maxItems"),
@@ -219,8 +303,14 @@ impl<'r> JsonReader<'r> {
         keyword: &str,
         scope: Scope<'_, 'r>,
     ) -> Result<Vec<(String, NodeId)>, Error> {
-        let schemas = members.get(keyword).and_then(Value::as_object).into_iter().flatten();
-        schemas.map(|(name, schema)| Ok((name.clone(), self.child(schema, scope)?))).collect()
+        let schemas = members
+            .get(keyword)
+            .and_then(Value::as_object)
+            .into_iter()
+            .flatten();
+        schemas
+            .map(|(name, schema)| Ok((name.clone(), self.child(schema, scope)?)))
+            .collect()
     }
 
     /// Queues the subschema of a keyword for parsing, if the keyword exists in this draft (2019-09 or later).
@@ -234,7 +324,11 @@ impl<'r> JsonReader<'r> {
         schema.map(|schema| self.child(schema, scope)).transpose()
     }
 
-    fn rest(&mut self, schema: Option<&'r Value>, scope: Scope<'_, 'r>) -> Result<Additional, Error> {
+    fn rest(
+        &mut self,
+        schema: Option<&'r Value>,
+        scope: Scope<'_, 'r>,
+    ) -> Result<Additional, Error> {
         Ok(match schema {
             None | Some(Value::Bool(true)) => Additional::Open,
             Some(Value::Bool(false)) => Additional::Closed,
@@ -243,7 +337,11 @@ impl<'r> JsonReader<'r> {
     }
 
     fn add(&mut self, shape: Shape) -> NodeId {
-        self.nodes.push(Some(Node { shape, has_default: false, is_bytes: false }));
+        self.nodes.push(Some(Node {
+            shape,
+            has_default: false,
+            is_bytes: false,
+        }));
         NodeId(self.nodes.len() - 1)
     }
 }
@@ -301,5 +399,11 @@ const OBJECT: &[&str] = &[
     "unevaluatedProperties",
     "propertyNames",
 ];
-const NUMBER: &[&str] = &["minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf"];
+const NUMBER: &[&str] = &[
+    "minimum",
+    "maximum",
+    "exclusiveMinimum",
+    "exclusiveMaximum",
+    "multipleOf",
+];
 const STRING: &[&str] = &["minLength", "maxLength", "pattern", "format"];

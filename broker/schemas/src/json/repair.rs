@@ -11,10 +11,18 @@ use std::fmt::Write as _;
 /// Adjusts a schema in place so that the JSON Schema library accepts it. Returns true if that required removing a
 /// keyword for which Confluent's registry would reject the schema.
 pub(super) fn repair(schema: &mut Value, draft: Draft) -> bool {
-    let mut repairer = Repairer { draft, definition: None, targets: BTreeSet::new(), faults: Vec::new() };
+    let mut repairer = Repairer {
+        draft,
+        definition: None,
+        targets: BTreeSet::new(),
+        faults: Vec::new(),
+    };
     repairer.schema(schema);
     let is_used = |name: &String| repairer.targets.contains(name);
-    repairer.faults.iter().any(|definition| definition.as_ref().is_none_or(is_used))
+    repairer
+        .faults
+        .iter()
+        .any(|definition| definition.as_ref().is_none_or(is_used))
 }
 
 /// Percent-encodes the characters that a URI cannot contain, such as the brackets in `#/$defs/Page[Item]`.
@@ -23,7 +31,9 @@ pub(super) fn encoded_uri(uri: &str) -> String {
     let mut encoded = String::with_capacity(uri.len());
     for (at, byte) in bytes.iter().enumerate() {
         let is_allowed = match byte {
-            b'%' => bytes.get(at + 1..at + 3).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit)),
+            b'%' => bytes
+                .get(at + 1..at + 3)
+                .is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit)),
             b'#' => at == fragment,
             // An IPv6 address in the authority.
             b'[' | b']' => at < fragment && uri.contains("//["),
@@ -39,7 +49,9 @@ pub(super) fn encoded_uri(uri: &str) -> String {
     encoded
 }
 
-const TYPES: [&str; 7] = ["null", "boolean", "string", "number", "integer", "array", "object"];
+const TYPES: [&str; 7] = [
+    "null", "boolean", "string", "number", "integer", "array", "object",
+];
 
 struct Repairer {
     draft: Draft,
@@ -91,12 +103,16 @@ impl Repairer {
             Verdict::Keep => true,
             Verdict::Drop => false,
             Verdict::Fault => {
-                self.faults.extend((!is_ignored).then(|| self.definition.clone()));
+                self.faults
+                    .extend((!is_ignored).then(|| self.definition.clone()));
                 false
             }
         });
         // Draft 4's meta-schema allows these flags only beside their bounds.
-        for (flag, bound) in [("exclusiveMinimum", "minimum"), ("exclusiveMaximum", "maximum")] {
+        for (flag, bound) in [
+            ("exclusiveMinimum", "minimum"),
+            ("exclusiveMaximum", "maximum"),
+        ] {
             if self.draft == Draft::Draft4 && !members.contains_key(bound) {
                 members.remove(flag);
             }
@@ -126,20 +142,28 @@ impl Repairer {
             "minimum" | "maximum" | "exclusiveMinimum" | "exclusiveMaximum" => {
                 Verdict::fault_unless(value.is_number())
             }
-            "multipleOf" => {
-                value.as_f64().map_or(Verdict::Fault, |factor| Verdict::drop_unless(factor > 0.0))
-            }
-            "minLength" | "maxLength" | "minItems" | "maxItems" | "minProperties" | "maxProperties" => value
+            "multipleOf" => value
+                .as_f64()
+                .map_or(Verdict::Fault, |factor| Verdict::drop_unless(factor > 0.0)),
+            "minLength" | "maxLength" | "minItems" | "maxItems" | "minProperties"
+            | "maxProperties" => value
                 .as_f64()
                 .filter(|count| count.fract() == 0.0)
                 .map_or(Verdict::Fault, |count| Verdict::drop_unless(count >= 0.0)),
             "type" => {
-                let is_type = |name: &Value| name.as_str().is_some_and(|name| TYPES.contains(&name));
-                if is_type(value) { Verdict::Keep } else { set(value, is_type) }
+                let is_type =
+                    |name: &Value| name.as_str().is_some_and(|name| TYPES.contains(&name));
+                if is_type(value) {
+                    Verdict::Keep
+                } else {
+                    set(value, is_type)
+                }
             }
             "required" => set(value, Value::is_string),
             // An empty list accepts no value, so it must stay where the draft allows it.
-            "enum" if self.draft != Draft::Draft4 && value.as_array().is_some_and(Vec::is_empty) => {
+            "enum"
+                if self.draft != Draft::Draft4 && value.as_array().is_some_and(Vec::is_empty) =>
+            {
                 Verdict::Keep
             }
             "enum" => set(value, |_| true),
@@ -151,7 +175,9 @@ impl Repairer {
     /// Repairs a keyword whose value may contain schemas.
     fn applicator(&mut self, keyword: &str, value: &mut Value) -> Verdict {
         match (keyword, value) {
-            ("items", Value::Array(_)) if self.draft == Draft::Draft202012 => return Verdict::Fault,
+            ("items", Value::Array(_)) if self.draft == Draft::Draft202012 => {
+                return Verdict::Fault;
+            }
             ("allOf" | "anyOf" | "oneOf" | "items" | "prefixItems", Value::Array(schemas)) => {
                 schemas.iter_mut().for_each(|schema| self.schema(schema));
                 return Verdict::drop_unless(!schemas.is_empty());
@@ -159,25 +185,28 @@ impl Repairer {
             ("properties" | "patternProperties" | "dependentSchemas", Value::Object(schemas)) => {
                 schemas.values_mut().for_each(|schema| self.schema(schema));
             }
-            ("dependencies" | "dependentRequired", Value::Object(dependencies)) => {
-                dependencies.retain(|_, dependency| {
+            ("dependencies" | "dependentRequired", Value::Object(dependencies)) => dependencies
+                .retain(|_, dependency| {
                     if dependency.is_array() {
                         return matches!(set(dependency, Value::is_string), Verdict::Keep);
                     }
                     self.schema(dependency);
                     true
-                })
-            }
+                }),
             ("definitions" | "$defs", Value::Object(schemas)) => {
                 for (name, schema) in schemas {
-                    let segment = encoded_uri(&format!("#{}", name.replace('~', "~0").replace('/', "~1")));
+                    let segment =
+                        encoded_uri(&format!("#{}", name.replace('~', "~0").replace('/', "~1")));
                     let outer = self.definition.replace(segment[1..].to_owned());
                     self.schema(schema);
                     self.definition = outer;
                 }
             }
             ("definitions" | "$defs", _) => return Verdict::Drop,
-            ("allOf" | "anyOf" | "oneOf" | "properties" | "patternProperties" | "dependencies", _) => {
+            (
+                "allOf" | "anyOf" | "oneOf" | "properties" | "patternProperties" | "dependencies",
+                _,
+            ) => {
                 return Verdict::Fault;
             }
             ("additionalProperties" | "additionalItems", Value::Bool(_)) => {}
@@ -193,7 +222,9 @@ impl Repairer {
                 | "else",
                 schema,
             ) => self.schema(schema),
-            ("unevaluatedItems" | "unevaluatedProperties", schema) if self.is_modern() => self.schema(schema),
+            ("unevaluatedItems" | "unevaluatedProperties", schema) if self.is_modern() => {
+                self.schema(schema)
+            }
             (_, other) => self.references_in(other),
         }
         Verdict::Keep
@@ -207,14 +238,18 @@ impl Repairer {
                 if let Some(reference) = members.get_mut("$ref") {
                     self.uri(reference);
                 }
-                members.values_mut().for_each(|member| self.references_in(member));
+                members
+                    .values_mut()
+                    .for_each(|member| self.references_in(member));
             }
             _ => {}
         }
     }
 
     fn uri(&mut self, value: &mut Value) -> Verdict {
-        let Value::String(uri) = value else { return Verdict::Fault };
+        let Value::String(uri) = value else {
+            return Verdict::Fault;
+        };
         *uri = encoded_uri(uri);
         self.targets.extend(uri.split('/').map(str::to_owned));
         Verdict::Keep
@@ -223,7 +258,10 @@ impl Repairer {
 
 /// Removes duplicates from a list whose items must be unique.
 fn set(value: &mut Value, is_item: impl Fn(&Value) -> bool) -> Verdict {
-    let Some(items) = value.as_array_mut().filter(|items| items.iter().all(is_item)) else {
+    let Some(items) = value
+        .as_array_mut()
+        .filter(|items| items.iter().all(is_item))
+    else {
         return Verdict::Fault;
     };
     let mut seen = HashSet::new();

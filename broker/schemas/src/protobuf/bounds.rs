@@ -5,7 +5,8 @@ use super::tokens::Tokens;
 use crate::SchemaError;
 use crate::limits::{NAME_BYTES_MAX, NAME_PARTS_MAX};
 use prost_reflect::prost_types::{
-    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto, UninterpretedOption,
+    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
+    UninterpretedOption,
 };
 
 /// The form in which a client submitted a file.
@@ -20,18 +21,26 @@ pub(super) enum SentAs {
 /// type.
 macro_rules! unread {
     ($parts:expr) => {
-        $parts.iter().flat_map(|part| &part.options).flat_map(|options| &options.uninterpreted_option)
+        $parts
+            .iter()
+            .flat_map(|part| &part.options)
+            .flat_map(|options| &options.uninterpreted_option)
     };
 }
 
 pub(super) fn check_file(file: &FileDescriptorProto, sent_as: SentAs) -> Result<(), SchemaError> {
     let (package, itself) = (NameSize::default().within(file.package())?, [file]);
-    let mut options: Vec<&UninterpretedOption> = unread!(itself).chain(unread!(file.service)).collect();
+    let mut options: Vec<&UninterpretedOption> =
+        unread!(itself).chain(unread!(file.service)).collect();
     for service in &file.service {
         package.within(service.name())?;
         options.extend(unread!(service.method));
     }
-    check_scope(package, (&file.message_type, &file.enum_type, &file.extension), &mut options)?;
+    check_scope(
+        package,
+        (&file.message_type, &file.enum_type, &file.extension),
+        &mut options,
+    )?;
     for option in options {
         if sent_as == SentAs::Descriptor {
             return Err(SchemaError::Invalid(
@@ -61,7 +70,11 @@ fn check_scope<'f>(
     ),
     options: &mut Vec<&'f UninterpretedOption>,
 ) -> Result<(), SchemaError> {
-    options.extend(unread!(messages).chain(unread!(enums)).chain(unread!(extensions)));
+    options.extend(
+        unread!(messages)
+            .chain(unread!(enums))
+            .chain(unread!(extensions)),
+    );
     for of in enums {
         scope.within(of.name())?;
         options.extend(unread!(of.value));
@@ -69,7 +82,11 @@ fn check_scope<'f>(
     for message in messages {
         options.extend(unread!(message.field).chain(unread!(message.oneof_decl)));
         options.extend(unread!(message.extension_range));
-        let inner = (&message.nested_type[..], &message.enum_type[..], &message.extension[..]);
+        let inner = (
+            &message.nested_type[..],
+            &message.enum_type[..],
+            &message.extension[..],
+        );
         check_scope(scope.within(message.name())?, inner, options)?;
     }
     Ok(())

@@ -9,8 +9,13 @@ pub(super) const CONFLUENT_OPTIONS: &str = "confluent/meta.proto";
 
 /// Returns the names of all built-in files.
 pub(super) fn names() -> impl Iterator<Item = String> {
-    let google: Vec<String> = DescriptorPool::global().files().map(|file| file.name().to_owned()).collect();
-    google.into_iter().chain(FILES.iter().map(|(name, ..)| (*name).to_owned()))
+    let google: Vec<String> = DescriptorPool::global()
+        .files()
+        .map(|file| file.name().to_owned())
+        .collect();
+    google
+        .into_iter()
+        .chain(FILES.iter().map(|(name, ..)| (*name).to_owned()))
 }
 
 /// Returns the text of the built-in file with this name.
@@ -77,7 +82,11 @@ const FILES: [(&str, &str, &str); 22] = [
         "google.type",
         "enum DayOfWeek { DAY_OF_WEEK_UNSPECIFIED = 0; MONDAY = 1; TUESDAY = 2; WEDNESDAY = 3; THURSDAY = 4; FRIDAY = 5; SATURDAY = 6; SUNDAY = 7; }",
     ),
-    ("google/type/decimal.proto", "google.type", "message Decimal { string value = 1; }"),
+    (
+        "google/type/decimal.proto",
+        "google.type",
+        "message Decimal { string value = 1; }",
+    ),
     (
         "google/type/expr.proto",
         "google.type",

@@ -10,10 +10,16 @@ use prost_reflect::prost_types::{
 };
 
 pub(super) fn canonical_form(mut file: FileDescriptorProto, edition: Option<&str>) -> String {
-    scope(&mut file.message_type, &mut file.enum_type, &mut file.extension);
+    scope(
+        &mut file.message_type,
+        &mut file.enum_type,
+        &mut file.extension,
+    );
     file.service.sort_by(|one, other| one.name.cmp(&other.name));
     for service in &mut file.service {
-        service.method.sort_by(|one, other| one.name.cmp(&other.name));
+        service
+            .method
+            .sort_by(|one, other| one.name.cmp(&other.name));
     }
     order::ordered(&printer::text(&file, edition))
 }
@@ -23,7 +29,8 @@ fn scope(
     enums: &mut [EnumDescriptorProto],
     extensions: &mut [FieldDescriptorProto],
 ) {
-    extensions.sort_by(|one, other| (&one.extendee, one.number).cmp(&(&other.extendee, other.number)));
+    extensions
+        .sort_by(|one, other| (&one.extendee, one.number).cmp(&(&other.extendee, other.number)));
     extensions.iter_mut().for_each(default_value);
     enums.sort_by(|one, other| one.name.cmp(&other.name));
     for of in enums {
@@ -32,15 +39,25 @@ fn scope(
         }
         of.reserved_name.sort_unstable();
         // The ranges of an enum include their end.
-        merge_ranges(&mut of.reserved_range, 1, |range| (&mut range.start, &mut range.end));
+        merge_ranges(&mut of.reserved_range, 1, |range| {
+            (&mut range.start, &mut range.end)
+        });
     }
     for message in messages {
         message.field.sort_by_key(|field| field.number);
         message.field.iter_mut().for_each(default_value);
         message.reserved_name.sort_unstable();
-        merge_ranges(&mut message.reserved_range, 0, |range| (&mut range.start, &mut range.end));
-        merge_ranges(&mut message.extension_range, 0, |range| (&mut range.start, &mut range.end));
-        scope(&mut message.nested_type, &mut message.enum_type, &mut message.extension);
+        merge_ranges(&mut message.reserved_range, 0, |range| {
+            (&mut range.start, &mut range.end)
+        });
+        merge_ranges(&mut message.extension_range, 0, |range| {
+            (&mut range.start, &mut range.end)
+        });
+        scope(
+            &mut message.nested_type,
+            &mut message.enum_type,
+            &mut message.extension,
+        );
     }
 }
 
@@ -50,7 +67,10 @@ fn merge_ranges<T>(
     gap: i32,
     bounds: impl Fn(&mut T) -> (&mut Option<i32>, &mut Option<i32>),
 ) {
-    let mut keyed: Vec<_> = ranges.drain(..).map(|mut range| (*bounds(&mut range).0, range)).collect();
+    let mut keyed: Vec<_> = ranges
+        .drain(..)
+        .map(|mut range| (*bounds(&mut range).0, range))
+        .collect();
     keyed.sort_by_key(|(start, _)| *start);
     ranges.extend(keyed.into_iter().map(|(_, range)| range));
     ranges.dedup_by(|next, previous| {

@@ -28,7 +28,9 @@ impl Description {
         copy_resolved_names(&mut file, resolved)?;
         let (mut pool, mut assignments) = (None, Vec::new());
         walk(&mut file, &mut |element, name| {
-            let Some(written) = take_options(element) else { return };
+            let Some(written) = take_options(element) else {
+                return;
+            };
             let mut options = DynamicMessage::new(written.descriptor());
             // Building the pool takes longer than reading most files, and only custom options need it.
             let pool = match has_custom_options(&written) {
@@ -47,34 +49,61 @@ impl Description {
         let encoded = file.encode_to_vec();
         let mut assignments = assignments.into_iter();
         walk(&mut file, &mut |element, _| {
-            let Some(mut options) = take_options(element) else { return };
-            let carrier = |text| UninterpretedOption { identifier_value: Some(text), ..Default::default() };
+            let Some(mut options) = take_options(element) else {
+                return;
+            };
+            let carrier = |text| UninterpretedOption {
+                identifier_value: Some(text),
+                ..Default::default()
+            };
             let carriers = assignments.next().into_iter().flatten().map(carrier);
-            let carriers = carriers.map(|carrier| Value::Message(carrier.transcode_to_dynamic())).collect();
+            let carriers = carriers
+                .map(|carrier| Value::Message(carrier.transcode_to_dynamic()))
+                .collect();
             options.set_field_by_name("uninterpreted_option", Value::List(carriers));
             element.set_field_by_name("options", Value::Message(options));
         });
-        Ok(Self { encoded, printable: file.transcode_to()? })
+        Ok(Self {
+            encoded,
+            printable: file.transcode_to()?,
+        })
     }
 }
 
 fn has_custom_options(options: &DynamicMessage) -> bool {
     let written = present(options, "uninterpreted_option");
-    let written = written.iter().filter_map(Value::as_list).flatten().filter_map(Value::as_message);
-    let mut written = written.filter_map(|option| option.transcode_to::<UninterpretedOption>().ok());
+    let written = written
+        .iter()
+        .filter_map(Value::as_list)
+        .flatten()
+        .filter_map(Value::as_message);
+    let mut written =
+        written.filter_map(|option| option.transcode_to::<UninterpretedOption>().ok());
     options.unknown_fields().next().is_some()
         || written.any(|option| option.name.iter().any(|part| part.is_extension))
 }
 
-fn copy_resolved_names(file: &mut DynamicMessage, resolved: &FileDescriptor) -> Result<(), DecodeError> {
-    let typed = FileDescriptorProto { source_code_info: None, ..resolved.file_descriptor_proto().clone() };
+fn copy_resolved_names(
+    file: &mut DynamicMessage,
+    resolved: &FileDescriptor,
+) -> Result<(), DecodeError> {
+    let typed = FileDescriptorProto {
+        source_code_info: None,
+        ..resolved.file_descriptor_proto().clone()
+    };
     let mut resolved_names = Vec::new();
-    walk(&mut DynamicMessage::decode(file_type(), typed.encode_to_vec().as_slice())?, &mut |element, _| {
-        resolved_names.push(TYPE_NAMES.map(|field| present(element, field)));
-    });
+    walk(
+        &mut DynamicMessage::decode(file_type(), typed.encode_to_vec().as_slice())?,
+        &mut |element, _| {
+            resolved_names.push(TYPE_NAMES.map(|field| present(element, field)));
+        },
+    );
     let mut resolved_names = resolved_names.into_iter();
     walk(file, &mut |element, _| {
-        for (field, name) in TYPE_NAMES.into_iter().zip(resolved_names.next().unwrap_or_default()) {
+        for (field, name) in TYPE_NAMES
+            .into_iter()
+            .zip(resolved_names.next().unwrap_or_default())
+        {
             if let Some(name) = name {
                 element.set_field_by_name(field, name);
             }
@@ -83,11 +112,19 @@ fn copy_resolved_names(file: &mut DynamicMessage, resolved: &FileDescriptor) -> 
             return;
         }
         if !element.has_field_by_name("json_name") {
-            element.set_field_by_name("json_name", Value::String(json_name(&string(element, "name"))));
+            element.set_field_by_name(
+                "json_name",
+                Value::String(json_name(&string(element, "name"))),
+            );
         }
         let type_name = string(element, "type_name");
-        if !type_name.is_empty() && present(element, "type") != Some(Value::EnumNumber(Type::Group.into())) {
-            let is_enum = resolved.parent_pool().get_enum_by_name(&type_name).is_some();
+        if !type_name.is_empty()
+            && present(element, "type") != Some(Value::EnumNumber(Type::Group.into()))
+        {
+            let is_enum = resolved
+                .parent_pool()
+                .get_enum_by_name(&type_name)
+                .is_some();
             let of = if is_enum { Type::Enum } else { Type::Message };
             element.set_field_by_name("type", Value::EnumNumber(of.into()));
         }

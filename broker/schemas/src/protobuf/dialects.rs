@@ -25,20 +25,35 @@ pub(super) fn rewrite(source: &str) -> Rewritten<'_> {
     let tokens: Vec<&str> = Tokens(source).collect();
     // The library allows `#` comments inside option values. `Tokens` does not know them and would split the rest wrongly.
     if tokens.contains(&"#") {
-        return Rewritten { source: source.into(), edition: None };
+        return Rewritten {
+            source: source.into(),
+            edition: None,
+        };
     }
     let output = tokens.iter().map(|token| Cow::Borrowed(*token)).collect();
-    let mut rewriter = Rewriter { tokens: &tokens, output, edition: None, is_proto3: false };
+    let mut rewriter = Rewriter {
+        tokens: &tokens,
+        output,
+        edition: None,
+        is_proto3: false,
+    };
     rewriter.statements();
     let (mut text, mut position) = (String::with_capacity(source.len()), 0);
     for (token, replacement) in tokens.iter().zip(&rewriter.output) {
         let start = token.as_ptr().addr() - source.as_ptr().addr();
         // Comments become spaces: the library rejects `/*` inside a comment, and copies comments into option values.
-        text.extend(source[position..start].chars().map(|one| if one == '\n' { one } else { ' ' }));
+        text.extend(
+            source[position..start]
+                .chars()
+                .map(|one| if one == '\n' { one } else { ' ' }),
+        );
         text.push_str(replacement);
         position = start + token.len();
     }
-    Rewritten { source: text.into(), edition: rewriter.edition }
+    Rewritten {
+        source: text.into(),
+        edition: rewriter.edition,
+    }
 }
 
 struct Rewriter<'t, 's> {
@@ -70,14 +85,20 @@ impl<'s> Rewriter<'_, 's> {
                 at += 1;
             }
             let end = self.statement_end(at);
-            let type_at = at + usize::from(matches!(self.token(at), "optional" | "required" | "repeated"));
+            let type_at = at
+                + usize::from(matches!(
+                    self.token(at),
+                    "optional" | "required" | "repeated"
+                ));
             if self.token(type_at) == "map" && self.token(type_at + 2) == "=" {
                 self.output[type_at] = TYPE_NAMED_MAP.into();
             }
             match (self.token(at), blocks.last()) {
                 ("syntax", None) => self.is_proto3 = self.token(at + 2).contains("proto3"),
                 ("edition", None) => self.edition_statement(at),
-                (_, block) if self.edition.is_some() => self.statement_of_edition(at, end, block.copied()),
+                (_, block) if self.edition.is_some() => {
+                    self.statement_of_edition(at, end, block.copied())
+                }
                 _ => {}
             }
             if self.token(end) == "{" {
@@ -140,7 +161,9 @@ impl<'s> Rewriter<'_, 's> {
             }
             depth == 0
         };
-        (opening..self.tokens.len()).find(closes).unwrap_or(self.tokens.len() - 1)
+        (opening..self.tokens.len())
+            .find(closes)
+            .unwrap_or(self.tokens.len() - 1)
     }
 
     fn edition_statement(&mut self, at: usize) {
@@ -157,14 +180,17 @@ impl<'s> Rewriter<'_, 's> {
             ("reserved", name)
                 if name.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_') =>
             {
-                for name in self.output[start + 1..end].iter_mut().filter(|token| *token != ",") {
+                for name in self.output[start + 1..end]
+                    .iter_mut()
+                    .filter(|token| *token != ",")
+                {
                     *name = format!("'{name}'").into();
                 }
             }
             ("map", "<")
             | (
-                "message" | "enum" | "oneof" | "extend" | "option" | "reserved" | "extensions" | "repeated"
-                | ";",
+                "message" | "enum" | "oneof" | "extend" | "option" | "reserved" | "extensions"
+                | "repeated" | ";",
                 _,
             ) => {}
             _ if matches!(block, Some("message" | "extend")) => {

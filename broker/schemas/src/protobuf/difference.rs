@@ -4,7 +4,9 @@
 
 use super::ProtobufSchema;
 use super::graph::{FieldType, Message, MessageField, MessageId, ProtobufGraph, ScalarKind};
-use crate::comparison::{Comparison, ComparisonResult, Incompatibility, Rules, TooComplex, compare};
+use crate::comparison::{
+    Comparison, ComparisonResult, Incompatibility, Rules, TooComplex, compare,
+};
 use prost_reflect::Cardinality;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,9 +17,18 @@ pub(crate) fn incompatibilities(
     let (old, new) = (&writer.graph, &reader.graph);
     let mut found = compare(&ProtobufDifference { old, new }, (old.root(), new.root()))?;
     if old.package != new.package {
-        let about =
-            format!("the writer's package is `{}`, but the reader's is `{}`", old.package, new.package);
-        found.insert(0, Incompatibility { code: "PACKAGE_CHANGED", path: "/".to_owned(), detail: about });
+        let about = format!(
+            "the writer's package is `{}`, but the reader's is `{}`",
+            old.package, new.package
+        );
+        found.insert(
+            0,
+            Incompatibility {
+                code: "PACKAGE_CHANGED",
+                path: "/".to_owned(),
+                detail: about,
+            },
+        );
     }
     Ok(found)
 }
@@ -32,21 +43,33 @@ type ProtobufComparison<'c, 'g> = Comparison<'c, ProtobufDifference<'g>>;
 impl Rules for ProtobufDifference<'_> {
     type Pair = (MessageId, MessageId);
 
-    fn compare(&self, (old, new): Self::Pair, comparison: &mut Comparison<'_, Self>) -> ComparisonResult {
+    fn compare(
+        &self,
+        (old, new): Self::Pair,
+        comparison: &mut Comparison<'_, Self>,
+    ) -> ComparisonResult {
         let (old, new) = (self.old.get(old), self.new.get(new));
         comparison.work(old.fields.len() + new.fields.len())?;
         let mut found = exclusions(old, new, comparison);
         let gone = removed_oneofs(old, new);
-        let numbers: BTreeSet<u32> = old.fields.keys().chain(new.fields.keys()).copied().collect();
+        let numbers: BTreeSet<u32> = old
+            .fields
+            .keys()
+            .chain(new.fields.keys())
+            .copied()
+            .collect();
         for number in numbers {
             let fields = (old.fields.get(&number), new.fields.get(&number));
-            let judge = |comparison: &mut ProtobufComparison<'_, '_>| self.field(fields, &gone, comparison);
+            let judge =
+                |comparison: &mut ProtobufComparison<'_, '_>| self.field(fields, &gone, comparison);
             found.extend(comparison.below(number.to_string(), judge)?);
         }
         for (name, message) in &old.messages {
             let judge = |comparison: &mut ProtobufComparison<'_, '_>| match new.messages.get(name) {
                 Some(now) => comparison.check((*message, *now)),
-                None => Ok(vec![comparison.incompatibility("MESSAGE_REMOVED", name.as_str())]),
+                None => Ok(vec![
+                    comparison.incompatibility("MESSAGE_REMOVED", name.as_str()),
+                ]),
             };
             found.extend(comparison.below(name.as_str(), judge)?);
         }
@@ -73,16 +96,26 @@ impl ProtobufDifference<'_> {
             (Some(old), Some(new)) => {
                 return self.types((old.label, &old.of), (new.label, &new.of), comparison);
             }
-            (Some(MessageField { one_of: Some(one_of), .. }), None) if !gone.contains(one_of.as_str()) => {
-                "ONEOF_FIELD_REMOVED"
-            }
-            (Some(old), None) if old.one_of.is_none() && old.label == Some(Cardinality::Required) => {
+            (
+                Some(MessageField {
+                    one_of: Some(one_of),
+                    ..
+                }),
+                None,
+            ) if !gone.contains(one_of.as_str()) => "ONEOF_FIELD_REMOVED",
+            (Some(old), None)
+                if old.one_of.is_none() && old.label == Some(Cardinality::Required) =>
+            {
                 "REQUIRED_FIELD_REMOVED"
             }
             (None, Some(new)) if new.label == Some(Cardinality::Required) => "REQUIRED_FIELD_ADDED",
             _ => return Ok(Vec::new()),
         };
-        let name = fields.0.or(fields.1).map(|field| field.name.as_str()).unwrap_or_default();
+        let name = fields
+            .0
+            .or(fields.1)
+            .map(|field| field.name.as_str())
+            .unwrap_or_default();
         Ok(vec![comparison.incompatibility(code, name)])
     }
 
@@ -122,9 +155,13 @@ impl ProtobufDifference<'_> {
             (FieldType::Message(old), FieldType::Message(new)) => {
                 let (before, now) = (self.old.get(*old), self.new.get(*new));
                 if before.name != now.name {
-                    let about =
-                        format!("the writer's type is `{}`, but the reader's is `{}`", before.name, now.name);
-                    return Ok(vec![comparison.incompatibility("FIELD_NAMED_TYPE_CHANGED", about)]);
+                    let about = format!(
+                        "the writer's type is `{}`, but the reader's is `{}`",
+                        before.name, now.name
+                    );
+                    return Ok(vec![
+                        comparison.incompatibility("FIELD_NAMED_TYPE_CHANGED", about),
+                    ]);
                 }
                 // The file's own messages are compared where they are defined.
                 if !before.is_imported && !now.is_imported {
@@ -132,8 +169,10 @@ impl ProtobufDifference<'_> {
                 }
                 let mut found = comparison.check((*old, *new))?;
                 if !found.is_empty() {
-                    let about =
-                        format!("the two definitions of the imported type `{}` are incompatible", now.name);
+                    let about = format!(
+                        "the two definitions of the imported type `{}` are incompatible",
+                        now.name
+                    );
                     found.push(comparison.incompatibility("FIELD_NAMED_TYPE_CHANGED", about));
                 }
                 Ok(found)
@@ -150,7 +189,9 @@ impl ProtobufDifference<'_> {
                     type_name(old),
                     type_name(new)
                 );
-                Ok(vec![comparison.incompatibility("FIELD_KIND_CHANGED", about)])
+                Ok(vec![
+                    comparison.incompatibility("FIELD_KIND_CHANGED", about),
+                ])
             }
         }
     }
@@ -172,11 +213,18 @@ fn exclusions(
     for (name, numbers) in one_ofs {
         // Counts the fields that were outside any `oneof`, and the old `oneof`s that are now merged.
         let before = numbers.iter().filter_map(|number| old.fields.get(number));
-        let single = before.clone().filter(|field| field.one_of.is_none()).count();
-        let together: BTreeSet<&String> = before.filter_map(|field| field.one_of.as_ref()).collect();
+        let single = before
+            .clone()
+            .filter(|field| field.one_of.is_none())
+            .count();
+        let together: BTreeSet<&String> =
+            before.filter_map(|field| field.one_of.as_ref()).collect();
         if single + together.len() > 1 {
-            let code =
-                if single > 1 { "MULTIPLE_FIELDS_MOVED_TO_ONEOF" } else { "FIELD_MOVED_TO_EXISTING_ONEOF" };
+            let code = if single > 1 {
+                "MULTIPLE_FIELDS_MOVED_TO_ONEOF"
+            } else {
+                "FIELD_MOVED_TO_EXISTING_ONEOF"
+            };
             found.push(comparison.incompatibility_at(name, code, name));
         }
     }
@@ -186,8 +234,16 @@ fn exclusions(
 /// Returns the `oneof`s that were removed together with all their fields. Such a removal counts as deliberate, and so
 /// as compatible.
 fn removed_oneofs<'m>(old: &'m Message, new: &Message) -> BTreeSet<&'m str> {
-    let one_ofs = |message: &'m Message| message.fields.values().filter_map(|field| field.one_of.as_deref());
-    let left = new.fields.values().filter_map(|field| field.one_of.as_deref());
+    let one_ofs = |message: &'m Message| {
+        message
+            .fields
+            .values()
+            .filter_map(|field| field.one_of.as_deref())
+    };
+    let left = new
+        .fields
+        .values()
+        .filter_map(|field| field.one_of.as_deref());
     let left: BTreeSet<&str> = left.collect();
     let survivors: BTreeSet<&str> = old
         .fields
@@ -195,7 +251,9 @@ fn removed_oneofs<'m>(old: &'m Message, new: &Message) -> BTreeSet<&'m str> {
         .filter(|(number, _)| new.fields.contains_key(number))
         .filter_map(|(_, field)| field.one_of.as_deref())
         .collect();
-    one_ofs(old).filter(|name| !left.contains(name) && !survivors.contains(name)).collect()
+    one_ofs(old)
+        .filter(|name| !left.contains(name) && !survivors.contains(name))
+        .collect()
 }
 
 /// Returns the `.proto` types that `kind` stands for.

@@ -23,14 +23,24 @@ pub(super) fn walk(file: &mut DynamicMessage, visit: &mut dyn FnMut(&mut Dynamic
     walk_element(file, &package, visit);
 }
 
-fn walk_element(element: &mut DynamicMessage, name: &str, visit: &mut dyn FnMut(&mut DynamicMessage, &str)) {
+fn walk_element(
+    element: &mut DynamicMessage,
+    name: &str,
+    visit: &mut dyn FnMut(&mut DynamicMessage, &str),
+) {
     visit(element, name);
     for field in CHILDREN {
         if !element.has_field_by_name(field) {
             continue;
         }
-        let children = element.get_field_by_name_mut(field).and_then(Value::as_list_mut);
-        for child in children.into_iter().flatten().filter_map(Value::as_message_mut) {
+        let children = element
+            .get_field_by_name_mut(field)
+            .and_then(Value::as_list_mut);
+        for child in children
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_message_mut)
+        {
             let child_name = format!("{name}.{}", string(child, "name"));
             walk_element(child, child_name.trim_start_matches('.'), visit);
         }
@@ -39,7 +49,10 @@ fn walk_element(element: &mut DynamicMessage, name: &str, visit: &mut dyn FnMut(
 
 /// Returns a string field, or the empty string if it is not set.
 pub(super) fn string(element: &DynamicMessage, field: &str) -> String {
-    element.get_field_by_name(field).and_then(|value| value.as_str().map(str::to_owned)).unwrap_or_default()
+    element
+        .get_field_by_name(field)
+        .and_then(|value| value.as_str().map(str::to_owned))
+        .unwrap_or_default()
 }
 
 /// Returns a copy of a field's value if the field is set.

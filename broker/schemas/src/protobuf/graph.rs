@@ -1,6 +1,8 @@
 //! A Protobuf file as a graph of its messages and of the imported messages that their fields use.
 
-use prost_reflect::{Cardinality, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, Syntax};
+use prost_reflect::{
+    Cardinality, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, Syntax,
+};
 use std::collections::{BTreeMap, HashMap};
 
 /// The index of a message in its graph.
@@ -76,7 +78,10 @@ impl ProtobufGraph {
         while let Some((at, message)) = builder.waiting.pop() {
             builder.messages[at.0] = builder.message(&message);
         }
-        Self { package: file.package_name().to_owned(), messages: builder.messages }
+        Self {
+            package: file.package_name().to_owned(),
+            messages: builder.messages,
+        }
     }
 
     /// Returns the message that represents the file.
@@ -105,7 +110,10 @@ struct Builder<'f> {
 impl Builder<'_> {
     fn id_of(&mut self, message: MessageDescriptor) -> MessageId {
         let next = MessageId(self.messages.len());
-        let at = *self.places.entry(message.full_name().to_owned()).or_insert(next);
+        let at = *self
+            .places
+            .entry(message.full_name().to_owned())
+            .or_insert(next);
         if at == next {
             self.messages.push(Message::default());
             self.waiting.push((at, message));
@@ -113,19 +121,29 @@ impl Builder<'_> {
         at
     }
 
-    fn inner(&mut self, messages: impl Iterator<Item = MessageDescriptor>) -> BTreeMap<String, MessageId> {
+    fn inner(
+        &mut self,
+        messages: impl Iterator<Item = MessageDescriptor>,
+    ) -> BTreeMap<String, MessageId> {
         let messages = messages.filter(|message| !message.is_map_entry());
-        messages.map(|message| (message.name().to_owned(), self.id_of(message))).collect()
+        messages
+            .map(|message| (message.name().to_owned(), self.id_of(message)))
+            .collect()
     }
 
     fn message(&mut self, message: &MessageDescriptor) -> Message {
         let package = message.package_name();
         let full = message.full_name();
-        let name = full.strip_prefix(package).map_or(full, |name| name.trim_start_matches('.'));
+        let name = full
+            .strip_prefix(package)
+            .map_or(full, |name| name.trim_start_matches('.'));
         Message {
             name: name.to_owned(),
             is_imported: message.parent_file() != *self.own,
-            fields: message.fields().map(|field| (field.number(), self.field(&field))).collect(),
+            fields: message
+                .fields()
+                .map(|field| (field.number(), self.field(&field)))
+                .collect(),
             messages: self.inner(message.child_messages()),
         }
     }

@@ -45,23 +45,39 @@ struct Linker<'r> {
 
 impl<'r> Linker<'r> {
     const fn new(references: &'r [Reference<'r>], pool: DescriptorPool) -> Self {
-        Self { references, pool, importing: Vec::new(), has_built_in_files: false }
+        Self {
+            references,
+            pool,
+            importing: Vec::new(),
+            has_built_in_files: false,
+        }
     }
 
-    fn add(&mut self, source: &SourceFile, validation: Validation) -> Result<FileDescriptor, SchemaError> {
+    fn add(
+        &mut self,
+        source: &SourceFile,
+        validation: Validation,
+    ) -> Result<FileDescriptor, SchemaError> {
         let mut file = reduce(&source.file, validation)?;
         file.source_code_info.clone_from(&source.positions);
         let name = file.name().to_owned();
         self.importing.push(name.clone());
-        let imported = file.dependency.iter().try_for_each(|import| self.import(import));
+        let imported = file
+            .dependency
+            .iter()
+            .try_for_each(|import| self.import(import));
         self.importing.pop();
         imported?;
         self.add_public_imports(&mut file);
         if let Err(error) = self.pool.add_file_descriptor_proto(file.clone()) {
             self.add_implicit_imports(&mut file);
-            self.pool.add_file_descriptor_proto(file).map_err(|_| located(&error))?;
+            self.pool
+                .add_file_descriptor_proto(file)
+                .map_err(|_| located(&error))?;
         }
-        self.pool.get_file_by_name(&name).ok_or(SchemaError::Unknown(name))
+        self.pool
+            .get_file_by_name(&name)
+            .ok_or(SchemaError::Unknown(name))
     }
 
     fn import(&mut self, name: &str) -> Result<(), SchemaError> {
@@ -74,9 +90,13 @@ impl<'r> Linker<'r> {
         if self.pool.get_file_by_name(name).is_some() {
             return Ok(());
         }
-        let reference = self.references.iter().rfind(|reference| reference.name == name);
-        let Some(text) =
-            reference.map(|reference| reference.text.to_owned()).or_else(|| built_in::source(name))
+        let reference = self
+            .references
+            .iter()
+            .rfind(|reference| reference.name == name);
+        let Some(text) = reference
+            .map(|reference| reference.text.to_owned())
+            .or_else(|| built_in::source(name))
         else {
             let built_in = DescriptorPool::global().get_file_by_name(name);
             let file = built_in
@@ -84,12 +104,19 @@ impl<'r> Linker<'r> {
                 .file_descriptor_proto()
                 .clone();
             self.importing.push(name.to_owned());
-            let imported = file.dependency.iter().try_for_each(|import| self.import(import));
+            let imported = file
+                .dependency
+                .iter()
+                .try_for_each(|import| self.import(import));
             self.importing.pop();
             imported?;
-            return self.pool.add_file_descriptor_proto(file).map_err(|error| located(&error));
+            return self
+                .pool
+                .add_file_descriptor_proto(file)
+                .map_err(|error| located(&error));
         };
-        let added = SourceFile::parse(name, &text).and_then(|source| self.add(&source, Validation::Lenient));
+        let added = SourceFile::parse(name, &text)
+            .and_then(|source| self.add(&source, Validation::Lenient));
         added.map(drop).map_err(|error| match error {
             SchemaError::Invalid(cause) => SchemaError::Invalid(format!("in {name}: {cause}")),
             other => other,
@@ -100,11 +127,15 @@ impl<'r> Linker<'r> {
     /// library follows only one step.
     fn add_public_imports(&self, file: &mut FileDescriptorProto) {
         let mut visible: HashSet<String> = file.dependency.iter().cloned().collect();
-        let mut waiting: Vec<_> =
-            file.dependency.iter().filter_map(|name| self.pool.get_file_by_name(name)).collect();
+        let mut waiting: Vec<_> = file
+            .dependency
+            .iter()
+            .filter_map(|name| self.pool.get_file_by_name(name))
+            .collect();
         while let Some(import) = waiting.pop() {
-            for public in
-                import.public_dependencies().filter(|public| visible.insert(public.name().to_owned()))
+            for public in import
+                .public_dependencies()
+                .filter(|public| visible.insert(public.name().to_owned()))
             {
                 file.dependency.push(public.name().to_owned());
                 waiting.push(public);
@@ -121,7 +152,8 @@ impl<'r> Linker<'r> {
             built_in::names().for_each(|name| drop(self.import(&name)));
             self.importing.pop();
         }
-        file.dependency.extend(self.pool.files().map(|other| other.name().to_owned()));
+        file.dependency
+            .extend(self.pool.files().map(|other| other.name().to_owned()));
     }
 }
 

@@ -6,7 +6,9 @@ use super::printer::{is_printed, quoted};
 use super::tokens::{Tokens, join};
 use prost_reflect::prost::Message;
 use prost_reflect::prost_types::UninterpretedOption;
-use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, ReflectMessage, Value};
+use prost_reflect::{
+    DescriptorPool, DynamicMessage, Kind, MessageDescriptor, ReflectMessage, Value,
+};
 
 /// The interpreted options of a file, message, field or other declaration.
 pub(super) struct ElementOptions {
@@ -20,16 +22,22 @@ impl ElementOptions {
     /// Interprets the options of the element named `scope` with the extensions in `pool`.
     pub(super) fn new(mut options: DynamicMessage, scope: &str, pool: &DescriptorPool) -> Self {
         let written = options.take_field_by_name("uninterpreted_option");
-        let written = written.iter().filter_map(Value::as_list).flatten().filter_map(Value::as_message);
+        let written = written
+            .iter()
+            .filter_map(Value::as_list)
+            .flatten()
+            .filter_map(Value::as_message);
         let of = pool
             .get_message_by_name(options.descriptor().full_name())
             .unwrap_or_else(|| options.descriptor());
         let decoded = DynamicMessage::decode(of.clone(), options.encode_to_vec().as_slice());
         let (mut defined, mut undefined) = (decoded.unwrap_or(options), Vec::new());
-        for option in written.filter_map(|option| option.transcode_to::<UninterpretedOption>().ok()) {
+        for option in written.filter_map(|option| option.transcode_to::<UninterpretedOption>().ok())
+        {
             let value = written_value(&option);
             let parsed = interpret(&option, &value, scope, &of);
-            if parsed.is_none_or(|parsed| defined.merge(parsed.encode_to_vec().as_slice()).is_err()) {
+            if parsed.is_none_or(|parsed| defined.merge(parsed.encode_to_vec().as_slice()).is_err())
+            {
                 // Separators are optional in the text format.
                 let tokens = Tokens(&value).filter(|token| ![",", ";", ":"].contains(token));
                 undefined.push((written_name(&option), join(tokens)));
@@ -43,21 +51,28 @@ impl ElementOptions {
     /// printed. Equal options give equal texts.
     pub(super) fn assignments(&self) -> Vec<String> {
         let of = self.defined.descriptor();
-        let fields = self.defined.fields().filter(|(field, _)| !is_printed(of.name(), field.name()));
+        let fields = self
+            .defined
+            .fields()
+            .filter(|(field, _)| !is_printed(of.name(), field.name()));
         let fields = fields.map(|(field, value)| (field.name().to_owned(), field.kind(), value));
         let extensions = self.defined.extensions();
-        let extensions =
-            extensions.map(|(field, value)| (format!("({})", field.full_name()), field.kind(), value));
+        let extensions = extensions
+            .map(|(field, value)| (format!("({})", field.full_name()), field.kind(), value));
         let mut assignments = Vec::new();
         for (name, kind, value) in fields.chain(extensions) {
             // Java's serialiser omits `confluent.field_meta` and the related options if they are empty.
             let is_omitted_if_empty = name.starts_with("(confluent.") || name == "features";
-            let values =
-                rendered(value, &kind).into_iter().filter(|value| value != "{}" || !is_omitted_if_empty);
+            let values = rendered(value, &kind)
+                .into_iter()
+                .filter(|value| value != "{}" || !is_omitted_if_empty);
             assignments.extend(values.map(|value| format!("{name} = {value}")));
         }
         // The features of code generators have no built-in definition, so they cannot be read from a descriptor.
-        let undefined = self.undefined.iter().filter(|(name, _)| !name.starts_with("features.(pb."));
+        let undefined = self
+            .undefined
+            .iter()
+            .filter(|(name, _)| !name.starts_with("features.(pb."));
         assignments.extend(undefined.map(|(name, value)| format!("{name} = {value}")));
         assignments
     }
@@ -73,18 +88,29 @@ fn interpret(
     let mut names = Vec::new();
     for part in &option.name {
         names.push(match part.is_extension {
-            true => format!("[{}]", extension_name(&part.name_part, scope, of.parent_pool())?),
+            true => format!(
+                "[{}]",
+                extension_name(&part.name_part, scope, of.parent_pool())?
+            ),
             false => part.name_part.clone(),
         });
     }
-    let text = format!("{}: {value}{}", names.join(" { "), "}".repeat(names.len().checked_sub(1)?));
+    let text = format!(
+        "{}: {value}{}",
+        names.join(" { "),
+        "}".repeat(names.len().checked_sub(1)?)
+    );
     DynamicMessage::parse_text_format(of.clone(), &text).ok()
 }
 
 /// Resolves an extension's name from the innermost scope outward.
 fn extension_name(name: &str, scope: &str, pool: &DescriptorPool) -> Option<String> {
-    let scopes = std::iter::successors(Some(scope), |scope| scope.rsplit_once('.').map(|(outer, _)| outer));
-    let relative = scopes.filter(|_| !name.starts_with('.')).map(|scope| format!("{scope}.{name}"));
+    let scopes = std::iter::successors(Some(scope), |scope| {
+        scope.rsplit_once('.').map(|(outer, _)| outer)
+    });
+    let relative = scopes
+        .filter(|_| !name.starts_with('.'))
+        .map(|scope| format!("{scope}.{name}"));
     let mut candidates = relative.chain([name.to_owned()]);
     candidates.find_map(|name| Some(pool.get_extension_by_name(&name)?.full_name().to_owned()))
 }
@@ -100,7 +126,9 @@ fn written_name(option: &UninterpretedOption) -> String {
 /// Returns the value in the text format.
 fn written_value(option: &UninterpretedOption) -> String {
     if let Some(aggregate) = &option.aggregate_value {
-        let wrapped = aggregate.strip_prefix(WRAPPED_VALUE).map(|value| value.trim_start_matches([' ', ':']));
+        let wrapped = aggregate
+            .strip_prefix(WRAPPED_VALUE)
+            .map(|value| value.trim_start_matches([' ', ':']));
         return wrapped.map_or_else(|| format!("{{{aggregate}}}"), str::to_owned);
     }
     let number = (option.positive_int_value.map(|number| number.to_string()))
@@ -122,7 +150,10 @@ fn rendered(value: &Value, kind: &Kind) -> Vec<String> {
                 .map_or(Kind::Int32, |field| field.kind());
             let entry = |(key, value): (&prost_reflect::MapKey, &Value)| {
                 let key = rendered(&key.clone().into(), kind).concat();
-                format!("{{key: {key}, value: {}}}", rendered(value, &value_kind).concat())
+                format!(
+                    "{{key: {key}, value: {}}}",
+                    rendered(value, &value_kind).concat()
+                )
             };
             let mut entries: Vec<String> = entries.iter().map(entry).collect();
             entries.sort_unstable();
@@ -150,11 +181,19 @@ fn rendered_message(message: &DynamicMessage) -> String {
     let fields = message.fields().map(|(field, value)| {
         let kind = field.kind();
         // The text format names a group by its type.
-        let group = kind.as_message().filter(|_| field.is_group()).map(|group| group.name().to_owned());
-        (group.unwrap_or_else(|| field.name().to_owned()), kind, value)
+        let group = kind
+            .as_message()
+            .filter(|_| field.is_group())
+            .map(|group| group.name().to_owned());
+        (
+            group.unwrap_or_else(|| field.name().to_owned()),
+            kind,
+            value,
+        )
     });
-    let extensions =
-        message.extensions().map(|(field, value)| (format!("[{}]", field.full_name()), field.kind(), value));
+    let extensions = message
+        .extensions()
+        .map(|(field, value)| (format!("[{}]", field.full_name()), field.kind(), value));
     let members = fields.chain(extensions).map(|(name, kind, value)| {
         let items = rendered(value, &kind).join(", ");
         match value {

@@ -70,8 +70,16 @@ impl Statement<'_, '_> {
     /// Returns the sort key: the rank of the statement's kind, its field number, and its tokens if they decide the
     /// order.
     fn place(&self) -> (u8, u64, Vec<String>) {
-        let written = || self.tokens.iter().map(|token| (*token).to_owned()).collect();
-        match (self.tokens[0], self.tokens.get(1).copied().unwrap_or_default()) {
+        let written = || {
+            self.tokens
+                .iter()
+                .map(|token| (*token).to_owned())
+                .collect()
+        };
+        match (
+            self.tokens[0],
+            self.tokens.get(1).copied().unwrap_or_default(),
+        ) {
             ("syntax" | "edition", "=") => (0, 0, Vec::new()),
             ("package", _) if self.number().is_none() => (1, 0, Vec::new()),
             ("import", _) if self.number().is_none() => (2, 0, written()),

@@ -7,16 +7,24 @@ use serde_json::{Value, json};
 /// each full name to the message's fields by number, and `enums` does the same for enum values.
 #[must_use]
 pub fn outline(file: &FileDescriptor) -> Value {
-    let (pool, name) = (file.parent_pool(), |message: MessageDescriptor| message.full_name().to_owned());
+    let (pool, name) = (file.parent_pool(), |message: MessageDescriptor| {
+        message.full_name().to_owned()
+    });
     let messages = pool.all_messages().map(|message| {
-        let fields: Value = message.fields().map(|it| (it.number().to_string(), field(&it))).collect();
+        let fields: Value = message
+            .fields()
+            .map(|it| (it.number().to_string(), field(&it)))
+            .collect();
         let nested: Value = message.child_messages().map(name).collect();
         (name(message), json!({ "fields": fields, "nested": nested }))
     });
     let enums = pool.all_enums().map(|known| {
         (
             known.full_name().to_owned(),
-            known.values().map(|it| (it.number().to_string(), it.name().to_owned())).collect::<Value>(),
+            known
+                .values()
+                .map(|it| (it.number().to_string(), it.name().to_owned()))
+                .collect::<Value>(),
         )
     });
     json!({ "top": file.messages().map(name).collect::<Value>(), "messages": messages.collect::<Value>(), "enums": enums.collect::<Value>() })
@@ -27,7 +35,12 @@ fn field(field: &FieldDescriptor) -> Value {
         Kind::Message(message) => ("message".to_owned(), Some(message.full_name().to_owned())),
         Kind::Enum(known) => ("enum".to_owned(), Some(known.full_name().to_owned())),
         _ => (
-            field.field_descriptor_proto().r#type().as_str_name().trim_start_matches("TYPE_").to_lowercase(),
+            field
+                .field_descriptor_proto()
+                .r#type()
+                .as_str_name()
+                .trim_start_matches("TYPE_")
+                .to_lowercase(),
             None,
         ),
     };

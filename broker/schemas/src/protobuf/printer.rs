@@ -39,11 +39,17 @@ pub(super) fn is_printed(of: &str, option: &str) -> bool {
 }
 
 pub(super) fn text(file: &FileDescriptorProto, edition: Option<&str>) -> String {
-    let mut text =
-        Text { is_proto3: file.syntax() == "proto3", is_edition: edition.is_some(), ..Text::default() };
+    let mut text = Text {
+        is_proto3: file.syntax() == "proto3",
+        is_edition: edition.is_some(),
+        ..Text::default()
+    };
     match edition {
         Some(year) => text.line(&format!("edition = \"{year}\";")),
-        None => text.line(&format!("syntax = \"{}\";", if text.is_proto3 { "proto3" } else { "proto2" })),
+        None => text.line(&format!(
+            "syntax = \"{}\";",
+            if text.is_proto3 { "proto3" } else { "proto2" }
+        )),
     }
     if !file.package().is_empty() {
         text.line(&format!("package {};", file.package()));
@@ -63,9 +69,13 @@ pub(super) fn text(file: &FileDescriptorProto, edition: Option<&str>) -> String 
     }
     text.options(assignments!(file));
     text.extensions(&file.extension, &[]);
-    file.message_type.iter().for_each(|message| text.message(message));
+    file.message_type
+        .iter()
+        .for_each(|message| text.message(message));
     file.enum_type.iter().for_each(|one| text.enumeration(one));
-    file.service.iter().for_each(|service| text.service(service));
+    file.service
+        .iter()
+        .for_each(|service| text.service(service));
     text.written
 }
 
@@ -128,12 +138,17 @@ impl Text {
             }
         }
         if options.optimize_for.is_some() {
-            self.line(&format!("option optimize_for = {};", options.optimize_for().as_str_name()));
+            self.line(&format!(
+                "option optimize_for = {};",
+                options.optimize_for().as_str_name()
+            ));
         }
     }
 
     fn message(&mut self, message: &DescriptorProto) {
-        self.block(&format!("message {}", message.name()), |text| text.members(message));
+        self.block(&format!("message {}", message.name()), |text| {
+            text.members(message)
+        });
     }
 
     fn members(&mut self, message: &DescriptorProto) {
@@ -145,25 +160,38 @@ impl Text {
             self.line(&format!("option message_set_wire_format = {is_set};"));
         }
         self.options(assignments!(message));
-        self.reserved(message.reserved_range.iter().map(message_range), &message.reserved_name);
+        self.reserved(
+            message.reserved_range.iter().map(message_range),
+            &message.reserved_name,
+        );
         for range in &message.extension_range {
             let ExtensionRange { start, end, .. } = range;
             self.line(&format!(
                 "extensions {};",
-                span((start.unwrap_or(1), end.unwrap_or(2).saturating_sub(1)), FIELD_NUMBER_MAX)
+                span(
+                    (start.unwrap_or(1), end.unwrap_or(2).saturating_sub(1)),
+                    FIELD_NUMBER_MAX
+                )
             ));
         }
-        let one_of = |field: &&FieldDescriptorProto| field.oneof_index.filter(|_| !field.proto3_optional());
+        let one_of =
+            |field: &&FieldDescriptorProto| field.oneof_index.filter(|_| !field.proto3_optional());
         for field in message.field.iter().filter(|field| one_of(field).is_none()) {
             self.field(field, &message.nested_type);
         }
         for (nth, declared) in (0..).zip(&message.oneof_decl) {
-            let members: Vec<_> = message.field.iter().filter(|field| one_of(field) == Some(nth)).collect();
+            let members: Vec<_> = message
+                .field
+                .iter()
+                .filter(|field| one_of(field) == Some(nth))
+                .collect();
             // The synthetic `oneof` of a proto3 `optional` field has no members here.
             if !members.is_empty() {
                 self.block(&format!("oneof {}", declared.name()), |text| {
                     text.options(assignments!(declared));
-                    members.into_iter().for_each(|field| text.field(field, &message.nested_type));
+                    members
+                        .into_iter()
+                        .for_each(|field| text.field(field, &message.nested_type));
                 });
             }
         }
@@ -173,18 +201,30 @@ impl Text {
             fields.any(|field| field.r#type() == Type::Group && last(field.type_name()) == name)
         };
         for inner in &message.nested_type {
-            let is_entry = inner.options.as_ref().is_some_and(|options| options.map_entry());
+            let is_entry = inner
+                .options
+                .as_ref()
+                .is_some_and(|options| options.map_entry());
             if !is_entry && !is_group(inner.name()) {
                 self.message(inner);
             }
         }
-        message.enum_type.iter().for_each(|one| self.enumeration(one));
+        message
+            .enum_type
+            .iter()
+            .for_each(|one| self.enumeration(one));
     }
 
     fn field(&mut self, field: &FieldDescriptorProto, nested: &[DescriptorProto]) {
-        let inner = nested.iter().find(|message| message.name() == last(field.type_name()));
-        let entry =
-            inner.filter(|message| message.options.as_ref().is_some_and(|options| options.map_entry()));
+        let inner = nested
+            .iter()
+            .find(|message| message.name() == last(field.type_name()));
+        let entry = inner.filter(|message| {
+            message
+                .options
+                .as_ref()
+                .is_some_and(|options| options.map_entry())
+        });
         let label = match field.label() {
             _ if entry.is_some() || (field.oneof_index.is_some() && !field.proto3_optional()) => "",
             Label::Repeated => "repeated ",
@@ -213,25 +253,37 @@ impl Text {
 
     fn extensions(&mut self, extensions: &[FieldDescriptorProto], nested: &[DescriptorProto]) {
         for field in extensions {
-            self.block(&format!("extend {}", field.extendee()), |text| text.field(field, nested));
+            self.block(&format!("extend {}", field.extendee()), |text| {
+                text.field(field, nested)
+            });
         }
     }
 
     fn enumeration(&mut self, one: &EnumDescriptorProto) {
         self.block(&format!("enum {}", one.name()), |text| {
-            if let Some(allow_alias) = one.options.as_ref().and_then(|options| options.allow_alias) {
+            if let Some(allow_alias) = one.options.as_ref().and_then(|options| options.allow_alias)
+            {
                 text.line(&format!("option allow_alias = {allow_alias};"));
             }
             if let Some(deprecated) = one.options.as_ref().and_then(|options| options.deprecated) {
                 text.line(&format!("option deprecated = {deprecated};"));
             }
             text.options(assignments!(one));
-            let ranges = one.reserved_range.iter().map(|range| span((range.start(), range.end()), i32::MAX));
+            let ranges = one
+                .reserved_range
+                .iter()
+                .map(|range| span((range.start(), range.end()), i32::MAX));
             text.reserved(ranges, &one.reserved_name);
             for value in &one.value {
-                let is_deprecated = value.options.as_ref().is_some_and(|options| options.deprecated());
+                let is_deprecated = value
+                    .options
+                    .as_ref()
+                    .is_some_and(|options| options.deprecated());
                 let options = brackets(
-                    is_deprecated.then_some("deprecated = true").into_iter().chain(assignments!(value)),
+                    is_deprecated
+                        .then_some("deprecated = true")
+                        .into_iter()
+                        .chain(assignments!(value)),
                 );
                 text.line(&format!("{} = {}{options};", value.name(), value.number()));
             }
@@ -244,8 +296,16 @@ impl Text {
             self.line(&format!("reserved {};", ranges.join(", ")));
         }
         if !names.is_empty() {
-            let names: Vec<String> =
-                names.iter().map(|name| if self.is_edition { name.clone() } else { quoted(name) }).collect();
+            let names: Vec<String> = names
+                .iter()
+                .map(|name| {
+                    if self.is_edition {
+                        name.clone()
+                    } else {
+                        quoted(name)
+                    }
+                })
+                .collect();
             self.line(&format!("reserved {};", names.join(", ")));
         }
     }
@@ -274,7 +334,10 @@ impl Text {
 
 fn message_range(range: &ReservedRange) -> String {
     // A message's reserved range excludes its end.
-    span((range.start(), range.end().saturating_sub(1)), FIELD_NUMBER_MAX)
+    span(
+        (range.start(), range.end().saturating_sub(1)),
+        FIELD_NUMBER_MAX,
+    )
 }
 
 fn span((first, last): (i32, i32), max: i32) -> String {
@@ -305,10 +368,15 @@ fn field_options(field: &FieldDescriptorProto) -> String {
         all.push(format!("json_name = {}", quoted(name)));
     }
     if let Some(options) = &field.options {
-        let switches =
-            [("packed", options.packed), ("deprecated", options.deprecated), ("lazy", options.lazy)];
+        let switches = [
+            ("packed", options.packed),
+            ("deprecated", options.deprecated),
+            ("lazy", options.lazy),
+        ];
         all.extend(
-            switches.iter().filter_map(|(name, value)| value.map(|value| format!("{name} = {value}"))),
+            switches
+                .iter()
+                .filter_map(|(name, value)| value.map(|value| format!("{name} = {value}"))),
         );
         if options.jstype.is_some() {
             all.push(format!("jstype = {}", options.jstype().as_str_name()));
@@ -322,7 +390,11 @@ fn field_options(field: &FieldDescriptorProto) -> String {
 
 fn brackets<'o>(assignments: impl Iterator<Item = &'o str>) -> String {
     let all: Vec<&str> = assignments.collect();
-    if all.is_empty() { String::new() } else { format!(" [{}]", all.join(", ")) }
+    if all.is_empty() {
+        String::new()
+    } else {
+        format!(" [{}]", all.join(", "))
+    }
 }
 
 /// Returns the default JSON name that protoc derives from a field name.
@@ -346,7 +418,10 @@ fn type_name(field: &FieldDescriptorProto) -> String {
     match field.r#type() {
         Type::Message | Type::Enum | Type::Group => field.type_name().to_owned(),
         // Converts `TYPE_INT32` to `int32`.
-        scalar => scalar.as_str_name().trim_start_matches("TYPE_").to_ascii_lowercase(),
+        scalar => scalar
+            .as_str_name()
+            .trim_start_matches("TYPE_")
+            .to_ascii_lowercase(),
     }
 }
 

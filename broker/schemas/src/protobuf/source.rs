@@ -36,14 +36,20 @@ impl SourceFile {
             Some(bytes) => Self::decode(&bytes)?,
             None => Self::parse_text(without_byte_order_mark(text))?,
         };
-        parsed.file.set_field_by_name("name", Value::String(name.to_owned()));
+        parsed
+            .file
+            .set_field_by_name("name", Value::String(name.to_owned()));
         Ok(parsed)
     }
 
     /// Returns the year of the file's edition; `None` for proto2 and proto3.
     pub(super) fn edition(&self) -> Option<&'static str> {
-        let number = present(&self.file, "edition").filter(|_| string(&self.file, "syntax") == "editions")?;
-        EDITIONS.iter().find(|(_, known)| number.as_enum_number() == Some(*known)).map(|(year, _)| *year)
+        let number = present(&self.file, "edition")
+            .filter(|_| string(&self.file, "syntax") == "editions")?;
+        EDITIONS
+            .iter()
+            .find(|(_, known)| number.as_enum_number() == Some(*known))
+            .map(|(year, _)| *year)
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, SchemaError> {
@@ -51,12 +57,19 @@ impl SourceFile {
         let mut file = DynamicMessage::decode(file_type(), bytes)?;
         file.clear_field_by_name("source_code_info");
         // `import option` is treated as `import`. Serialisers register no reference for it, so only built-in files are kept.
-        let built_in =
-            take_option_imports(&mut file).into_iter().filter(|name| built_in::source(name).is_some());
-        if let Some(imports) = file.get_field_by_name_mut("dependency").and_then(Value::as_list_mut) {
+        let built_in = take_option_imports(&mut file)
+            .into_iter()
+            .filter(|name| built_in::source(name).is_some());
+        if let Some(imports) = file
+            .get_field_by_name_mut("dependency")
+            .and_then(Value::as_list_mut)
+        {
             imports.extend(built_in.map(Value::String));
         }
-        let parsed = Self { file, positions: None };
+        let parsed = Self {
+            file,
+            positions: None,
+        };
         // The descriptor library panics on a syntax that it does not know.
         if !["", "proto2", "proto3"].contains(&string(&parsed.file, "syntax").as_str())
             && parsed.edition().is_none()
@@ -69,8 +82,9 @@ impl SourceFile {
     fn parse_text(text: &str) -> Result<Self, SchemaError> {
         check_nesting(text)?;
         let rewritten = rewrite(text);
-        let mut typed =
-            FileDescriptorProto::from(File::from_source("", &rewritten.source).map_err(syntax_error)?);
+        let mut typed = FileDescriptorProto::from(
+            File::from_source("", &rewritten.source).map_err(syntax_error)?,
+        );
         check_file(&typed, SentAs::Text)?;
         let positions = typed.source_code_info.take();
         let mut file = DynamicMessage::decode(file_type(), typed.encode_to_vec().as_slice())?;
@@ -82,8 +96,10 @@ impl SourceFile {
             });
         }
         if let Some(year) = rewritten.edition {
-            let (_, number) =
-                EDITIONS.iter().find(|(known, _)| *known == year).ok_or_else(unsupported_edition)?;
+            let (_, number) = EDITIONS
+                .iter()
+                .find(|(known, _)| *known == year)
+                .ok_or_else(unsupported_edition)?;
             file.set_field_by_name("syntax", Value::String("editions".to_owned()));
             file.set_field_by_name("edition", Value::EnumNumber(*number));
         }
@@ -95,13 +111,19 @@ impl SourceFile {
 /// punctuation.
 pub(super) fn decode_base64(text: &str) -> Option<Vec<u8>> {
     let text = text.trim();
-    if text.is_empty() { None } else { STANDARD.decode(text).ok() }
+    if text.is_empty() {
+        None
+    } else {
+        STANDARD.decode(text).ok()
+    }
 }
 
 /// Removes the field `option_dependency` from a file descriptor, and returns its file names. The built-in
 /// `descriptor.proto` predates that field, so it appears as an unknown field.
 fn take_option_imports(file: &mut DynamicMessage) -> Vec<String> {
-    let imports = file.take_unknown_fields().filter(|field| field.number() == OPTION_DEPENDENCY);
+    let imports = file
+        .take_unknown_fields()
+        .filter(|field| field.number() == OPTION_DEPENDENCY);
     let name = |field: UnknownField| {
         let mut encoded = Vec::new();
         field.encode(&mut encoded);

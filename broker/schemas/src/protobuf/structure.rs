@@ -14,7 +14,12 @@ use prost_reflect::{DynamicMessage, ReflectMessage, Value};
 use std::collections::HashSet;
 
 /// The options that change how records are encoded or which names resolve.
-const STRUCTURAL_OPTIONS: [&str; 4] = ["packed", "map_entry", "allow_alias", "message_set_wire_format"];
+const STRUCTURAL_OPTIONS: [&str; 4] = [
+    "packed",
+    "map_entry",
+    "allow_alias",
+    "message_set_wire_format",
+];
 
 /// The number of Protobuf's enum value `FeatureSet.FieldPresence.LEGACY_REQUIRED`.
 const LEGACY_REQUIRED: i32 = 3;
@@ -30,9 +35,11 @@ pub(super) fn reduce(
     let pool = file.descriptor().parent_pool().clone();
     let mut file_encoding = None;
     walk(&mut reduced, &mut |element, name| {
-        let options = take_options(element).map(|options| ElementOptions::new(options, name, &pool).defined);
-        let feature =
-            |name| present(present(options.as_ref()?, "features")?.as_message()?, name)?.as_enum_number();
+        let options =
+            take_options(element).map(|options| ElementOptions::new(options, name, &pool).defined);
+        let feature = |name| {
+            present(present(options.as_ref()?, "features")?.as_message()?, name)?.as_enum_number()
+        };
         if element.descriptor().name() == "FileDescriptorProto" {
             file_encoding = feature("message_encoding");
         } else if element.descriptor().name() == "FieldDescriptorProto" {
@@ -55,7 +62,10 @@ pub(super) fn reduce(
         element.set_field_by_name("options", Value::Message(kept));
     });
     let mut reduced: FileDescriptorProto = reduced.transcode_to()?;
-    let mut relaxer = Relaxer { validation, needs_proto2: reduced.syntax() == "editions" };
+    let mut relaxer = Relaxer {
+        validation,
+        needs_proto2: reduced.syntax() == "editions",
+    };
     relaxer.scope(&mut reduced.message_type, &mut reduced.enum_type);
     if relaxer.needs_proto2 {
         reduced.syntax = None;
@@ -78,10 +88,16 @@ impl Relaxer {
             maps(message);
             if self.validation == Validation::Lenient {
                 message.reserved_range.clear();
-                message.field.iter_mut().for_each(|field| field.default_value = None);
+                message
+                    .field
+                    .iter_mut()
+                    .for_each(|field| field.default_value = None);
             }
         }
-        for of in enums.iter_mut().filter(|_| self.validation == Validation::Lenient) {
+        for of in enums
+            .iter_mut()
+            .filter(|_| self.validation == Validation::Lenient)
+        {
             self.needs_proto2 |= of.value.first().is_some_and(|first| first.number() != 0);
             of.reserved_range.clear();
             of.options.get_or_insert_default().allow_alias = Some(true);
@@ -93,11 +109,20 @@ impl Relaxer {
     fn field_names(&mut self, message: &mut DescriptorProto) {
         let (mut folded_names, mut json_names) = (HashSet::new(), HashSet::new());
         for field in &mut message.field {
-            self.needs_proto2 |= !folded_names.insert(field.name().replace('_', "").to_ascii_lowercase());
-            let wanted = field.json_name.clone().unwrap_or_else(|| json_name(field.name()));
-            let candidates =
-                [wanted, field.name().to_owned(), format!("{}#{}", field.name(), field.number())];
-            field.json_name = candidates.into_iter().find(|name| json_names.insert(name.clone()));
+            self.needs_proto2 |=
+                !folded_names.insert(field.name().replace('_', "").to_ascii_lowercase());
+            let wanted = field
+                .json_name
+                .clone()
+                .unwrap_or_else(|| json_name(field.name()));
+            let candidates = [
+                wanted,
+                field.name().to_owned(),
+                format!("{}#{}", field.name(), field.number()),
+            ];
+            field.json_name = candidates
+                .into_iter()
+                .find(|name| json_names.insert(name.clone()));
         }
     }
 }
@@ -105,19 +130,37 @@ impl Relaxer {
 /// Removes the `map_entry` option from any message that lacks exactly one key and one value field. Also keeps map
 /// fields in the length-prefixed encoding.
 fn maps(message: &mut DescriptorProto) {
-    let is_entry =
-        |message: &DescriptorProto| message.options.as_ref().is_some_and(|options| options.map_entry());
+    let is_entry = |message: &DescriptorProto| {
+        message
+            .options
+            .as_ref()
+            .is_some_and(|options| options.map_entry())
+    };
     let mut numbers: Vec<i32> = message.field.iter().map(|field| field.number()).collect();
     numbers.sort_unstable();
-    let is_pair = numbers == [1, 2] && message.field.iter().all(|field| field.label() != Label::Repeated);
+    let is_pair = numbers == [1, 2]
+        && message
+            .field
+            .iter()
+            .all(|field| field.label() != Label::Repeated);
     if let Some(options) = message.options.as_mut().filter(|_| !is_pair) {
         options.map_entry = None;
     }
     let is_own_entry = is_entry(message);
-    let entries: HashSet<&str> =
-        message.nested_type.iter().filter(|inner| is_entry(inner)).map(|inner| inner.name()).collect();
-    for field in message.field.iter_mut().filter(|field| field.r#type() == Type::Group) {
-        if is_own_entry || entries.contains(field.type_name().rsplit('.').next().unwrap_or_default()) {
+    let entries: HashSet<&str> = message
+        .nested_type
+        .iter()
+        .filter(|inner| is_entry(inner))
+        .map(|inner| inner.name())
+        .collect();
+    for field in message
+        .field
+        .iter_mut()
+        .filter(|field| field.r#type() == Type::Group)
+    {
+        if is_own_entry
+            || entries.contains(field.type_name().rsplit('.').next().unwrap_or_default())
+        {
             field.set_type(Type::Message);
         }
     }

@@ -41,7 +41,9 @@ fn token_bytes(rest: &str) -> usize {
         return comment.find("*/").map_or(rest.len(), |end| end + 4);
     }
     let mut characters = rest.char_indices();
-    let Some((_, first)) = characters.next() else { return 0 };
+    let Some((_, first)) = characters.next() else {
+        return 0;
+    };
     if matches!(first, '"' | '\'') {
         let mut is_escaped = false;
         for (at, one) in characters {

@@ -27,47 +27,127 @@ fn check(cases: &[Case]) {
 #[test]
 fn values_are_compared_by_type_and_bounds() {
     check(&[
-        (r#"{"type":"string"}"#, r#"{"type":"string","title":"a name","description":"of somebody"}"#, &[]),
-        (r#"{"type":"string"}"#, r#"{"type":"number"}"#, &["TYPE_CHANGED"]),
+        (
+            r#"{"type":"string"}"#,
+            r#"{"type":"string","title":"a name","description":"of somebody"}"#,
+            &[],
+        ),
+        (
+            r#"{"type":"string"}"#,
+            r#"{"type":"number"}"#,
+            &["TYPE_CHANGED"],
+        ),
         (r#"{"type":"string"}"#, "{}", &[]),
         ("{}", r#"{"type":"string"}"#, &["TYPE_CHANGED"]),
         ("false", r#"{"type":"string"}"#, &[]),
         (r#"{"type":"string"}"#, "false", &["TYPE_CHANGED"]),
         (r#"{"type":"integer"}"#, r#"{"type":"number"}"#, &[]),
-        (r#"{"type":"number"}"#, r#"{"type":"integer"}"#, &["TYPE_NARROWED"]),
+        (
+            r#"{"type":"number"}"#,
+            r#"{"type":"integer"}"#,
+            &["TYPE_NARROWED"],
+        ),
         (r#"{"type":"string"}"#, r#"{"type":["string","null"]}"#, &[]),
-        (r#"{"type":["string","null"]}"#, r#"{"type":"string"}"#, &["TYPE_CHANGED"]),
-        (r#"{"type":"string","maxLength":5}"#, r#"{"type":"string","maxLength":6}"#, &[]),
-        (r#"{"type":"string","maxLength":5}"#, r#"{"type":"string"}"#, &[]),
-        (r#"{"type":"string"}"#, r#"{"type":"string","maxLength":5}"#, &["MAX_LENGTH_ADDED"]),
+        (
+            r#"{"type":["string","null"]}"#,
+            r#"{"type":"string"}"#,
+            &["TYPE_CHANGED"],
+        ),
+        (
+            r#"{"type":"string","maxLength":5}"#,
+            r#"{"type":"string","maxLength":6}"#,
+            &[],
+        ),
+        (
+            r#"{"type":"string","maxLength":5}"#,
+            r#"{"type":"string"}"#,
+            &[],
+        ),
+        (
+            r#"{"type":"string"}"#,
+            r#"{"type":"string","maxLength":5}"#,
+            &["MAX_LENGTH_ADDED"],
+        ),
         (
             r#"{"type":"string","maxLength":5}"#,
             r#"{"type":"string","maxLength":4}"#,
             &["MAX_LENGTH_DECREASED"],
         ),
-        (r#"{"type":"string","minLength":5}"#, r#"{"type":"string","minLength":4}"#, &[]),
-        (r#"{"type":"string"}"#, r#"{"type":"string","minLength":1}"#, &["MIN_LENGTH_ADDED"]),
+        (
+            r#"{"type":"string","minLength":5}"#,
+            r#"{"type":"string","minLength":4}"#,
+            &[],
+        ),
+        (
+            r#"{"type":"string"}"#,
+            r#"{"type":"string","minLength":1}"#,
+            &["MIN_LENGTH_ADDED"],
+        ),
         (
             r#"{"type":"string","minLength":1}"#,
             r#"{"type":"string","minLength":2}"#,
             &["MIN_LENGTH_INCREASED"],
         ),
-        (r#"{"type":"string","pattern":"^a"}"#, r#"{"type":"string"}"#, &[]),
-        (r#"{"type":"string"}"#, r#"{"type":"string","pattern":"^a"}"#, &["PATTERN_ADDED"]),
-        (r#"{"type":"string","pattern":"^a"}"#, r#"{"type":"string","pattern":"^b"}"#, &["PATTERN_CHANGED"]),
-        (r#"{"type":"number","maximum":9}"#, r#"{"type":"number","maximum":10}"#, &[]),
-        (r#"{"type":"number","maximum":9}"#, r#"{"type":"number","maximum":8}"#, &["MAXIMUM_DECREASED"]),
-        (r#"{"type":"number"}"#, r#"{"type":"number","maximum":8}"#, &["MAXIMUM_ADDED"]),
-        (r#"{"type":"number","minimum":9}"#, r#"{"type":"number","minimum":10}"#, &["MINIMUM_INCREASED"]),
-        (r#"{"type":"number"}"#, r#"{"type":"number","minimum":0}"#, &["MINIMUM_ADDED"]),
-        (r#"{"type":"number"}"#, r#"{"type":"number","exclusiveMinimum":0}"#, &["EXCLUSIVE_MINIMUM_ADDED"]),
+        (
+            r#"{"type":"string","pattern":"^a"}"#,
+            r#"{"type":"string"}"#,
+            &[],
+        ),
+        (
+            r#"{"type":"string"}"#,
+            r#"{"type":"string","pattern":"^a"}"#,
+            &["PATTERN_ADDED"],
+        ),
+        (
+            r#"{"type":"string","pattern":"^a"}"#,
+            r#"{"type":"string","pattern":"^b"}"#,
+            &["PATTERN_CHANGED"],
+        ),
+        (
+            r#"{"type":"number","maximum":9}"#,
+            r#"{"type":"number","maximum":10}"#,
+            &[],
+        ),
+        (
+            r#"{"type":"number","maximum":9}"#,
+            r#"{"type":"number","maximum":8}"#,
+            &["MAXIMUM_DECREASED"],
+        ),
+        (
+            r#"{"type":"number"}"#,
+            r#"{"type":"number","maximum":8}"#,
+            &["MAXIMUM_ADDED"],
+        ),
+        (
+            r#"{"type":"number","minimum":9}"#,
+            r#"{"type":"number","minimum":10}"#,
+            &["MINIMUM_INCREASED"],
+        ),
+        (
+            r#"{"type":"number"}"#,
+            r#"{"type":"number","minimum":0}"#,
+            &["MINIMUM_ADDED"],
+        ),
+        (
+            r#"{"type":"number"}"#,
+            r#"{"type":"number","exclusiveMinimum":0}"#,
+            &["EXCLUSIVE_MINIMUM_ADDED"],
+        ),
         (
             r#"{"type":"number","exclusiveMaximum":9}"#,
             r#"{"type":"number","exclusiveMaximum":8}"#,
             &["EXCLUSIVE_MAXIMUM_DECREASED"],
         ),
-        (r#"{"type":"number"}"#, r#"{"type":"number","multipleOf":10}"#, &["MULTIPLE_OF_ADDED"]),
-        (r#"{"type":"number","multipleOf":10}"#, r#"{"type":"number","multipleOf":2.5}"#, &[]),
+        (
+            r#"{"type":"number"}"#,
+            r#"{"type":"number","multipleOf":10}"#,
+            &["MULTIPLE_OF_ADDED"],
+        ),
+        (
+            r#"{"type":"number","multipleOf":10}"#,
+            r#"{"type":"number","multipleOf":2.5}"#,
+            &[],
+        ),
         (
             r#"{"type":"number","multipleOf":0.1}"#,
             r#"{"type":"number","multipleOf":0.3}"#,
@@ -79,12 +159,28 @@ fn values_are_compared_by_type_and_bounds() {
             &["MULTIPLE_OF_CHANGED"],
         ),
         (r#"{"enum":["a","b"]}"#, r#"{"enum":["c","b","a"]}"#, &[]),
-        (r#"{"enum":["a","b"]}"#, r#"{"enum":["a"]}"#, &["ENUM_ARRAY_NARROWED"]),
-        (r#"{"enum":["a","b"]}"#, r#"{"enum":["a","c"]}"#, &["ENUM_ARRAY_CHANGED"]),
+        (
+            r#"{"enum":["a","b"]}"#,
+            r#"{"enum":["a"]}"#,
+            &["ENUM_ARRAY_NARROWED"],
+        ),
+        (
+            r#"{"enum":["a","b"]}"#,
+            r#"{"enum":["a","c"]}"#,
+            &["ENUM_ARRAY_CHANGED"],
+        ),
         (r#"{"const":1}"#, r#"{"const":1}"#, &[]),
         (r#"{"const":1}"#, r#"{"const":2}"#, &["ENUM_ARRAY_CHANGED"]),
-        (r#"{"not":{"type":"string","maxLength":5}}"#, r#"{"not":{"type":"string","maxLength":4}}"#, &[]),
-        (r#"{"not":{"type":"string"}}"#, r#"{"not":{}}"#, &["NOT_TYPE_EXTENDED"]),
+        (
+            r#"{"not":{"type":"string","maxLength":5}}"#,
+            r#"{"not":{"type":"string","maxLength":4}}"#,
+            &[],
+        ),
+        (
+            r#"{"not":{"type":"string"}}"#,
+            r#"{"not":{}}"#,
+            &["NOT_TYPE_EXTENDED"],
+        ),
         // In draft 4, a boolean makes a bound exclusive.
         (
             r#"{"$schema":"http://json-schema.org/draft-04/schema#","type":"number","minimum":0}"#,
@@ -102,11 +198,11 @@ fn property_changes_depend_on_the_content_model() {
     const CLOSED: &str =
         r#"{"type":"object","properties":{"a":{"type":"string"}},"additionalProperties":false}"#;
     const CLOSED_AND_B: &str = r#"{"type":"object","properties":{"a":{"type":"string"},"b":{"type":"string"}},"additionalProperties":false}"#;
-    const TEXTS: &str =
-        r#"{"type":"object","properties":{"a":{"type":"string"}},"additionalProperties":{"type":"string"}}"#;
+    const TEXTS: &str = r#"{"type":"object","properties":{"a":{"type":"string"}},"additionalProperties":{"type":"string"}}"#;
     const TEXTS_AND_NUMBER: &str = r#"{"type":"object","properties":{"a":{"type":"string"},"b":{"type":"number"}},"additionalProperties":{"type":"string"}}"#;
     const TEXTS_AND_B: &str = r#"{"type":"object","properties":{"a":{"type":"string"},"b":{"type":"string"}},"additionalProperties":{"type":"string"}}"#;
-    const NEEDS_A: &str = r#"{"type":"object","properties":{"a":{"type":"string"}},"required":["a"]}"#;
+    const NEEDS_A: &str =
+        r#"{"type":"object","properties":{"a":{"type":"string"}},"required":["a"]}"#;
     const NEEDS_A_OR_X: &str =
         r#"{"type":"object","properties":{"a":{"type":"string","default":"x"}},"required":["a"]}"#;
     const CLOSED_NEEDS_B: &str = r#"{"type":"object","properties":{"a":{"type":"string"},"b":{"type":"string"}},"required":["b"],"additionalProperties":false}"#;
@@ -114,22 +210,44 @@ fn property_changes_depend_on_the_content_model() {
     const MODERN_OPEN: &str = r#"{"$schema":"https://json-schema.org/draft/2020-12/schema","type":"object","properties":{"a":{"type":"string"}}}"#;
     check(&[
         (OPEN_AND_B, OPEN, &[]),
-        (OPEN, OPEN_AND_B, &["OPTIONAL_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL"]),
-        (OPEN, r#"{"type":"object","properties":{"a":{"type":"string"},"b":{}}}"#, &[]),
+        (
+            OPEN,
+            OPEN_AND_B,
+            &["OPTIONAL_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL"],
+        ),
+        (
+            OPEN,
+            r#"{"type":"object","properties":{"a":{"type":"string"},"b":{}}}"#,
+            &[],
+        ),
         (CLOSED, CLOSED_AND_B, &[]),
-        (CLOSED_AND_B, CLOSED, &["PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL"]),
-        (CLOSED, CLOSED_NEEDS_B, &["REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL"]),
+        (
+            CLOSED_AND_B,
+            CLOSED,
+            &["PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL"],
+        ),
+        (
+            CLOSED,
+            CLOSED_NEEDS_B,
+            &["REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL"],
+        ),
         (TEXTS, TEXTS_AND_B, &[]),
         (TEXTS_AND_B, TEXTS, &[]),
         (
             TEXTS,
             TEXTS_AND_NUMBER,
-            &["TYPE_CHANGED", "PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL"],
+            &[
+                "TYPE_CHANGED",
+                "PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
+            ],
         ),
         (
             TEXTS_AND_NUMBER,
             TEXTS,
-            &["TYPE_CHANGED", "PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL"],
+            &[
+                "TYPE_CHANGED",
+                "PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL",
+            ],
         ),
         (CLOSED, OPEN, &[]),
         (OPEN, CLOSED, &["ADDITIONAL_PROPERTIES_REMOVED"]),
@@ -137,8 +255,16 @@ fn property_changes_depend_on_the_content_model() {
         (NEEDS_A, OPEN, &[]),
         (OPEN, NEEDS_A, &["REQUIRED_ATTRIBUTE_ADDED"]),
         (OPEN, NEEDS_A_OR_X, &[]),
-        (r#"{"type":"object"}"#, r#"{"type":"object","maxProperties":2}"#, &["MAX_PROPERTIES_ADDED"]),
-        (r#"{"type":"object"}"#, r#"{"type":"object","minProperties":2}"#, &["MIN_PROPERTIES_ADDED"]),
+        (
+            r#"{"type":"object"}"#,
+            r#"{"type":"object","maxProperties":2}"#,
+            &["MAX_PROPERTIES_ADDED"],
+        ),
+        (
+            r#"{"type":"object"}"#,
+            r#"{"type":"object","minProperties":2}"#,
+            &["MIN_PROPERTIES_ADDED"],
+        ),
         (
             r#"{"type":"object","dependencies":{"a":["b"]}}"#,
             r#"{"type":"object","dependencies":{"a":["b","c"]}}"#,
@@ -160,7 +286,11 @@ fn property_changes_depend_on_the_content_model() {
             &[],
         ),
         (MODERN_CLOSED, MODERN_OPEN, &[]),
-        (MODERN_OPEN, MODERN_CLOSED, &["UNEVALUATED_PROPERTIES_REMOVED"]),
+        (
+            MODERN_OPEN,
+            MODERN_CLOSED,
+            &["UNEVALUATED_PROPERTIES_REMOVED"],
+        ),
     ]);
 }
 
@@ -181,9 +311,21 @@ fn array_items_and_combinators_are_compared() {
             r#"{"type":"array","items":{"type":"number"}}"#,
             &["TYPE_CHANGED"],
         ),
-        (r#"{"type":"array"}"#, r#"{"type":"array","uniqueItems":true}"#, &["UNIQUE_ITEMS_ADDED"]),
-        (r#"{"type":"array","maxItems":5}"#, r#"{"type":"array","maxItems":4}"#, &["MAX_ITEMS_DECREASED"]),
-        (r#"{"type":"array"}"#, r#"{"type":"array","minItems":4}"#, &["MIN_ITEMS_ADDED"]),
+        (
+            r#"{"type":"array"}"#,
+            r#"{"type":"array","uniqueItems":true}"#,
+            &["UNIQUE_ITEMS_ADDED"],
+        ),
+        (
+            r#"{"type":"array","maxItems":5}"#,
+            r#"{"type":"array","maxItems":4}"#,
+            &["MAX_ITEMS_DECREASED"],
+        ),
+        (
+            r#"{"type":"array"}"#,
+            r#"{"type":"array","minItems":4}"#,
+            &["MIN_ITEMS_ADDED"],
+        ),
         (ONE, PAIR, &[]),
         (PAIR, ONE, &["ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL"]),
         (PAIR, ONE_AND_MORE, &[]),
@@ -193,13 +335,21 @@ fn array_items_and_combinators_are_compared() {
             r#"{"type":"array","items":[{"type":"string"},{"type":"number"}]}"#,
             &["ITEM_ADDED_TO_OPEN_CONTENT_MODEL"],
         ),
-        (r#"{"oneOf":[{"type":"string"}]}"#, r#"{"oneOf":[{"type":"number"},{"type":"string"}]}"#, &[]),
+        (
+            r#"{"oneOf":[{"type":"string"}]}"#,
+            r#"{"oneOf":[{"type":"number"},{"type":"string"}]}"#,
+            &[],
+        ),
         (
             r#"{"oneOf":[{"type":"number"},{"type":"string"}]}"#,
             r#"{"oneOf":[{"type":"string"}]}"#,
             &["SUM_TYPE_NARROWED"],
         ),
-        (r#"{"allOf":[{"type":"string"},{"maxLength":5}]}"#, r#"{"allOf":[{"type":"string"}]}"#, &[]),
+        (
+            r#"{"allOf":[{"type":"string"},{"maxLength":5}]}"#,
+            r#"{"allOf":[{"type":"string"}]}"#,
+            &[],
+        ),
         (
             r#"{"allOf":[{"type":"string"}]}"#,
             r#"{"allOf":[{"type":"string"},{"maxLength":5}]}"#,
@@ -253,38 +403,79 @@ fn references_are_supplied_and_never_fetched() {
         r#"{"$id":"https://example.com/orders/order.json","type":"object","properties":{"by":{"$ref":"user.json"}}}"#,
         r#"{"$schema":"https://json-schema.org/draft/2020-12/schema","type":"object","properties":{"by":{"$ref":"user.json"}}}"#,
     ] {
-        let order_of =
-            |user: &str| parse(Language::Json, order, &[Reference { name: "user.json", text: user }]);
-        let (old, new) = (order_of(&user("integer")).unwrap(), order_of(&user("string")).unwrap());
-        assert_eq!(new.incompatibilities(&old).unwrap()[0].path, "/properties/by/properties/id", "{order}");
+        let order_of = |user: &str| {
+            parse(
+                Language::Json,
+                order,
+                &[Reference {
+                    name: "user.json",
+                    text: user,
+                }],
+            )
+        };
+        let (old, new) = (
+            order_of(&user("integer")).unwrap(),
+            order_of(&user("string")).unwrap(),
+        );
+        assert_eq!(
+            new.incompatibilities(&old).unwrap()[0].path,
+            "/properties/by/properties/id",
+            "{order}"
+        );
         assert!(
             matches!(parse(Language::Json, order, &[]), Err(SchemaError::Unknown(name)) if name.ends_with("user.json"))
         );
     }
     for place in ["file:///etc/hostname", "http://127.0.0.1:1/x.json"] {
         let text = json!({ "$ref": place }).to_string();
-        assert!(matches!(parse(Language::Json, &text, &[]), Err(SchemaError::Unknown(_))), "{place}");
+        assert!(
+            matches!(
+                parse(Language::Json, &text, &[]),
+                Err(SchemaError::Unknown(_))
+            ),
+            "{place}"
+        );
     }
 }
 
 #[test]
 fn invalid_and_oversized_json_schemas_are_rejected() {
-    for text in ["", "{", "1", r#"{"type":"nosuch"}"#, r#"{"properties":1}"#, r##"{"$ref":"#/nowhere"}"##] {
+    for text in [
+        "",
+        "{",
+        "1",
+        r#"{"type":"nosuch"}"#,
+        r#"{"properties":1}"#,
+        r##"{"$ref":"#/nowhere"}"##,
+    ] {
         assert!(parse(Language::Json, text, &[]).is_err(), "{text}");
     }
     let deep = format!("{}true{}", r#"{"not":"#.repeat(1000), "}".repeat(1000));
-    assert!(matches!(parse(Language::Json, &deep, &[]), Err(SchemaError::NotJson(_))));
+    assert!(matches!(
+        parse(Language::Json, &deep, &[]),
+        Err(SchemaError::NotJson(_))
+    ));
     let long = format!(r#"{{"title":"{}"}}"#, "x".repeat(1 << 20));
-    assert!(matches!(parse(Language::Json, &long, &[]), Err(SchemaError::TooLong { .. })));
+    assert!(matches!(
+        parse(Language::Json, &long, &[]),
+        Err(SchemaError::TooLong { .. })
+    ));
     // A thousand subschemas would each be compared with a thousand others.
     let each = |from: usize| {
-        let parts: Vec<Value> = (from..from + 1000).map(|nth| json!({ "const": nth })).collect();
+        let parts: Vec<Value> = (from..from + 1000)
+            .map(|nth| json!({ "const": nth }))
+            .collect();
         schema(&json!({ "anyOf": parts }).to_string())
     };
     assert!(each(0).incompatibilities(&each(1000)).is_err());
     // A chain of references that is too long for any stack.
     let names: serde_json::Map<String, Value> = (0..20_000)
-        .map(|nth| (format!("d{nth}"), json!({ "items": { "$ref": format!("#/definitions/d{}", nth + 1) } })))
+        .map(|nth| {
+            (
+                format!("d{nth}"),
+                json!({ "items": { "$ref": format!("#/definitions/d{}", nth + 1) } }),
+            )
+        })
         .chain([("d20000".to_owned(), json!(true))])
         .collect();
     let chain = schema(&json!({ "definitions": names, "$ref": "#/definitions/d0" }).to_string());
@@ -294,15 +485,23 @@ fn invalid_and_oversized_json_schemas_are_rejected() {
 #[test]
 fn stored_text_keeps_the_member_order() {
     let text = r#" { "b" : "a  \" : {", "a" : [ 1.0 , true ] } "#;
-    assert_eq!(raftline_schemas::stored_text(Language::Json, text), r#"{"b":"a  \" : {","a":[1.0,true]}"#);
+    assert_eq!(
+        raftline_schemas::stored_text(Language::Json, text),
+        r#"{"b":"a  \" : {","a":[1.0,true]}"#
+    );
 }
 
 #[test]
 fn normal_form_ignores_the_member_order() {
-    let (one, other) =
-        (schema(r#"{"type":"string","title":"a"}"#), schema(r#" { "title" : "a", "type" : "string" } "#));
+    let (one, other) = (
+        schema(r#"{"type":"string","title":"a"}"#),
+        schema(r#" { "title" : "a", "type" : "string" } "#),
+    );
     assert_eq!(one.normal_form(), other.normal_form());
-    assert_ne!(one.normal_form(), schema(r#"{"type":"string","title":"b"}"#).normal_form());
+    assert_ne!(
+        one.normal_form(),
+        schema(r#"{"type":"string","title":"b"}"#).normal_form()
+    );
 }
 
 fn schemas() -> impl Strategy<Value = Value> {

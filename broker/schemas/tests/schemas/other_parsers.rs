@@ -9,24 +9,37 @@
 //! rejects follow the source of Confluent's registry, except that a new file must not contradict itself.
 
 use raftline_schemas::{
-    Language, ParsedSchema, Reference, Validation, canonical_form, json, parse, parse_with, protobuf,
-    stored_text,
+    Language, ParsedSchema, Reference, Validation, canonical_form, json, parse, parse_with,
+    protobuf, stored_text,
 };
 
 fn check_case(language: Language, line: &str) -> Result<(), String> {
     let columns: Vec<&str> = line.split('\t').collect();
     let (verdict, text) = (columns[0], columns[1]);
-    let (strict, lenient) =
-        (parse(language, text, &[]), parse_with(language, text, &[], Validation::Lenient));
+    let (strict, lenient) = (
+        parse(language, text, &[]),
+        parse_with(language, text, &[], Validation::Lenient),
+    );
     if (strict.is_ok(), lenient.is_ok()) != (verdict == "accept", verdict != "reject") {
-        return Err(format!("strict: {:?}, lenient: {:?}", strict.err(), lenient.err()));
+        return Err(format!(
+            "strict: {:?}, lenient: {:?}",
+            strict.err(),
+            lenient.err()
+        ));
     }
     let Ok(parsed) = strict else { return Ok(()) };
-    let form = |text: &str| canonical_form(language, text, &[]).map_err(|error| format!("{text}: {error}"));
+    let form = |text: &str| {
+        canonical_form(language, text, &[]).map_err(|error| format!("{text}: {error}"))
+    };
     let mut spellings = vec![stored_text(language, text), parsed.normal_form().to_owned()];
     if let Some(sent) = columns.get(2) {
-        let sent_parsed = parse(language, sent, &[]).map_err(|error| format!("as sent: {error}"))?;
-        assert_eq!(sent_parsed.incompatibilities(&parsed).unwrap(), [], "{text}");
+        let sent_parsed =
+            parse(language, sent, &[]).map_err(|error| format!("as sent: {error}"))?;
+        assert_eq!(
+            sent_parsed.incompatibilities(&parsed).unwrap(),
+            [],
+            "{text}"
+        );
         spellings.push((*sent).to_owned());
         spellings.extend(sent_parsed.printed().map(str::to_owned));
         if let ParsedSchema::Protobuf(parsed) = &parsed {
@@ -36,14 +49,22 @@ fn check_case(language: Language, line: &str) -> Result<(), String> {
     let expected = form(text)?;
     for spelling in spellings {
         if form(&spelling)? != expected {
-            return Err(format!("the forms differ:\n  {expected}\n  {}", form(&spelling)?));
+            return Err(format!(
+                "the forms differ:\n  {expected}\n  {}",
+                form(&spelling)?
+            ));
         }
     }
     Ok(())
 }
 
 fn check_cases(language: Language, cases: &str) {
-    let failure = |line: &str| Some(format!("{line:.200}\n  {}", check_case(language, line).err()?));
+    let failure = |line: &str| {
+        Some(format!(
+            "{line:.200}\n  {}",
+            check_case(language, line).err()?
+        ))
+    };
     let failures: Vec<String> = cases.lines().filter_map(failure).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
@@ -60,7 +81,10 @@ fn json_schema_agrees_with_confluents_libraries() {
 
 #[test]
 fn protobuf_agrees_with_protoc() {
-    check_cases(Language::Protobuf, include_str!("../other_parsers/protobuf.tsv"));
+    check_cases(
+        Language::Protobuf,
+        include_str!("../other_parsers/protobuf.tsv"),
+    );
 }
 
 fn proto3(body: &str) -> String {
@@ -119,19 +143,34 @@ fn different_files_have_different_canonical_forms() {
 
 #[test]
 fn public_imports_are_followed_through_several_files() {
-    let (a, b, c) =
-        (proto3("import public 'b.proto';"), proto3("import public 'c.proto';"), proto3("message C {}"));
-    let references =
-        [("c.proto", &c), ("b.proto", &b), ("a.proto", &a)].map(|(name, text)| Reference { name, text });
-    parse(Language::Protobuf, &proto3("import 'a.proto'; message M { C c = 1; }"), &references).unwrap();
+    let (a, b, c) = (
+        proto3("import public 'b.proto';"),
+        proto3("import public 'c.proto';"),
+        proto3("message C {}"),
+    );
+    let references = [("c.proto", &c), ("b.proto", &b), ("a.proto", &a)]
+        .map(|(name, text)| Reference { name, text });
+    parse(
+        Language::Protobuf,
+        &proto3("import 'a.proto'; message M { C c = 1; }"),
+        &references,
+    )
+    .unwrap();
 }
 
 #[test]
 fn protobuf_errors_have_a_line_and_a_column() {
-    let error = |text: &str| parse(Language::Protobuf, text, &[]).unwrap_err().to_string();
+    let error = |text: &str| {
+        parse(Language::Protobuf, text, &[])
+            .unwrap_err()
+            .to_string()
+    };
     let missing_semicolon =
         "syntax = \"proto3\"; /* a\nb */\nmessage M {\n  int32 a = 1\n  string b = 2;\n}\n";
-    assert_eq!(error(missing_semicolon), "line 5, column 3: expected ';' or '[', but found 'string'");
+    assert_eq!(
+        error(missing_semicolon),
+        "line 5, column 3: expected ';' or '[', but found 'string'"
+    );
     let unknown_type = error("syntax = \"proto3\";\nmessage M {\n  Nosuch a = 1;\n}\n");
     assert!(
         unknown_type.starts_with("line 3, column 3: ") && unknown_type.contains("Nosuch"),
@@ -160,7 +199,12 @@ fn a_byte_order_mark_and_line_comments_are_ignored() {
 
 #[test]
 fn avro_that_is_sent_as_json_schema_is_recognised() {
-    let error = parse(Language::Json, r#"{"type":"record","name":"R","fields":[]}"#, &[]).unwrap_err();
+    let error = parse(
+        Language::Json,
+        r#"{"type":"record","name":"R","fields":[]}"#,
+        &[],
+    )
+    .unwrap_err();
     assert!(error.to_string().contains("looks like Avro"), "{error}");
 }
 
@@ -169,16 +213,30 @@ fn repaired_json_schemas_still_validate_records() {
     let text = r##"{"required":["p","p"],"properties":{"p":{"$ref":"#/$defs/Page[Größe]"}},"$defs":{"Page[Größe]":{"type":"integer"}}}"##;
     let validator = json::validator(text, &[]).unwrap();
     let is_valid = |record: &str| validator.is_valid(&serde_json::from_str(record).unwrap());
-    assert_eq!([r#"{"p":1}"#, r#"{"p":"1"}"#, "{}"].map(is_valid), [true, false, false]);
+    assert_eq!(
+        [r#"{"p":1}"#, r#"{"p":"1"}"#, "{}"].map(is_valid),
+        [true, false, false]
+    );
     let other = parse(Language::Json, &text.replace("integer", "string"), &[]).unwrap();
-    assert_ne!(other.incompatibilities(&parse(Language::Json, text, &[]).unwrap()).unwrap(), []);
+    assert_ne!(
+        other
+            .incompatibilities(&parse(Language::Json, text, &[]).unwrap())
+            .unwrap(),
+        []
+    );
 }
 
 #[test]
 fn the_features_of_an_edition_decide_the_encoding() {
     let text = "edition = '2023'; option features.message_encoding = DELIMITED;
         message M { M m = 1; map<string, M> n = 2; int32 id = 3 [features.field_presence = LEGACY_REQUIRED]; }";
-    let message = protobuf::file(text, &[]).unwrap().messages().next().unwrap();
+    let message = protobuf::file(text, &[])
+        .unwrap()
+        .messages()
+        .next()
+        .unwrap();
     let field = |number| message.get_field(number).unwrap();
-    assert!(field(1).is_group() && field(2).is_map() && !field(2).is_group() && field(3).is_required());
+    assert!(
+        field(1).is_group() && field(2).is_map() && !field(2).is_group() && field(3).is_required()
+    );
 }

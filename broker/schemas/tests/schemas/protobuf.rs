@@ -3,7 +3,9 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use raftline_schemas::{Incompatibility, Language, ParsedSchema, Reference, SchemaError, parse, protobuf};
+use raftline_schemas::{
+    Incompatibility, Language, ParsedSchema, Reference, SchemaError, parse, protobuf,
+};
 
 fn schema(text: &str) -> ParsedSchema {
     parse(Language::Protobuf, text, &[]).unwrap_or_else(|error| panic!("{text}: {error}"))
@@ -25,7 +27,10 @@ fn check(syntax: &str, cases: &[Case]) {
         };
         let found = misfits(&file(old), &file(new));
         let codes: Vec<&str> = found.iter().map(|found| found.code).collect();
-        assert_eq!(codes, *expected, "{old} was written, {new} is read: {found:?}");
+        assert_eq!(
+            codes, *expected,
+            "{old} was written, {new} is read: {found:?}"
+        );
     }
 }
 
@@ -42,30 +47,74 @@ fn fields_are_compared_by_their_numbers() {
             ("int32 a = 1;", "bool a = 1;", &[]),
             ("int32 a = 1;", "E a = 1;", &[]),
             ("E a = 1;", "uint64 a = 1;", &[]),
-            ("int32 a = 1;", "sint32 a = 1;", &["FIELD_SCALAR_KIND_CHANGED"]),
+            (
+                "int32 a = 1;",
+                "sint32 a = 1;",
+                &["FIELD_SCALAR_KIND_CHANGED"],
+            ),
             ("sint32 a = 1;", "sint64 a = 1;", &[]),
             ("fixed32 a = 1;", "sfixed32 a = 1;", &[]),
-            ("fixed32 a = 1;", "fixed64 a = 1;", &["FIELD_SCALAR_KIND_CHANGED"]),
+            (
+                "fixed32 a = 1;",
+                "fixed64 a = 1;",
+                &["FIELD_SCALAR_KIND_CHANGED"],
+            ),
             ("fixed64 a = 1;", "sfixed64 a = 1;", &[]),
-            ("float a = 1;", "double a = 1;", &["FIELD_SCALAR_KIND_CHANGED"]),
+            (
+                "float a = 1;",
+                "double a = 1;",
+                &["FIELD_SCALAR_KIND_CHANGED"],
+            ),
             ("string a = 1;", "bytes a = 1;", &[]),
-            ("string a = 1;", "int32 a = 1;", &["FIELD_SCALAR_KIND_CHANGED"]),
+            (
+                "string a = 1;",
+                "int32 a = 1;",
+                &["FIELD_SCALAR_KIND_CHANGED"],
+            ),
             ("string a = 1;", "A a = 1;", &["FIELD_KIND_CHANGED"]),
             ("A a = 1;", "A a = 1;", &[]),
             ("A a = 1;", "B a = 1;", &["FIELD_NAMED_TYPE_CHANGED"]),
             ("A a = 1;", ".A a = 1;", &[]),
-            ("map<string, int32> a = 1;", "map<string, int64> a = 1;", &[]),
-            ("map<string, int32> a = 1;", "map<string, string> a = 1;", &["FIELD_SCALAR_KIND_CHANGED"]),
-            ("map<string, int32> a = 1;", "map<int32, int32> a = 1;", &["FIELD_SCALAR_KIND_CHANGED"]),
-            ("map<string, A> a = 1;", "map<string, B> a = 1;", &["FIELD_NAMED_TYPE_CHANGED"]),
-            ("map<string, int32> a = 1;", "A a = 1;", &["FIELD_KIND_CHANGED"]),
-            ("optional int32 a = 1;", "repeated int32 a = 1;", &["FIELD_NUMERIC_LABEL_CHANGED"]),
+            (
+                "map<string, int32> a = 1;",
+                "map<string, int64> a = 1;",
+                &[],
+            ),
+            (
+                "map<string, int32> a = 1;",
+                "map<string, string> a = 1;",
+                &["FIELD_SCALAR_KIND_CHANGED"],
+            ),
+            (
+                "map<string, int32> a = 1;",
+                "map<int32, int32> a = 1;",
+                &["FIELD_SCALAR_KIND_CHANGED"],
+            ),
+            (
+                "map<string, A> a = 1;",
+                "map<string, B> a = 1;",
+                &["FIELD_NAMED_TYPE_CHANGED"],
+            ),
+            (
+                "map<string, int32> a = 1;",
+                "A a = 1;",
+                &["FIELD_KIND_CHANGED"],
+            ),
+            (
+                "optional int32 a = 1;",
+                "repeated int32 a = 1;",
+                &["FIELD_NUMERIC_LABEL_CHANGED"],
+            ),
             ("optional string a = 1;", "repeated string a = 1;", &[]),
             ("optional int32 a = 1;", "int32 a = 1;", &[]),
             ("message N {} N a = 1;", "message N {} N a = 1;", &[]),
             ("message N {}", "", &["MESSAGE_REMOVED"]),
             ("", "message N {}", &[]),
-            ("message N { int32 a = 1; }", "message N { string a = 1; }", &["FIELD_SCALAR_KIND_CHANGED"]),
+            (
+                "message N { int32 a = 1; }",
+                "message N { string a = 1; }",
+                &["FIELD_SCALAR_KIND_CHANGED"],
+            ),
             ("enum N { X = 0; Y = 1; }", "enum N { X = 0; }", &[]),
             ("enum N { X = 0; }", "", &[]),
             ("enum N { X = 0; }", "enum N { Z = 0; }", &[]),
@@ -83,10 +132,22 @@ fn oneof_and_required_changes_are_checked() {
                 "oneof o { int32 a = 1; int32 b = 2; int32 c = 3; }",
                 &[],
             ),
-            ("oneof o { int32 a = 1; int32 b = 2; }", "oneof o { int32 a = 1; }", &["ONEOF_FIELD_REMOVED"]),
+            (
+                "oneof o { int32 a = 1; int32 b = 2; }",
+                "oneof o { int32 a = 1; }",
+                &["ONEOF_FIELD_REMOVED"],
+            ),
             ("oneof o { int32 a = 1; int32 b = 2; }", "", &[]),
-            ("oneof o { int32 a = 1; int32 b = 2; }", "int32 a = 1; int32 b = 2;", &[]),
-            ("oneof o { int32 a = 1; int32 b = 2; }", "oneof p { int32 a = 1; int32 b = 2; }", &[]),
+            (
+                "oneof o { int32 a = 1; int32 b = 2; }",
+                "int32 a = 1; int32 b = 2;",
+                &[],
+            ),
+            (
+                "oneof o { int32 a = 1; int32 b = 2; }",
+                "oneof p { int32 a = 1; int32 b = 2; }",
+                &[],
+            ),
             ("int32 a = 1;", "oneof o { int32 a = 1; int32 b = 2; }", &[]),
             (
                 "int32 a = 1; int32 b = 2;",
@@ -98,8 +159,16 @@ fn oneof_and_required_changes_are_checked() {
                 "oneof o { int32 a = 1; int32 b = 2; }",
                 &["FIELD_MOVED_TO_EXISTING_ONEOF"],
             ),
-            ("oneof o { int32 a = 1; }", "oneof o { string a = 1; }", &["FIELD_SCALAR_KIND_CHANGED"]),
-            ("oneof o { int32 a = 1; }", "oneof p { string a = 1; }", &["FIELD_SCALAR_KIND_CHANGED"]),
+            (
+                "oneof o { int32 a = 1; }",
+                "oneof o { string a = 1; }",
+                &["FIELD_SCALAR_KIND_CHANGED"],
+            ),
+            (
+                "oneof o { int32 a = 1; }",
+                "oneof p { string a = 1; }",
+                &["FIELD_SCALAR_KIND_CHANGED"],
+            ),
         ],
     );
     check(
@@ -111,7 +180,11 @@ fn oneof_and_required_changes_are_checked() {
                 &["REQUIRED_FIELD_ADDED"],
             ),
             ("required int32 a = 1;", "", &["REQUIRED_FIELD_REMOVED"]),
-            ("optional int32 a = 1;", "required int32 a = 1;", &["FIELD_NUMERIC_LABEL_CHANGED"]),
+            (
+                "optional int32 a = 1;",
+                "required int32 a = 1;",
+                &["FIELD_NUMERIC_LABEL_CHANGED"],
+            ),
             ("optional string a = 1;", "required string a = 1;", &[]),
         ],
     );
@@ -119,16 +192,40 @@ fn oneof_and_required_changes_are_checked() {
 
 #[test]
 fn packages_and_imported_messages_are_compared() {
-    let packed = |package: &str| format!("syntax = \"proto3\"; package {package}; message M {{ M m = 1; }}");
+    let packed =
+        |package: &str| format!("syntax = \"proto3\"; package {package}; message M {{ M m = 1; }}");
     assert_eq!(misfits(&packed("a"), &packed("a")), []);
-    assert_eq!(misfits(&packed("a"), &packed("b"))[0].code, "PACKAGE_CHANGED");
+    assert_eq!(
+        misfits(&packed("a"), &packed("b"))[0].code,
+        "PACKAGE_CHANGED"
+    );
     let order = "syntax = \"proto3\"; import \"user.proto\"; message Order { shop.User by = 1; }";
-    let user = |of: &str| format!("syntax = \"proto3\"; package shop; message User {{ {of} id = 1; }}");
-    let order_of =
-        |user: &str| parse(Language::Protobuf, order, &[Reference { name: "user.proto", text: user }]);
-    let (old, new) = (order_of(&user("int32")).unwrap(), order_of(&user("string")).unwrap());
-    let codes: Vec<&str> = new.incompatibilities(&old).unwrap().iter().map(|found| found.code).collect();
-    assert_eq!(codes, ["FIELD_SCALAR_KIND_CHANGED", "FIELD_NAMED_TYPE_CHANGED"]);
+    let user =
+        |of: &str| format!("syntax = \"proto3\"; package shop; message User {{ {of} id = 1; }}");
+    let order_of = |user: &str| {
+        parse(
+            Language::Protobuf,
+            order,
+            &[Reference {
+                name: "user.proto",
+                text: user,
+            }],
+        )
+    };
+    let (old, new) = (
+        order_of(&user("int32")).unwrap(),
+        order_of(&user("string")).unwrap(),
+    );
+    let codes: Vec<&str> = new
+        .incompatibilities(&old)
+        .unwrap()
+        .iter()
+        .map(|found| found.code)
+        .collect();
+    assert_eq!(
+        codes,
+        ["FIELD_SCALAR_KIND_CHANGED", "FIELD_NAMED_TYPE_CHANGED"]
+    );
     assert_eq!(old.incompatibilities(&old).unwrap(), []);
     assert!(
         matches!(parse(Language::Protobuf, order, &[]), Err(SchemaError::Unknown(name)) if name == "user.proto")
@@ -142,11 +239,16 @@ fn packages_and_imported_messages_are_compared() {
 #[test]
 fn white_space_and_comments_do_not_matter() {
     let one = "syntax = \"proto3\"; // new\nmessage M { /* a\n number */ int32 a=1; string b = 2 [json_name = \"a // b\"]; }";
-    let other =
-        "syntax=\"proto3\";\n\nmessage M{\n  int32 a = 1;\n  string b = 2 [json_name=\"a // b\"];\n}\n";
+    let other = "syntax=\"proto3\";\n\nmessage M{\n  int32 a = 1;\n  string b = 2 [json_name=\"a // b\"];\n}\n";
     assert_eq!(schema(one).normal_form(), schema(other).normal_form());
-    assert_eq!(schema(schema(one).normal_form()).normal_form(), schema(one).normal_form());
-    assert_ne!(schema(one).normal_form(), schema(&one.replace("a=1", "c=1")).normal_form());
+    assert_eq!(
+        schema(schema(one).normal_form()).normal_form(),
+        schema(one).normal_form()
+    );
+    assert_ne!(
+        schema(one).normal_form(),
+        schema(&one.replace("a=1", "c=1")).normal_form()
+    );
 }
 
 #[test]
@@ -167,7 +269,11 @@ enum Kind { NONE = 0; TEA = 2; COFFEE = 1; }
 extend google.protobuf.FileOptions { Own own = 50000; }
 message Own { string b = 1; }
 "#;
-    let one = one.replacen("import public", "import \"google/protobuf/descriptor.proto\";\nimport public", 1);
+    let one = one.replacen(
+        "import public",
+        "import \"google/protobuf/descriptor.proto\";\nimport public",
+        1,
+    );
     let other = r#"syntax = "proto3";
 option (own) = { b: "}" };
 import public "google/protobuf/any.proto";
@@ -191,8 +297,10 @@ message Own { string b = 1; }
     assert_eq!(schema(&form).incompatibilities(&schema(&one)).unwrap(), []);
     // Records identify messages by index, and an enum's first value is its default.
     let swapped = [
-        one.replace("message Own { string b = 1; }", "")
-            .replace("message Order {", "message Own { string b = 1; }\nmessage Order {"),
+        one.replace("message Own { string b = 1; }", "").replace(
+            "message Order {",
+            "message Own { string b = 1; }\nmessage Order {",
+        ),
         one.replace("TEA = 2; COFFEE = 1;", "COFFEE = 1; TEA = 2;"),
     ];
     for other in swapped {
@@ -232,13 +340,17 @@ service Shop {
   rpc Buy (Order) returns (stream Order);
 }
 "#;
-    let ParsedSchema::Protobuf(read) = schema(text) else { panic!("it is Protobuf") };
+    let ParsedSchema::Protobuf(read) = schema(text) else {
+        panic!("it is Protobuf")
+    };
     let sent = STANDARD.encode(&read.descriptor);
     let described = schema(&sent);
     assert_eq!(described.incompatibilities(&schema(text)).unwrap(), []);
     assert_eq!(schema(text).incompatibilities(&described).unwrap(), []);
     let written = protobuf::text(&sent);
-    let ParsedSchema::Protobuf(again) = schema(&written) else { panic!("it is Protobuf") };
+    let ParsedSchema::Protobuf(again) = schema(&written) else {
+        panic!("it is Protobuf")
+    };
     assert_eq!(protobuf::text(&STANDARD.encode(&again.descriptor)), written);
     assert_eq!(again.normal_form, described.normal_form());
     assert_eq!(protobuf::text(text), text);
@@ -254,20 +366,46 @@ fn invalid_and_oversized_protobuf_schemas_are_rejected() {
         "syntax = \"proto3\"; import \"schema.proto\";",
     ] {
         // An empty file is valid, although it defines no messages.
-        assert!(parse(Language::Protobuf, text, &[]).is_err() || text.is_empty(), "{text}");
+        assert!(
+            parse(Language::Protobuf, text, &[]).is_err() || text.is_empty(),
+            "{text}"
+        );
     }
-    let deep = format!("syntax = \"proto3\"; {}{}", "message M {".repeat(10_000), "}".repeat(10_000));
-    assert!(matches!(parse(Language::Protobuf, &deep, &[]), Err(SchemaError::Invalid(_))));
-    let deepest = format!("syntax = \"proto3\"; {}{}", "message M {".repeat(190), "}".repeat(190));
+    let deep = format!(
+        "syntax = \"proto3\"; {}{}",
+        "message M {".repeat(10_000),
+        "}".repeat(10_000)
+    );
+    assert!(matches!(
+        parse(Language::Protobuf, &deep, &[]),
+        Err(SchemaError::Invalid(_))
+    ));
+    let deepest = format!(
+        "syntax = \"proto3\"; {}{}",
+        "message M {".repeat(190),
+        "}".repeat(190)
+    );
     let _read_or_refused = parse(Language::Protobuf, &deepest, &[]);
     let long = format!("// {}", "x".repeat(1 << 20));
-    assert!(matches!(parse(Language::Protobuf, &long, &[]), Err(SchemaError::TooLong { .. })));
+    assert!(matches!(
+        parse(Language::Protobuf, &long, &[]),
+        Err(SchemaError::TooLong { .. })
+    ));
     let each_other = [
-        Reference { name: "a.proto", text: "syntax = \"proto3\"; import \"b.proto\";" },
-        Reference { name: "b.proto", text: "syntax = \"proto3\"; import \"a.proto\";" },
+        Reference {
+            name: "a.proto",
+            text: "syntax = \"proto3\"; import \"b.proto\";",
+        },
+        Reference {
+            name: "b.proto",
+            text: "syntax = \"proto3\"; import \"a.proto\";",
+        },
     ];
     let text = "syntax = \"proto3\"; import \"a.proto\";";
-    assert!(matches!(parse(Language::Protobuf, text, &each_other), Err(SchemaError::Invalid(_))));
+    assert!(matches!(
+        parse(Language::Protobuf, text, &each_other),
+        Err(SchemaError::Invalid(_))
+    ));
 }
 
 /// Without the nesting limits, the first two inputs would overflow the stack and abort the process.
@@ -275,15 +413,26 @@ fn invalid_and_oversized_protobuf_schemas_are_rejected() {
 fn nesting_is_limited_in_every_syntax() {
     let head = "syntax = 'proto3'; import 'google/protobuf/descriptor.proto'; message A { A a = 1; } \
                 extend google.protobuf.FileOptions { A o = 50000; } extend google.protobuf.FieldOptions { A f = 50000; }";
-    let nested =
-        |level: &str, depth| format!("option (o) = {{{}{}}};", level.repeat(depth), "}".repeat(depth));
+    let nested = |level: &str, depth| {
+        format!(
+            "option (o) = {{{}{}}};",
+            level.repeat(depth),
+            "}".repeat(depth)
+        )
+    };
     let read = |rest: &str| parse(Language::Protobuf, &format!("{head} {rest}"), &[]).map(drop);
     for (rest, told) in [
         (nested("a{/*}*/", 100_000), "nested more than"),
-        (format!("option (o){} = {{}};", ".a".repeat(200_000)), "more than 64 dot-separated parts"),
+        (
+            format!("option (o){} = {{}};", ".a".repeat(200_000)),
+            "more than 64 dot-separated parts",
+        ),
         (nested("a{#}\n", 100_000), "nested more than"),
         (
-            format!("message B {{ int32 b = 1 [(f){} = {{}}]; }}", " . a".repeat(100_000)),
+            format!(
+                "message B {{ int32 b = 1 [(f){} = {{}}]; }}",
+                " . a".repeat(100_000)
+            ),
             "more than 64 dot-separated parts",
         ),
         ("message M {#}\n".repeat(70_000), ""),
@@ -292,7 +441,9 @@ fn nesting_is_limited_in_every_syntax() {
         assert!(error.contains(told), "{rest:.40}: {error:.200}");
     }
     read(&nested("a{", 20)).unwrap();
-    let flat: String = (1..300).map(|nth| format!("int32 f{nth} = {nth}; // must be < 10\n")).collect();
+    let flat: String = (1..300)
+        .map(|nth| format!("int32 f{nth} = {nth}; // must be < 10\n"))
+        .collect();
     read(&format!("message Flat {{ {flat} }}")).unwrap();
 }
 
@@ -300,13 +451,31 @@ fn nesting_is_limited_in_every_syntax() {
 fn namespace_length_is_limited_in_every_language() {
     let long = "a".repeat(100_000);
     for (language, text) in [
-        (Language::Protobuf, format!("package {long}; message A {{}}")),
-        (Language::Protobuf, format!("package a{}; message A {{}}", ".a".repeat(100))),
-        (Language::Protobuf, format!("message {long:.300} {{ message {long:.300} {{}} }}")),
-        (Language::Avro, format!(r#"{{"type":"fixed","size":1,"name":"F","namespace":"{long}"}}"#)),
-        (Language::Json, format!(r#"{{"$id":"http://x/{long:.1500}/","not":{{"$id":"{long:.1500}"}}}}"#)),
+        (
+            Language::Protobuf,
+            format!("package {long}; message A {{}}"),
+        ),
+        (
+            Language::Protobuf,
+            format!("package a{}; message A {{}}", ".a".repeat(100)),
+        ),
+        (
+            Language::Protobuf,
+            format!("message {long:.300} {{ message {long:.300} {{}} }}"),
+        ),
+        (
+            Language::Avro,
+            format!(r#"{{"type":"fixed","size":1,"name":"F","namespace":"{long}"}}"#),
+        ),
+        (
+            Language::Json,
+            format!(r#"{{"$id":"http://x/{long:.1500}/","not":{{"$id":"{long:.1500}"}}}}"#),
+        ),
     ] {
         let error = parse(language, &text, &[]).unwrap_err().to_string();
-        assert!(error.contains("has more than") && error.len() < 300, "{text:.40}: {error:.300}");
+        assert!(
+            error.contains("has more than") && error.len() < 300,
+            "{text:.40}: {error:.300}"
+        );
     }
 }

@@ -22,7 +22,10 @@ fn check(language: Language, cases: &str, at_least: usize) {
                 .as_array()
                 .into_iter()
                 .flatten()
-                .map(|other| Reference { name: other[0].as_str().unwrap(), text: other[1].as_str().unwrap() })
+                .map(|other| Reference {
+                    name: other[0].as_str().unwrap(),
+                    text: other[1].as_str().unwrap(),
+                })
                 .collect();
             parse(language, &text, &others)
         };
@@ -33,7 +36,9 @@ fn check(language: Language, cases: &str, at_least: usize) {
                     wrong.push(format!("{nth}: {found:?}"));
                 }
             }
-            (reader, writer) => wrong.push(format!("{nth}: {:?}, {:?}", reader.err(), writer.err())),
+            (reader, writer) => {
+                wrong.push(format!("{nth}: {:?}, {:?}", reader.err(), writer.err()))
+            }
         }
     }
     assert!(
@@ -57,5 +62,9 @@ fn published_json_schema_cases_pass() {
 
 #[test]
 fn published_protobuf_cases_pass() {
-    check(Language::Protobuf, include_str!("../published/protobuf.json"), 50);
+    check(
+        Language::Protobuf,
+        include_str!("../published/protobuf.json"),
+        50,
+    );
 }

@@ -1,6 +1,8 @@
 //! Slows down password guessing: the logins of one address are checked one at a time, with a pause after each failure.
 
-use crate::limits::{LOGIN_DELAY_MAX, LOGIN_DELAY_MIN, LOGIN_FAILURES_EXPIRY, LOGIN_PAUSE, LOGIN_QUEUES};
+use crate::limits::{
+    LOGIN_DELAY_MAX, LOGIN_DELAY_MIN, LOGIN_FAILURES_EXPIRY, LOGIN_PAUSE, LOGIN_QUEUES,
+};
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 use std::sync::OnceLock;
@@ -36,13 +38,21 @@ impl LoginQueues {
         }
         let count = before.map_or(0, |before| before.count);
         // Count a failure in advance: a client may disconnect as soon as it notices that success is overdue.
-        *failures = Some(LoginFailures { count: count.saturating_add(1), last: Instant::now() });
+        *failures = Some(LoginFailures {
+            count: count.saturating_add(1),
+            last: Instant::now(),
+        });
         let judged = judging.await;
         if judged.is_ok() {
             *failures = before;
         }
         judged.map_err(|error| {
-            (error, LOGIN_DELAY_MIN.saturating_mul(2_u32.saturating_pow(count)).min(LOGIN_DELAY_MAX))
+            (
+                error,
+                LOGIN_DELAY_MIN
+                    .saturating_mul(2_u32.saturating_pow(count))
+                    .min(LOGIN_DELAY_MAX),
+            )
         })
     }
 
@@ -52,8 +62,11 @@ impl LoginQueues {
             IpAddr::V4(address) => u128::from(address.to_bits()),
             IpAddr::V6(address) => address.to_bits() >> 64 << 64,
         });
-        let queues = self.queues.get_or_init(|| (0..LOGIN_QUEUES).map(|_| Mutex::default()).collect());
-        &queues[usize::try_from(self.hasher.hash_one(machine) % LOGIN_QUEUES as u64).unwrap_or_default()]
+        let queues = self
+            .queues
+            .get_or_init(|| (0..LOGIN_QUEUES).map(|_| Mutex::default()).collect());
+        &queues[usize::try_from(self.hasher.hash_one(machine) % LOGIN_QUEUES as u64)
+            .unwrap_or_default()]
     }
 }
 
@@ -68,9 +81,17 @@ mod tests {
         for last in 1..=6 {
             let address = format!("fd00::{last}").parse().ok();
             delays.push(
-                queues.run_serialized(address, async { Err::<(), _>(()) }).await.unwrap_err().1.as_millis(),
+                queues
+                    .run_serialized(address, async { Err::<(), _>(()) })
+                    .await
+                    .unwrap_err()
+                    .1
+                    .as_millis(),
             );
-            queues.run_serialized(address, async { Ok::<_, ()>(()) }).await.unwrap();
+            queues
+                .run_serialized(address, async { Ok::<_, ()>(()) })
+                .await
+                .unwrap();
         }
         assert_eq!(delays, [100, 200, 400, 800, 1000, 1000]);
         assert!(began.elapsed() >= LOGIN_PAUSE * 6);

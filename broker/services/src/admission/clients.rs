@@ -73,26 +73,43 @@ impl Admission {
         activity: &Arc<ClientActivity>,
     ) -> ClientListing {
         let (key, since) = (Arc::as_ptr(activity).addr(), self.clock.monotonic());
-        let listed =
-            ListedConnection { client: client.clone(), has_tls, since, activity: Arc::clone(activity) };
+        let listed = ListedConnection {
+            client: client.clone(),
+            has_tls,
+            since,
+            activity: Arc::clone(activity),
+        };
         self.clients.0.lock().insert(key, listed);
-        ClientListing { list: Arc::clone(&self.clients), key }
+        ClientListing {
+            list: Arc::clone(&self.clients),
+            key,
+        }
     }
 
     /// Returns the open client connections of all listeners, in no particular order.
     pub fn connected_clients(&self) -> Vec<ConnectedClient> {
         let now = self.clock.monotonic();
-        self.clients.0.lock().values().filter_map(|connection| connection.describe(now)).collect()
+        self.clients
+            .0
+            .lock()
+            .values()
+            .filter_map(|connection| connection.describe(now))
+            .collect()
     }
 }
 
 impl ListedConnection {
     fn describe(&self, now: Monotonic) -> Option<ConnectedClient> {
-        let Self { client, activity, .. } = self;
+        let Self {
+            client, activity, ..
+        } = self;
         let (principal, client_id) = match activity.caller.lock().clone() {
             LastCaller::Unknown => (Arc::clone(&client.principal), Arc::default()),
             LastCaller::Broker => return None,
-            LastCaller::Client { principal, client_id } => (principal, client_id),
+            LastCaller::Client {
+                principal,
+                client_id,
+            } => (principal, client_id),
         };
         Some(ConnectedClient {
             address: client.address,
@@ -115,13 +132,24 @@ impl ClientActivity {
         match (&*caller, &*request.listener == BROKERS) {
             (LastCaller::Client { .. }, true) => {}
             (LastCaller::Unknown | LastCaller::Broker, true) => *caller = LastCaller::Broker,
-            (LastCaller::Client { principal, client_id }, false)
-                if Arc::ptr_eq(principal, &request.principal)
-                    && Arc::ptr_eq(client_id, &request.client_id) => {}
+            (
+                LastCaller::Client {
+                    principal,
+                    client_id,
+                },
+                false,
+            ) if Arc::ptr_eq(principal, &request.principal)
+                && Arc::ptr_eq(client_id, &request.client_id) => {}
             (_, false) => {
-                let RequestContext { principal, client_id, .. } = request;
-                *caller =
-                    LastCaller::Client { principal: Arc::clone(principal), client_id: Arc::clone(client_id) };
+                let RequestContext {
+                    principal,
+                    client_id,
+                    ..
+                } = request;
+                *caller = LastCaller::Client {
+                    principal: Arc::clone(principal),
+                    client_id: Arc::clone(client_id),
+                };
             }
         }
     }

@@ -77,7 +77,8 @@ impl Admission {
 
     fn refuse_connection(&self, client: &RequestContext, limit: &str) -> Option<ConnectionPermit> {
         self.connections.refused.add(1);
-        self.audit.record_refusal(client, ("connect", ""), Outcome::OverQuota, limit);
+        self.audit
+            .record_refusal(client, ("connect", ""), Outcome::OverQuota, limit);
         None
     }
 
@@ -92,7 +93,12 @@ impl Admission {
         let here = |limits: &BTreeMap<String, u32>| of_listener(limits, client);
         let mut permit = ConnectionPermit::new(&self.connections);
         for (name, max, address, counting) in [
-            ("max-connections-per-address", &limits.count_per_address, client.ip(), CountFrom::Now),
+            (
+                "max-connections-per-address",
+                &limits.count_per_address,
+                client.ip(),
+                CountFrom::Now,
+            ),
             ("max-connections", &limits.count, None, counting),
         ] {
             let Some(max) = here(max) else { continue };
@@ -105,10 +111,16 @@ impl Admission {
                 return Err(name);
             }
         }
-        let of_listener = here(&limits.rate)
-            .map(|rate| (quotas.allowance(&client.listener, rate.into()), "max-connection-rate"));
-        let of_address =
-            client.ip().and_then(|ip| self.connection_allowance(ip)).zip(Some(QuotaKind::Connections.name()));
+        let of_listener = here(&limits.rate).map(|rate| {
+            (
+                quotas.allowance(&client.listener, rate.into()),
+                "max-connection-rate",
+            )
+        });
+        let of_address = client
+            .ip()
+            .and_then(|ip| self.connection_allowance(ip))
+            .zip(Some(QuotaKind::Connections.name()));
         let (now, mut wait) = (self.clock.monotonic(), Duration::ZERO);
         for (allowance, name) in of_address.into_iter().chain(of_listener) {
             wait = wait.max(quotas.take(allowance, 0.0, now));
@@ -124,24 +136,38 @@ impl Admission {
 
     fn connection_allowance(&self, ip: IpAddr) -> Option<Allowance> {
         let image = self.view.image();
-        let rate =
-            [EntityName::Named(ip.to_string().into()), EntityName::Default].into_iter().find_map(|name| {
-                image
-                    .access
-                    .quotas
-                    .get(&(QuotaEntity { ip: Some(name), ..QuotaEntity::default() }, QuotaKind::Connections))
-            });
+        let rate = [
+            EntityName::Named(ip.to_string().into()),
+            EntityName::Default,
+        ]
+        .into_iter()
+        .find_map(|name| {
+            image.access.quotas.get(&(
+                QuotaEntity {
+                    ip: Some(name),
+                    ..QuotaEntity::default()
+                },
+                QuotaKind::Connections,
+            ))
+        });
         Some(self.quotas.allowance(ip, rate?.get()))
     }
 }
 
 fn of_listener(limits: &BTreeMap<String, u32>, client: &RequestContext) -> Option<u32> {
-    limits.get(&*client.listener).or_else(|| limits.get("")).copied()
+    limits
+        .get(&*client.listener)
+        .or_else(|| limits.get(""))
+        .copied()
 }
 
 impl ConnectionPermit {
     fn new(counts: &Arc<ConnectionCounts>) -> Self {
-        Self { counts: Arc::clone(counts), counted: Vec::new(), deferred: None }
+        Self {
+            counts: Arc::clone(counts),
+            counted: Vec::new(),
+            deferred: None,
+        }
     }
 
     pub const fn is_deferred(&self) -> bool {
@@ -166,7 +192,12 @@ impl ConnectionPermit {
     /// Returns whether the limit would allow one more connection now. The connection is not counted until
     /// [`Self::count_deferred`] is called.
     fn defer(&mut self, counted: CounterKey, max: u32) -> bool {
-        let has_room = self.counts.open.lock().get(&counted).is_none_or(|count| *count < max);
+        let has_room = self
+            .counts
+            .open
+            .lock()
+            .get(&counted)
+            .is_none_or(|count| *count < max);
         self.deferred = Some((counted, max));
         has_room
     }

@@ -75,7 +75,15 @@ impl Default for Logins {
             hmac::Key::new(hmac::HMAC_SHA256, &random_bytes::<32>()),
             Arc::new(Semaphore::new(PASSWORD_THREADS)),
         );
-        Self { key, queues, hash_permits: lanes, verified, accepted, failed, passwords_hashed }
+        Self {
+            key,
+            queues,
+            hash_permits: lanes,
+            verified,
+            accepted,
+            failed,
+            passwords_hashed,
+        }
     }
 }
 
@@ -98,11 +106,20 @@ struct LoginAttempt<'a> {
 
 impl Drop for LoginAttempt<'_> {
     fn drop(&mut self) {
-        let Self { admission, request, user, failure } = self;
-        let Some(why) = failure else { return admission.logins.accepted.add(1) };
+        let Self {
+            admission,
+            request,
+            user,
+            failure,
+        } = self;
+        let Some(why) = failure else {
+            return admission.logins.accepted.add(1);
+        };
         admission.logins.failed.add(1);
         // An unknown user name is not logged: it may be a password typed in the wrong field.
-        let named = admission.known_credential(user, ScramMechanism::ALL).map(|_| format!("user:{user}"));
+        let named = admission
+            .known_credential(user, ScramMechanism::ALL)
+            .map(|_| format!("user:{user}"));
         admission.audit.record_refusal(
             request,
             ("login", &named.unwrap_or_default()),
@@ -142,9 +159,12 @@ impl Admission {
             }
             SaslExchange::Challenged(mechanism, ref server) => {
                 let (user, credential) = server.claim();
-                let claimed =
-                    UserCredential { key: (user.into(), mechanism), credential: credential.clone() };
-                let judging = async { Ok((server.finish(message)?, Some(self.login_by(claimed)?))) };
+                let claimed = UserCredential {
+                    key: (user.into(), mechanism),
+                    credential: credential.clone(),
+                };
+                let judging =
+                    async { Ok((server.finish(message)?, Some(self.login_by(claimed)?))) };
                 return self.attempt(request, user, judging).await;
             }
         };
@@ -161,7 +181,8 @@ impl Admission {
         self.wait_for_users().await?;
         match evidence {
             Ok(Evidence::Password { user, password }) => {
-                self.attempt(request, &user, self.check_password(&user, password)).await
+                self.attempt(request, &user, self.check_password(&user, password))
+                    .await
             }
             Ok(Evidence::Token { token, user }) => {
                 if let Some(keys) = &self.security.token_keys
@@ -169,7 +190,10 @@ impl Admission {
                 {
                     keys.refresh().await;
                 }
-                self.attempt(request, "", async { self.check_token(&token, user.as_deref()) }).await
+                self.attempt(request, "", async {
+                    self.check_token(&token, user.as_deref())
+                })
+                .await
             }
             // No backoff: a ticket cannot be guessed, and after a restart every client presents a stale one.
             Ok(Evidence::Ticket(ticket)) => self.check_ticket(&ticket).ok_or_else(|| {
@@ -184,7 +208,9 @@ impl Admission {
     /// Returns whether the login has not expired and its password has not changed.
     pub fn is_login_valid(&self, login: &Login) -> bool {
         let is_current = |known: &Arc<UserCredential>| {
-            self.view.with_image(|image| image.access.credentials.get(&known.key) == Some(&known.credential))
+            self.view.with_image(|image| {
+                image.access.credentials.get(&known.key) == Some(&known.credential)
+            })
         };
         login.expires.is_none_or(|end| self.clock.monotonic() < end)
             && login.credential.as_ref().is_none_or(is_current)
@@ -192,13 +218,17 @@ impl Admission {
 
     /// Returns a ticket (a signed token that replaces the password in later requests to this process) and its lifetime.
     pub fn ticket(&self, login: &Login) -> Option<(Secret, Duration)> {
-        Some((self.ticket_of(login.credential.as_ref()?, self.clock.monotonic()), self.ticket_lifetime()))
+        Some((
+            self.ticket_of(login.credential.as_ref()?, self.clock.monotonic()),
+            self.ticket_lifetime(),
+        ))
     }
 
     /// Counts and audits a client that is rejected before it has presented credentials.
     pub fn reject_unauthenticated(&self, request: &RequestContext, why: &str) {
         self.logins.failed.add(1);
-        self.audit.record_refusal(request, ("login", ""), Outcome::Unauthenticated, why);
+        self.audit
+            .record_refusal(request, ("login", ""), Outcome::Unauthenticated, why);
     }
 
     /// Waits until this broker's metadata, which holds the users, has caught up after a start. Otherwise a valid login
@@ -222,9 +252,15 @@ impl Admission {
             admission: self,
             request,
             user,
-            failure: Some("the client disconnected while the broker was checking its credentials".into()),
+            failure: Some(
+                "the client disconnected while the broker was checking its credentials".into(),
+            ),
         };
-        let judged = timeout(LOGIN_WAIT_MAX, self.logins.queues.run_serialized(request.ip(), judging)).await;
+        let judged = timeout(
+            LOGIN_WAIT_MAX,
+            self.logins.queues.run_serialized(request.ip(), judging),
+        )
+        .await;
         let judged = judged.unwrap_or(Err((LoginError::Unavailable, Duration::ZERO)));
         attempt.failure = judged.as_ref().err().map(|(error, _)| error.to_string());
         drop(attempt);
@@ -237,7 +273,11 @@ impl Admission {
     async fn check_password(&self, user: &str, password: Secret) -> Result<Login, LoginError> {
         self.check_offered(Mechanism::Plain)?;
         let (logins, known) = (&self.logins, self.credential(user, ScramMechanism::ALL));
-        let digest = logins.sign(&[b"password", &known.credential.stored_key, password.expose().as_bytes()]);
+        let digest = logins.sign(&[
+            b"password",
+            &known.credential.stored_key,
+            password.expose().as_bytes(),
+        ]);
         if !logins.verified.lock().contains(&digest) {
             let lane = Arc::clone(&logins.hash_permits).acquire_owned().await;
             logins.passwords_hashed.add(1);
@@ -259,7 +299,11 @@ impl Admission {
 
     fn check_token(&self, token: &Secret, claimed: Option<&str>) -> Result<Login, LoginError> {
         self.check_offered(Mechanism::OAuthBearer)?;
-        let issuer = self.security.token_keys.as_ref().ok_or(LoginError::Unavailable)?;
+        let issuer = self
+            .security
+            .token_keys
+            .as_ref()
+            .ok_or(LoginError::Unavailable)?;
         let verified = issuer.current().ok_or(LoginError::Unavailable)?.verify(
             token,
             &issuer.config.rules,
@@ -269,15 +313,26 @@ impl Admission {
         if claimed.is_some_and(|claimed| claimed != user) {
             return Err(SaslError::OtherIdentity.into());
         }
-        let expires = Some(self.clock.after(left.min(self.security.config.session_max.unwrap_or(left))));
-        Ok(Login { principal: format!("User:{user}").into(), expires, credential: None })
+        let expires = Some(
+            self.clock
+                .after(left.min(self.security.config.session_max.unwrap_or(left))),
+        );
+        Ok(Login {
+            principal: format!("User:{user}").into(),
+            expires,
+            credential: None,
+        })
     }
 
     fn check_ticket(&self, ticket: &Secret) -> Option<Login> {
         let bytes = STANDARD.decode(ticket.expose()).ok()?;
         let (given, rest) = bytes.split_first_chunk::<32>()?.1.split_first_chunk()?;
-        let (given, (mechanism, user)) = (Monotonic(u64::from_le_bytes(*given)), rest.split_first()?);
-        let known = self.credential(str::from_utf8(user).ok()?, &[ScramMechanism::from_code(*mechanism)?]);
+        let (given, (mechanism, user)) =
+            (Monotonic(u64::from_le_bytes(*given)), rest.split_first()?);
+        let known = self.credential(
+            str::from_utf8(user).ok()?,
+            &[ScramMechanism::from_code(*mechanism)?],
+        );
         if self.ticket_of(&known, given) != *ticket
             || self.clock.monotonic().since(given) >= self.ticket_lifetime()
         {
@@ -294,24 +349,51 @@ impl Admission {
     /// change invalidates the ticket.
     fn ticket_of(
         &self,
-        UserCredential { key: (user, mechanism), credential }: &UserCredential,
+        UserCredential {
+            key: (user, mechanism),
+            credential,
+        }: &UserCredential,
         given: Monotonic,
     ) -> Secret {
-        let said = [&given.0.to_le_bytes()[..], &mechanism.code().to_le_bytes(), user.as_bytes()].concat();
+        let said = [
+            &given.0.to_le_bytes()[..],
+            &mechanism.code().to_le_bytes(),
+            user.as_bytes(),
+        ]
+        .concat();
         Secret::new(
-            STANDARD.encode([self.logins.sign(&[b"ticket", &credential.stored_key, &said]), said].concat()),
+            STANDARD.encode(
+                [
+                    self.logins
+                        .sign(&[b"ticket", &credential.stored_key, &said]),
+                    said,
+                ]
+                .concat(),
+            ),
         )
     }
 
     fn ticket_lifetime(&self) -> Duration {
-        self.security.config.session_max.unwrap_or(TICKET_LIFETIME).min(TICKET_LIFETIME)
+        self.security
+            .config
+            .session_max
+            .unwrap_or(TICKET_LIFETIME)
+            .min(TICKET_LIFETIME)
     }
 
     fn check_offered(&self, mechanism: Mechanism) -> Result<(), LoginError> {
         let refused = || {
-            LoginError::Refused(format!("{} is not among this broker's sasl-mechanisms", mechanism.name()))
+            LoginError::Refused(format!(
+                "{} is not among this broker's sasl-mechanisms",
+                mechanism.name()
+            ))
         };
-        self.security.config.mechanisms.contains(&mechanism).then_some(()).ok_or_else(refused)
+        self.security
+            .config
+            .mechanisms
+            .contains(&mechanism)
+            .then_some(())
+            .ok_or_else(refused)
     }
 
     /// Creates the login, unless the user was deleted or changed while the client was proving its password.
@@ -321,7 +403,11 @@ impl Admission {
             expires: None,
             credential: Some(Arc::new(proved)),
         };
-        let expires = self.security.config.session_max.map(|max| self.clock.after(max));
+        let expires = self
+            .security
+            .config
+            .session_max
+            .map(|max| self.clock.after(max));
         if self.is_login_valid(&login) {
             Ok(Login { expires, ..login })
         } else {
@@ -338,22 +424,38 @@ impl Admission {
             // id.
             let key = hmac::Key::new(
                 hmac::HMAC_SHA256,
-                &self.identity.cluster_id().map_or(0, |id| id.0).to_le_bytes(),
+                &self
+                    .identity
+                    .cluster_id()
+                    .map_or(0, |id| id.0)
+                    .to_le_bytes(),
             );
             let salt = hmac::sign(&key, format!("{mechanism}{user}").as_bytes());
             UserCredential {
                 key: (user.into(), mechanism),
-                credential: scram::credential(mechanism, &random_bytes::<32>(), salt.as_ref(), iterations),
+                credential: scram::credential(
+                    mechanism,
+                    &random_bytes::<32>(),
+                    salt.as_ref(),
+                    iterations,
+                ),
             }
         })
     }
 
     /// Returns the user's credential for the first of `mechanisms` that has one.
-    fn known_credential(&self, user: &str, mechanisms: &[ScramMechanism]) -> Option<UserCredential> {
+    fn known_credential(
+        &self,
+        user: &str,
+        mechanisms: &[ScramMechanism],
+    ) -> Option<UserCredential> {
         let image = self.view.image();
         mechanisms.iter().find_map(|mechanism| {
             let key = (user.into(), *mechanism);
-            Some(UserCredential { credential: image.access.credentials.get(&key)?.clone(), key })
+            Some(UserCredential {
+                credential: image.access.credentials.get(&key)?.clone(),
+                key,
+            })
         })
     }
 }

@@ -99,16 +99,22 @@ impl Admission {
             (RequiredPermission::OnSubject(operation), Some(subject)) => {
                 self.require(request, operation, subject_resource(subject))
             }
-            (RequiredPermission::OnSubject(operation) | RequiredPermission::OnCluster(operation), _) => {
-                self.require(request, operation, Resource::CLUSTER)
-            }
+            (
+                RequiredPermission::OnSubject(operation) | RequiredPermission::OnCluster(operation),
+                _,
+            ) => self.require(request, operation, Resource::CLUSTER),
             (RequiredPermission::Public | RequiredPermission::ByName, _) => Ok(()),
         }
     }
 
     /// Returns whether a response may include a resource that the request did not name. A denial is not counted or
     /// audited.
-    pub fn may(&self, request: &RequestContext, operation: Operation, resource: Resource<'_>) -> bool {
+    pub fn may(
+        &self,
+        request: &RequestContext,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
         self.security.config.acls != AclMode::Enforce
             || self.has_permission(request, operation, Some(resource))
     }
@@ -118,13 +124,21 @@ impl Admission {
     }
 
     /// Returns a snapshot of the topics that a client may describe, or `None` if ACLs are not enforced.
-    pub fn topic_filter(&self, principal: &Arc<str>, address: Option<IpAddr>) -> Option<TopicFilter> {
+    pub fn topic_filter(
+        &self,
+        principal: &Arc<str>,
+        address: Option<IpAddr>,
+    ) -> Option<TopicFilter> {
         if self.security.config.acls != AclMode::Enforce {
             return None;
         }
         let acls = self.view.with_image(|image| Arc::clone(&image.access.acls));
         // The filter keeps `acls` allocated, so no other set of ACLs can have the same address.
-        let inputs = (Arc::as_ptr(&acls), principal, address.filter(|_| acls.names_hosts()));
+        let inputs = (
+            Arc::as_ptr(&acls),
+            principal,
+            address.filter(|_| acls.names_hosts()),
+        );
         let version = BuildHasherDefault::<DefaultHasher>::default().hash_one(inputs);
         let (security, client) = (Arc::clone(&self.security), Arc::clone(principal));
         let allows = move |topic: &str| {
@@ -137,7 +151,12 @@ impl Admission {
             )
             .allows()
         };
-        Some(TopicFilter { principal: Arc::clone(principal), address, version, allows: Arc::new(allows) })
+        Some(TopicFilter {
+            principal: Arc::clone(principal),
+            address,
+            version,
+            allows: Arc::new(allows),
+        })
     }
 
     /// Returns whether a client may see the group. Permission to describe the cluster covers all groups.
@@ -165,8 +184,15 @@ impl Admission {
 
     /// Checks whether a Metadata request may create a missing topic. If an embedding program installed a request hook,
     /// the hook has so far approved only a read, so it is asked again about the change.
-    pub(crate) fn require_auto_create(&self, request: &RequestContext, topic: &str) -> Result<(), Denied> {
-        self.ask_gate(&RequestContext { work: Work::Alter, ..request.clone() })?;
+    pub(crate) fn require_auto_create(
+        &self,
+        request: &RequestContext,
+        topic: &str,
+    ) -> Result<(), Denied> {
+        self.ask_gate(&RequestContext {
+            work: Work::Alter,
+            ..request.clone()
+        })?;
         self.require_create(request, topic).map_err(|_| Denied)
     }
 
@@ -180,7 +206,11 @@ impl Admission {
 
     /// Checks that only a super user changes a super user's password. Otherwise anyone with permission to change
     /// passwords could log in as a super user.
-    pub fn require_credential_change(&self, request: &RequestContext, user: &str) -> Result<(), Denial> {
+    pub fn require_credential_change(
+        &self,
+        request: &RequestContext,
+        user: &str,
+    ) -> Result<(), Denial> {
         if self.security.config.acls == AclMode::Off
             || !self.is_super_user(&format!("User:{user}"))
             || self.is_super_user(&request.principal)
@@ -236,14 +266,18 @@ impl Admission {
                 return self.is_super_user(&request.principal);
             }
             let (acls, client) = (&image.access.acls, (&*request.principal, request.ip()));
-            self.decisions.get_or_decide(acls, request, operation, resource, || match resource {
-                Some(resource) => self.evaluate_acls(acls, client, operation, resource).allows(),
-                // No ACL has an empty name, so that name stands for the topics that no ACL names.
-                None => {
-                    self.evaluate_acls(acls, client, operation, Resource::topic("")).allows()
-                        || acls.allow_some(client.0, client.1, operation, ResourceType::Topic)
-                }
-            })
+            self.decisions
+                .get_or_decide(acls, request, operation, resource, || match resource {
+                    Some(resource) => self
+                        .evaluate_acls(acls, client, operation, resource)
+                        .allows(),
+                    // No ACL has an empty name, so that name stands for the topics that no ACL names.
+                    None => {
+                        self.evaluate_acls(acls, client, operation, Resource::topic(""))
+                            .allows()
+                            || acls.allow_some(client.0, client.1, operation, ResourceType::Topic)
+                    }
+                })
         })
     }
 
@@ -277,9 +311,17 @@ impl Admission {
     ) -> Result<(), Denial> {
         let is_enforced = self.security.config.acls == AclMode::Enforce;
         self.metrics.count_denied(request);
-        let outcome = if is_enforced { Outcome::Denied } else { Outcome::WouldBeDenied };
+        let outcome = if is_enforced {
+            Outcome::Denied
+        } else {
+            Outcome::WouldBeDenied
+        };
         self.audit.record_refusal(request, asked, outcome, "");
-        if is_enforced { Err(Denial(why)) } else { Ok(()) }
+        if is_enforced {
+            Err(Denial(why))
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -294,8 +336,13 @@ fn evaluate_acls<'a>(
         return AclDecision::SuperUser;
     }
     if can_erase_audit(operation, resource) {
-        let on_cluster =
-            evaluate_acls(config, acls, (principal, address), Operation::Alter, Resource::CLUSTER);
+        let on_cluster = evaluate_acls(
+            config,
+            acls,
+            (principal, address),
+            Operation::Alter,
+            Resource::CLUSTER,
+        );
         if !on_cluster.allows() {
             return on_cluster;
         }
@@ -330,14 +377,20 @@ impl DecisionCache {
     ) -> bool {
         let (principal, address) = (&request.principal, request.ip());
         let remembered = self.0.read();
-        let hash = remembered.known.hasher().hash_one((principal, address, operation, resource));
+        let hash = remembered
+            .known
+            .hasher()
+            .hash_one((principal, address, operation, resource));
         if Arc::ptr_eq(&remembered.acls, acls)
             && let Some(known) = remembered.known.get(&hash)
             && (&known.principal, known.address, known.operation) == (principal, address, operation)
             && known
                 .resource
                 .as_ref()
-                .map(|(resource_type, name)| Resource { resource_type: *resource_type, name })
+                .map(|(resource_type, name)| Resource {
+                    resource_type: *resource_type,
+                    name,
+                })
                 == resource
         {
             return known.is_allowed;
@@ -353,7 +406,13 @@ impl DecisionCache {
             let resource = resource.map(|resource| (resource.resource_type, resource.name.into()));
             remembered.known.insert(
                 hash,
-                KnownDecision { principal: Arc::clone(principal), address, operation, resource, is_allowed },
+                KnownDecision {
+                    principal: Arc::clone(principal),
+                    address,
+                    operation,
+                    resource,
+                    is_allowed,
+                },
             );
         }
         is_allowed

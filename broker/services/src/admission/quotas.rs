@@ -56,7 +56,10 @@ impl TokenBucket {
 
 impl Quotas {
     pub(super) fn allowance(&self, shared_by: impl Hash, rate: f64) -> Allowance {
-        Allowance { bucket: self.hasher.hash_one(shared_by), rate }
+        Allowance {
+            bucket: self.hasher.hash_one(shared_by),
+            rate,
+        }
     }
 
     /// Adds `amount` to a token bucket's usage, and returns how long the client must be throttled to get back within
@@ -75,10 +78,20 @@ impl Quotas {
         if all.len() >= QUOTA_BUCKETS_MAX && !all.contains_key(&bucket) {
             bucket = rate.to_bits();
         }
-        let bucket = all.entry(bucket).or_insert(TokenBucket { debt: 0.0, rate, at: now });
+        let bucket = all.entry(bucket).or_insert(TokenBucket {
+            debt: 0.0,
+            rate,
+            at: now,
+        });
         let debt = bucket.debt(now).max(-rate * QUOTA_BURST.as_secs_f64()) + amount;
-        *bucket = TokenBucket { debt, rate, at: now.max(bucket.at) };
-        Duration::try_from_secs_f64((debt / rate).max(0.0)).unwrap_or(THROTTLE_MAX).min(THROTTLE_MAX)
+        *bucket = TokenBucket {
+            debt,
+            rate,
+            at: now.max(bucket.at),
+        };
+        Duration::try_from_secs_f64((debt / rate).max(0.0))
+            .unwrap_or(THROTTLE_MAX)
+            .min(THROTTLE_MAX)
     }
 
     fn take_time(&self, allowance: Allowance, time: Duration, now: Monotonic) {
@@ -89,15 +102,35 @@ impl Quotas {
     /// Returns the most specific quota that applies to a client, in the order of Kafka's eight precedence levels. A
     /// quota for the named user comes first, then one for the default user, then one without a user. Within each of
     /// these, the client id is ranked in the same way.
-    fn find(&self, access: &Access, kind: QuotaKind, user: &str, client_id: &str) -> Option<Allowance> {
-        let levels = |name: &str| [Some(EntityName::Named(name.into())), Some(EntityName::Default), None];
+    fn find(
+        &self,
+        access: &Access,
+        kind: QuotaKind,
+        user: &str,
+        client_id: &str,
+    ) -> Option<Allowance> {
+        let levels = |name: &str| {
+            [
+                Some(EntityName::Named(name.into())),
+                Some(EntityName::Default),
+                None,
+            ]
+        };
         let of_clients = levels(client_id);
         levels(user).into_iter().find_map(|of_user| {
             of_clients.iter().find_map(|of_client| {
-                let entity = QuotaEntity { user: of_user.clone(), client_id: of_client.clone(), ip: None };
+                let entity = QuotaEntity {
+                    user: of_user.clone(),
+                    client_id: of_client.clone(),
+                    ip: None,
+                };
                 let rate = access.quotas.get(&(entity, kind))?.get();
                 Some(self.allowance(
-                    (kind, of_user.as_ref().map(|_| user), of_client.as_ref().map(|_| client_id)),
+                    (
+                        kind,
+                        of_user.as_ref().map(|_| user),
+                        of_client.as_ref().map(|_| client_id),
+                    ),
                     rate,
                 ))
             })
@@ -109,7 +142,10 @@ impl Admission {
     /// Charges `bytes` to the client's quota, if it has one. Returns the throttle time for all of the client's excess
     /// usage so far.
     pub fn charge(&self, request: &RequestContext, kind: QuotaKind, bytes: usize) -> Duration {
-        let take = |allowance| self.quotas.take(allowance, bytes as f64, self.clock.monotonic());
+        let take = |allowance| {
+            self.quotas
+                .take(allowance, bytes as f64, self.clock.monotonic())
+        };
         self.allowance(request, kind).map(take).unwrap_or_default()
     }
 
@@ -117,20 +153,30 @@ impl Admission {
     pub async fn throttle(&self, time: Duration) {
         if !time.is_zero() {
             self.quotas.throttled.add(micros(time));
-            self.stop.run_until_cancelled(tokio::time::sleep(time)).await;
+            self.stop
+                .run_until_cancelled(tokio::time::sleep(time))
+                .await;
         }
     }
 
     /// Returns a limit on the size of a fetch response, chosen so that one response cannot cause a long throttle time.
     pub fn fetch_bytes_max(&self, request: &RequestContext) -> u64 {
         #[expect(clippy::cast_possible_truncation, reason = "it saturates")]
-        let bytes = |allowance: Allowance| (allowance.rate * QUOTA_BURST.as_secs_f64() / 2.0).ceil() as u64;
-        self.allowance(request, QuotaKind::Fetch).map_or(u64::MAX, bytes)
+        let bytes =
+            |allowance: Allowance| (allowance.rate * QUOTA_BURST.as_secs_f64() / 2.0).ceil() as u64;
+        self.allowance(request, QuotaKind::Fetch)
+            .map_or(u64::MAX, bytes)
     }
 
     /// Runs `work` and charges the time spent polling it to the request quota. Waiting is not charged.
-    pub async fn metered<T>(&self, request: &RequestContext, mut work: impl Future<Output = T> + Unpin) -> T {
-        let Some(allowance) = self.allowance(request, QuotaKind::RequestTime) else { return work.await };
+    pub async fn metered<T>(
+        &self,
+        request: &RequestContext,
+        mut work: impl Future<Output = T> + Unpin,
+    ) -> T {
+        let Some(allowance) = self.allowance(request, QuotaKind::RequestTime) else {
+            return work.await;
+        };
         poll_fn(|context| {
             let began = self.clock.monotonic();
             let polled = std::pin::Pin::new(&mut work).poll(context);
@@ -144,7 +190,8 @@ impl Admission {
     /// Counts time that a worker thread spent on the request against the client's request quota.
     pub(crate) fn charge_time(&self, request: &RequestContext, time: Duration) {
         if let Some(allowance) = self.allowance(request, QuotaKind::RequestTime) {
-            self.quotas.take_time(allowance, time, self.clock.monotonic());
+            self.quotas
+                .take_time(allowance, time, self.clock.monotonic());
         }
     }
 
@@ -153,7 +200,10 @@ impl Admission {
             return None;
         }
         let user = request.principal.strip_prefix("User:")?;
-        self.view.with_image(|image| self.quotas.find(&image.access, kind, user, &request.client_id))
+        self.view.with_image(|image| {
+            self.quotas
+                .find(&image.access, kind, user, &request.client_id)
+        })
     }
 }
 
@@ -163,7 +213,12 @@ fn is_before_login(request: &RequestContext) -> bool {
     &*request.principal == ANONYMOUS
         && matches!(
             request.api,
-            "ApiVersions" | "Authenticate" | "EtcdAuthenticate" | "Check" | "Watch" | "DescribeHealth"
+            "ApiVersions"
+                | "Authenticate"
+                | "EtcdAuthenticate"
+                | "Check"
+                | "Watch"
+                | "DescribeHealth"
         )
 }
 
@@ -179,8 +234,12 @@ mod tests {
     #[test]
     fn the_most_specific_quota_applies_and_its_entity_shares_one_bucket() {
         let (quotas, mut access) = (Quotas::default(), Access::default());
-        let (user, users, client, clients) =
-            (("user", Some("u")), ("user", None), ("client-id", Some("c")), ("client-id", None));
+        let (user, users, client, clients) = (
+            ("user", Some("u")),
+            ("user", None),
+            ("client-id", Some("c")),
+            ("client-id", None),
+        );
         let rising: [&[_]; 8] = [
             &[clients],
             &[client],
@@ -198,9 +257,17 @@ mod tests {
                 kind: QuotaKind::Fetch,
                 rate: QuotaRate::new(rate.into()).ok(),
             });
-            let find = |user, client| quotas.find(&access, QuotaKind::Fetch, user, client).unwrap();
+            let find = |user, client| {
+                quotas
+                    .find(&access, QuotaKind::Fetch, user, client)
+                    .unwrap()
+            };
             assert_eq!(find("u", "c").rate, f64::from(rate), "{entity}");
-            assert_eq!(find("u", "c").bucket == find("v", "c").bucket, entity.user.is_none(), "{entity}");
+            assert_eq!(
+                find("u", "c").bucket == find("v", "c").bucket,
+                entity.user.is_none(),
+                "{entity}"
+            );
             assert_eq!(
                 find("u", "c").bucket == find("u", "d").bucket,
                 entity.client_id.is_none(),

@@ -30,9 +30,14 @@ impl Admission {
         bytes: usize,
     ) -> ReceiveMemory {
         let is_trusted = self.security.config.acls != AclMode::Enforce;
-        let reservation = budget.reserve((!is_trusted).then_some(principal), bytes).await;
+        let reservation = budget
+            .reserve((!is_trusted).then_some(principal), bytes)
+            .await;
         let allowed = KAFKA_FRAME_TIMEOUT + Duration::from_millis(bytes.div_ceil(1024) as u64);
-        ReceiveMemory { _reservation: reservation, deadline: (!is_trusted).then(|| Instant::now() + allowed) }
+        ReceiveMemory {
+            _reservation: reservation,
+            deadline: (!is_trusted).then(|| Instant::now() + allowed),
+        }
     }
 }
 
@@ -40,7 +45,9 @@ impl ReceiveMemory {
     /// Returns how long to wait for the next bytes of the request.
     pub fn read_timeout(&self) -> Duration {
         self.deadline
-            .map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(Instant::now()))
+            .map_or(Duration::MAX, |deadline| {
+                deadline.saturating_duration_since(Instant::now())
+            })
             .min(KAFKA_FRAME_TIMEOUT)
     }
 }

@@ -22,17 +22,26 @@ pub(crate) struct RequestMetrics {
 
 impl RequestMetrics {
     pub(super) fn new(trace_every: u32) -> Self {
-        Self { trace_every, ..Self::default() }
+        Self {
+            trace_every,
+            ..Self::default()
+        }
     }
 
     /// Records the duration of a request that was answered or abandoned.
     pub(super) fn measure(&self, request: &RequestContext, took: Duration, trace_id: Option<u128>) {
-        self.apis.of(api_index(request), request.api, request.work).times.add_traced(took, trace_id);
+        self.apis
+            .of(api_index(request), request.api, request.work)
+            .times
+            .add_traced(took, trace_id);
     }
 
     #[cold]
     pub(super) fn count_error(&self, request: &RequestContext) {
-        self.apis.of(api_index(request), request.api, request.work).errors.add(1);
+        self.apis
+            .of(api_index(request), request.api, request.work)
+            .errors
+            .add(1);
     }
 
     /// Starts a trace for a sample of requests. The choice is random, because tracing every nth request could always
@@ -44,8 +53,13 @@ impl RequestMetrics {
         {
             return None;
         }
-        self.next_trace.store((now + TRACE_PAUSE).0, Ordering::Relaxed);
-        Some(Trace::begin((API_LABELS[api_index(request)], request.api), now, None))
+        self.next_trace
+            .store((now + TRACE_PAUSE).0, Ordering::Relaxed);
+        Some(Trace::begin(
+            (API_LABELS[api_index(request)], request.api),
+            now,
+            None,
+        ))
     }
 
     pub(super) fn count_denied(&self, request: &RequestContext) {
@@ -106,7 +120,8 @@ impl ApiTable {
                 errors: Count::default(),
             })
         };
-        let mut places = (hash..hash + TABLE_SLOTS).map(|place| self.0[place % TABLE_SLOTS].get_or_init(new));
+        let mut places =
+            (hash..hash + TABLE_SLOTS).map(|place| self.0[place % TABLE_SLOTS].get_or_init(new));
         places
             .find(|counts| (counts.api_index, counts.api) == (door, api))
             .expect("there are more places than names")
@@ -114,6 +129,8 @@ impl ApiTable {
 
     /// Returns the counters of the request types that have been used since the start.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &ApiCounts> {
-        self.0.iter().filter_map(|place| place.get().map(Box::as_ref))
+        self.0
+            .iter()
+            .filter_map(|place| place.get().map(Box::as_ref))
     }
 }

@@ -17,9 +17,11 @@ pub fn subject_resource(subject: &str) -> Resource<'_> {
     let subject = subject.trim_start_matches(DEFAULT_CONTEXT);
     match &subject[context_of(subject).len()..] {
         "" | "__GLOBAL" => Resource::CLUSTER,
-        name => {
-            Resource::topic(name.strip_suffix("-value").or_else(|| name.strip_suffix("-key")).unwrap_or(name))
-        }
+        name => Resource::topic(
+            name.strip_suffix("-value")
+                .or_else(|| name.strip_suffix("-key"))
+                .unwrap_or(name),
+        ),
     }
 }
 
@@ -40,7 +42,10 @@ impl Admission {
         }
         let image = self.view.image();
         let mut resource = Resource::CLUSTER;
-        for (subject, _) in ids.into_iter().flat_map(|(context, id)| image.schemas.versions_of(context, id)) {
+        for (subject, _) in ids
+            .into_iter()
+            .flat_map(|(context, id)| image.schemas.versions_of(context, id))
+        {
             resource = subject_resource(subject);
             if self.has_permission(request, Operation::Describe, Some(resource)) {
                 break;
@@ -53,7 +58,8 @@ impl Admission {
                 request.principal
             ))
         };
-        self.require(request, Operation::Describe, resource).map_err(unnamed)
+        self.require(request, Operation::Describe, resource)
+            .map_err(unnamed)
     }
 
     /// Requires permission to describe each subject that a schema references. The check is needed because a reference
@@ -64,7 +70,11 @@ impl Admission {
         references: &[SchemaReference],
     ) -> Result<(), Denial> {
         references.iter().try_for_each(|named| {
-            self.require(request, Operation::Describe, subject_resource(&named.subject))
+            self.require(
+                request,
+                Operation::Describe,
+                subject_resource(&named.subject),
+            )
         })
     }
 }
@@ -75,9 +85,15 @@ mod tests {
 
     #[test]
     fn every_spelling_of_a_subject_maps_to_the_same_topic() {
-        for subject in
-            ["t", "t-key", "t-value", ":.:t-value", ":.::.:t-value", ":.shop:t-value", ":.::.shop:t-key"]
-        {
+        for subject in [
+            "t",
+            "t-key",
+            "t-value",
+            ":.:t-value",
+            ":.::.:t-value",
+            ":.shop:t-value",
+            ":.::.shop:t-key",
+        ] {
             assert_eq!(subject_resource(subject), Resource::topic("t"), "{subject}");
         }
         for subject in ["", ":.:", ":.shop:", "__GLOBAL", ":.__GLOBAL:"] {

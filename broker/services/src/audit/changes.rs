@@ -15,47 +15,89 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// Builds the list of audited changes for a request that makes a single change.
-pub fn one(action: &'static str, resource: impl Into<String>, details: Value) -> Vec<AuditedChange> {
-    vec![AuditedChange { action, resource: resource.into(), details }]
+pub fn one(
+    action: &'static str,
+    resource: impl Into<String>,
+    details: Value,
+) -> Vec<AuditedChange> {
+    vec![AuditedChange {
+        action,
+        resource: resource.into(),
+        details,
+    }]
 }
 
 pub(crate) fn of_command(command: &ControllerCommand) -> Vec<AuditedChange> {
     use ControllerCommand as Command;
-    let (topic, broker) = (|name| format!("topic:{name}"), |node| format!("broker:{node}"));
+    let (topic, broker) = (
+        |name| format!("topic:{name}"),
+        |node| format!("broker:{node}"),
+    );
     match command {
-        Command::CreateTopic { name, partitions, replication, configs, .. } => {
-            let details =
-                json!({ "partitions": partitions, "replication": replication, "configs": redacted(configs) });
+        Command::CreateTopic {
+            name,
+            partitions,
+            replication,
+            configs,
+            ..
+        } => {
+            let details = json!({ "partitions": partitions, "replication": replication, "configs": redacted(configs) });
             one("create-topic", topic(name), details)
         }
         Command::DeleteTopic { name, .. } => one("delete-topic", topic(name), json!({})),
-        Command::AlterTopic { name, configs } => one("alter-configs", topic(name), redacted(configs)),
-        Command::AlterBroker { node, configs } => one("alter-configs", broker(node), redacted(configs)),
+        Command::AlterTopic { name, configs } => {
+            one("alter-configs", topic(name), redacted(configs))
+        }
+        Command::AlterBroker { node, configs } => {
+            one("alter-configs", broker(node), redacted(configs))
+        }
         Command::AlterGroup { group, configs } => {
             one("alter-configs", format!("group:{group}"), redacted(configs))
         }
         Command::AddPartitions { name, total, .. } => {
             one("add-partitions", topic(name), json!({ "total": total }))
         }
-        Command::SplitRegion { name, slot, .. } => one("split-region", topic(name), json!({ "slot": slot })),
-        Command::PlacePartition { name, index, replicas, witness, .. } => {
-            let details =
-                json!({ "partition": index.0, "replicas": ids(replicas), "witnesses": ids(witness) });
+        Command::SplitRegion { name, slot, .. } => {
+            one("split-region", topic(name), json!({ "slot": slot }))
+        }
+        Command::PlacePartition {
+            name,
+            index,
+            replicas,
+            witness,
+            ..
+        } => {
+            let details = json!({ "partition": index.0, "replicas": ids(replicas), "witnesses": ids(witness) });
             one("move-partition", topic(name), details)
         }
 
-        Command::RemoveBroker { node, removal, .. } => {
-            one("remove-broker", broker(node), json!({ "removal": format!("{removal:?}") }))
+        Command::RemoveBroker { node, removal, .. } => one(
+            "remove-broker",
+            broker(node),
+            json!({ "removal": format!("{removal:?}") }),
+        ),
+        Command::SetVoterCount { wanted } => {
+            one("count-voters", "cluster", json!({ "wanted": wanted }))
         }
-        Command::SetVoterCount { wanted } => one("count-voters", "cluster", json!({ "wanted": wanted })),
-        Command::RecoverPartition { name, index, survivor, .. } => {
-            one("unsafe-recovery", topic(name), json!({ "partition": index.0, "survivor": survivor.0 }))
-        }
-        Command::RecoverMetadata { lost } => {
-            one("unsafe-recovery", "cluster", json!({ "lost": ids(lost.iter().map(|(node, _)| node)) }))
-        }
+        Command::RecoverPartition {
+            name,
+            index,
+            survivor,
+            ..
+        } => one(
+            "unsafe-recovery",
+            topic(name),
+            json!({ "partition": index.0, "survivor": survivor.0 }),
+        ),
+        Command::RecoverMetadata { lost } => one(
+            "unsafe-recovery",
+            "cluster",
+            json!({ "lost": ids(lost.iter().map(|(node, _)| node)) }),
+        ),
         Command::SnapshotMetadata => one("snapshot-metadata", "cluster", json!({})),
-        Command::RaiseFeatureLevel { level } => one("finalize-upgrade", "cluster", json!({ "level": level })),
+        Command::RaiseFeatureLevel { level } => {
+            one("finalize-upgrade", "cluster", json!({ "level": level }))
+        }
         Command::ChangeSchemas { change, .. } => of_schemas(change),
         Command::ChangeAccess(changes) => changes.iter().flat_map(of_access).collect(),
         // Existing members also send `AdmitBroker`. The forwarding service audits it only for new brokers.
@@ -72,11 +114,20 @@ pub(crate) fn of_command(command: &ControllerCommand) -> Vec<AuditedChange> {
 /// joins, leaves and commits are too frequent.
 pub fn of_group(request: &GroupRequest) -> Vec<AuditedChange> {
     match request {
-        GroupRequest::DeleteGroup { group } => one("delete-group", format!("group:{group}"), json!({})),
+        GroupRequest::DeleteGroup { group } => {
+            one("delete-group", format!("group:{group}"), json!({}))
+        }
         GroupRequest::OffsetDelete(deletion) => {
-            let partitions: Vec<_> =
-                deletion.partitions.iter().map(|it| format!("{}/{}", it.topic, it.partition)).collect();
-            one("delete-offsets", format!("group:{}", deletion.group), json!({ "partitions": partitions }))
+            let partitions: Vec<_> = deletion
+                .partitions
+                .iter()
+                .map(|it| format!("{}/{}", it.topic, it.partition))
+                .collect();
+            one(
+                "delete-offsets",
+                format!("group:{}", deletion.group),
+                json!({ "partitions": partitions }),
+            )
         }
         _ => Vec::new(),
     }
@@ -84,22 +135,29 @@ pub fn of_group(request: &GroupRequest) -> Vec<AuditedChange> {
 
 /// Returns the outcome to audit for a result: `Done` for a success and `Failed` for any error.
 pub fn outcome<T, E>(done: &Result<T, E>) -> Outcome {
-    if done.is_ok() { Outcome::Done } else { Outcome::Failed }
+    if done.is_ok() {
+        Outcome::Done
+    } else {
+        Outcome::Failed
+    }
 }
 
 /// Returns the outcome of a controller command. The error text is not audited, because it quotes the client's input.
 pub fn command_outcome<T>(decided: &Result<T, Refused>) -> Outcome {
     match decided {
-        Err(Refused { reason: Reason::OutcomeUnknown, .. }) => Outcome::Unknown,
+        Err(Refused {
+            reason: Reason::OutcomeUnknown,
+            ..
+        }) => Outcome::Unknown,
         decided => outcome(decided),
     }
 }
 
 fn of_schemas(change: &SchemaChange) -> Vec<AuditedChange> {
     let (action, subject, details) = match change {
-        SchemaChange::Register { subject, version, .. } => {
-            ("register-schema", subject, json!({ "version": version }))
-        }
+        SchemaChange::Register {
+            subject, version, ..
+        } => ("register-schema", subject, json!({ "version": version })),
         SchemaChange::Delete { subject, versions } => {
             ("delete-schema", subject, json!({ "versions": versions }))
         }
@@ -122,13 +180,27 @@ fn of_access(change: &AccessRecord) -> Vec<AuditedChange> {
     match change {
         AccessRecord::AclCreated(acl) => of_acl("create-acl", acl),
         AccessRecord::AclDeleted(acl) => of_acl("delete-acl", acl),
-        AccessRecord::Credential { user, mechanism, credential } => {
-            let action = if credential.is_some() { "set-credential" } else { "delete-credential" };
-            one(action, format!("user:{user}"), json!({ "mechanism": mechanism.name() }))
+        AccessRecord::Credential {
+            user,
+            mechanism,
+            credential,
+        } => {
+            let action = if credential.is_some() {
+                "set-credential"
+            } else {
+                "delete-credential"
+            };
+            one(
+                action,
+                format!("user:{user}"),
+                json!({ "mechanism": mechanism.name() }),
+            )
         }
-        AccessRecord::Quota { entity, kind, rate } => {
-            one("alter-quota", format!("quota:{entity}"), json!({ kind.name(): rate.map(QuotaRate::get) }))
-        }
+        AccessRecord::Quota { entity, kind, rate } => one(
+            "alter-quota",
+            format!("quota:{entity}"),
+            json!({ kind.name(): rate.map(QuotaRate::get) }),
+        ),
     }
 }
 
@@ -137,11 +209,23 @@ fn of_access(change: &AccessRecord) -> Vec<AuditedChange> {
 fn redacted(configs: &BTreeMap<String, impl Serialize>) -> Value {
     let is_ours = |name: &str| {
         ConfigKey::find(name).is_some()
-            || BROKER_CONFIG_KEYS.iter().chain(&GROUP_CONFIG_KEYS).any(|key| key.name == name)
+            || BROKER_CONFIG_KEYS
+                .iter()
+                .chain(&GROUP_CONFIG_KEYS)
+                .any(|key| key.name == name)
     };
     configs
         .iter()
-        .map(|(name, value)| (name, if is_ours(name) { json!(value) } else { json!("(hidden)") }))
+        .map(|(name, value)| {
+            (
+                name,
+                if is_ours(name) {
+                    json!(value)
+                } else {
+                    json!("(hidden)")
+                },
+            )
+        })
         .collect()
 }
 

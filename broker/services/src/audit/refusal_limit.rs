@@ -18,20 +18,35 @@ pub(super) struct RefusalLimit {
 
 impl RefusalLimit {
     pub(super) fn new(of_one_max: usize) -> Self {
-        Self { per_client_max: of_one_max, hasher: RandomState::new(), written: VecDeque::new(), left_out: 0 }
+        Self {
+            per_client_max: of_one_max,
+            hasher: RandomState::new(),
+            written: VecDeque::new(),
+            left_out: 0,
+        }
     }
 
     /// Applies the rate limit to an audit event. Returns `None` if the event must be omitted, and otherwise the number
     /// of events that were omitted since the last written one.
     pub(super) fn admit(&mut self, who: impl Hash, what: impl Hash, now: Monotonic) -> Option<u64> {
         let (who, what) = (self.hasher.hash_one(who), self.hasher.hash_one(what));
-        let within = |time| self.written.partition_point(|(at, ..)| now.since(*at) < time);
+        let within = |time| {
+            self.written
+                .partition_point(|(at, ..)| now.since(*at) < time)
+        };
         let (recent, remembered) = (within(Duration::from_mins(1)), within(SAME_REFUSAL_EVERY));
         self.written.truncate(remembered);
         if recent >= REFUSAL_SHARES * self.per_client_max
-            || self.written.range(..recent).filter(|(_, other, _)| *other == who).count()
+            || self
+                .written
+                .range(..recent)
+                .filter(|(_, other, _)| *other == who)
+                .count()
                 >= self.per_client_max
-            || self.written.iter().any(|(_, other, said)| (*other, *said) == (who, what))
+            || self
+                .written
+                .iter()
+                .any(|(_, other, said)| (*other, *said) == (who, what))
         {
             self.left_out += 1;
             return None;
@@ -49,7 +64,13 @@ mod tests {
     fn each_client_has_a_share_and_omitted_events_are_admitted_later() {
         let mut limit = RefusalLimit::new(10);
         let mut written = |who: u32, minute: u64| {
-            (0..15).filter(|what| limit.admit(who, what, Monotonic(minute * 60_000_000)).is_some()).count()
+            (0..15)
+                .filter(|what| {
+                    limit
+                        .admit(who, what, Monotonic(minute * 60_000_000))
+                        .is_some()
+                })
+                .count()
         };
         assert_eq!(
             (0..12).map(|who| written(who, 0)).collect::<Vec<_>>(),

@@ -18,16 +18,25 @@ impl BatchValidator {
         batch: &Bytes,
         found: BatchError,
     ) -> Vec<u32> {
-        let BatchError::Record { at, reason } = found else { return Vec::new() };
+        let BatchError::Record { at, reason } = found else {
+            return Vec::new();
+        };
         if !matches!(
             reason,
             RecordError::NoKey | RecordError::NoSchemaId { .. } | RecordError::SchemaRefused { .. }
         ) {
             return vec![at];
         }
-        let search = InvalidRecords { first: at, reason, message: None, indexes: Vec::new() };
+        let search = InvalidRecords {
+            first: at,
+            reason,
+            message: None,
+            indexes: Vec::new(),
+        };
         // A malformed record ends the search, and the records found before it still count.
-        self.scan(budget, batch, search).await.map_or_else(|_| vec![at], |(search, _)| search.indexes)
+        self.scan(budget, batch, search)
+            .await
+            .map_or_else(|_| vec![at], |(search, _)| search.indexes)
     }
 }
 
@@ -47,11 +56,17 @@ impl InvalidRecords {
             RecordError::NoSchemaId { part } => {
                 part_of(record, part).is_some_and(|data| framing::split(data).is_none())
             }
-            RecordError::SchemaRefused { part, id, of_message } => {
+            RecordError::SchemaRefused {
+                part,
+                id,
+                of_message,
+            } => {
                 let Some((found, rest)) = part_of(record, part).and_then(framing::split) else {
                     return false;
                 };
-                let message = framing::message(rest).filter(|_| of_message).map(|(message, _)| message);
+                let message = framing::message(rest)
+                    .filter(|_| of_message)
+                    .map(|(message, _)| message);
                 if at == self.first {
                     self.message.clone_from(&message);
                 }
@@ -67,6 +82,10 @@ impl RecordVisitor for InvalidRecords {
         if at >= self.first && self.is_invalid(at, record) {
             self.indexes.push(at);
         }
-        if self.indexes.len() < INVALID_RECORDS_MAX { Ok(()) } else { Err(self.reason) }
+        if self.indexes.len() < INVALID_RECORDS_MAX {
+            Ok(())
+        } else {
+            Err(self.reason)
+        }
     }
 }

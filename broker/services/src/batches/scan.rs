@@ -7,8 +7,8 @@
 use super::{BatchRefusal, BatchValidator};
 use crate::fair_budget::FairBudget;
 use crate::limits::{
-    DECOMPRESSED_BYTES_BASE, DECOMPRESSED_BYTES_PER_BYTE, INLINE_BATCH_BYTES_MAX, INLINE_DECOMPRESSED_BYTES,
-    INLINE_SETUP_BYTES, VALIDATION_THREADS,
+    DECOMPRESSED_BYTES_BASE, DECOMPRESSED_BYTES_PER_BYTE, INLINE_BATCH_BYTES_MAX,
+    INLINE_DECOMPRESSED_BYTES, INLINE_SETUP_BYTES, VALIDATION_THREADS,
 };
 use crate::request::{ANONYMOUS, RequestContext};
 use bytes::Bytes;
@@ -64,11 +64,14 @@ impl<'a> ScanBudget<'a> {
             return None;
         }
         // The ratio keeps a socket thread's work proportional to the bytes that it has received.
-        let bytes_max = self.inline_bytes_left.min(batch.len() * DECOMPRESSED_BYTES_PER_BYTE);
+        let bytes_max = self
+            .inline_bytes_left
+            .min(batch.len() * DECOMPRESSED_BYTES_PER_BYTE);
         let (visitor, scanned) = run(batch, bytes_max, visitor.clone());
         let cost = scanned.decompressed_bytes.max(INLINE_SETUP_BYTES);
         self.inline_bytes_left = self.inline_bytes_left.saturating_sub(cost);
-        (!matches!(scanned.result, Err(BatchError::UnpackedTooLarge { .. }))).then_some((visitor, scanned))
+        (!matches!(scanned.result, Err(BatchError::UnpackedTooLarge { .. })))
+            .then_some((visitor, scanned))
     }
 }
 
@@ -91,7 +94,10 @@ impl BatchValidator {
             let (batch, clock) = (batch.clone(), self.clock);
             let job = move || {
                 let began = clock.monotonic();
-                (run(&batch, BATCH_DECOMPRESSED_BYTES_MAX, visitor), clock.monotonic().since(began))
+                (
+                    run(&batch, BATCH_DECOMPRESSED_BYTES_MAX, visitor),
+                    clock.monotonic().since(began),
+                )
             };
             let finished = self.pool.run(&queue_name(budget.client), job).await;
             let (done, took) = finished.ok_or(BatchRefusal::OverBudget)?;
@@ -113,7 +119,9 @@ fn queue_name(client: &RequestContext) -> Arc<str> {
 }
 
 fn run<V: RecordVisitor>(batch: &[u8], bytes_max: usize, mut visitor: V) -> (V, Scanned) {
-    let scanned = batch::scan(batch, bytes_max, &mut |at, record| visitor.visit(at, record));
+    let scanned = batch::scan(batch, bytes_max, &mut |at, record| {
+        visitor.visit(at, record)
+    });
     (visitor, scanned)
 }
 
@@ -131,7 +139,10 @@ impl Default for ValidationPool {
     fn default() -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let threads = (cores / 2).clamp(*VALIDATION_THREADS.start(), *VALIDATION_THREADS.end());
-        Self { threads: Mutex::default(), slots: FairBudget::new(threads, threads) }
+        Self {
+            threads: Mutex::default(),
+            slots: FairBudget::new(threads, threads),
+        }
     }
 }
 
@@ -195,30 +206,52 @@ mod tests {
 
     fn zeros(bytes: usize) -> Bytes {
         let mut builder = Builder::new(Codec::Zstd);
-        builder.push(Timestamp(0), None, Some(&vec![0; bytes]), &[]).unwrap();
+        builder
+            .push(Timestamp(0), None, Some(&vec![0; bytes]), &[])
+            .unwrap();
         builder.build()
     }
 
     #[test]
     fn only_a_few_small_batches_are_scanned_inline() {
         let client = RequestContext::anonymous(GRPC.into(), None);
-        assert!(ScanBudget::new(&client).scan_inline(&zeros(32 << 10), &AcceptAll).is_none());
+        assert!(
+            ScanBudget::new(&client)
+                .scan_inline(&zeros(32 << 10), &AcceptAll)
+                .is_none()
+        );
         let (mut budget, small) = (ScanBudget::new(&client), zeros(500));
-        let inline = (0..100).filter_map(|_| budget.scan_inline(&small, &AcceptAll)).count();
+        let inline = (0..100)
+            .filter_map(|_| budget.scan_inline(&small, &AcceptAll))
+            .count();
         assert_eq!(inline, INLINE_DECOMPRESSED_BYTES / INLINE_SETUP_BYTES);
     }
 
     #[tokio::test]
     async fn jobs_run_on_a_bounded_number_of_named_threads() {
-        let (pool, mut jobs) = (Arc::new(ValidationPool::default()), tokio::task::JoinSet::new());
+        let (pool, mut jobs) = (
+            Arc::new(ValidationPool::default()),
+            tokio::task::JoinSet::new(),
+        );
         for user in 0..50 {
             let pool = Arc::clone(&pool);
             let thread_name = || std::thread::current().name().map(str::to_owned);
-            jobs.spawn(async move { pool.run(&format!("User:{user}").into(), thread_name).await.flatten() });
+            jobs.spawn(async move {
+                pool.run(&format!("User:{user}").into(), thread_name)
+                    .await
+                    .flatten()
+            });
         }
-        let names: std::collections::BTreeSet<_> =
-            jobs.join_all().await.into_iter().map(Option::unwrap).collect();
+        let names: std::collections::BTreeSet<_> = jobs
+            .join_all()
+            .await
+            .into_iter()
+            .map(Option::unwrap)
+            .collect();
         assert!(names.len() <= pool.slots.capacity(), "{names:?}");
-        assert!(names.iter().all(|name| name.starts_with("validate-")), "{names:?}");
+        assert!(
+            names.iter().all(|name| name.starts_with("validate-")),
+            "{names:?}"
+        );
     }
 }

@@ -23,18 +23,33 @@ impl BatchValidator {
     ) -> Result<(), BatchRefusal> {
         let (mut image, mut is_latest) = (self.view.image(), false);
         loop {
-            let used =
-                UsedSchemas { image: Arc::clone(&image), part, strategy, last: None, found: BTreeMap::new() };
+            let used = UsedSchemas {
+                image: Arc::clone(&image),
+                part,
+                strategy,
+                last: None,
+                found: BTreeMap::new(),
+            };
             let (used, outcome) = self.scan(budget, bytes, used).await?;
             outcome.map_err(BatchRefusal::Invalid)?;
-            let Some(((id, message), at)) = self.first_unaccepted(topic, used).await? else { return Ok(()) };
+            let Some(((id, message), at)) = self.first_unaccepted(topic, used).await? else {
+                return Ok(());
+            };
             if is_latest {
                 let of_message = !message.is_empty();
-                let reason = RecordError::SchemaRefused { part, id: id.0, of_message };
+                let reason = RecordError::SchemaRefused {
+                    part,
+                    id: id.0,
+                    of_message,
+                };
                 return Err(BatchRefusal::Invalid(BatchError::Record { at, reason }));
             }
             // The schema may have been registered a moment ago through another broker.
-            image = self.schemas.current(None).await.map_err(|_| BatchRefusal::Undecided)?;
+            image = self
+                .schemas
+                .current(None)
+                .await
+                .map_err(|_| BatchRefusal::Undecided)?;
             is_latest = true;
         }
     }
@@ -43,10 +58,19 @@ impl BatchValidator {
     async fn first_unaccepted(
         &self,
         topic: &TopicImage,
-        UsedSchemas { image, part, strategy, found, .. }: UsedSchemas,
+        UsedSchemas {
+            image,
+            part,
+            strategy,
+            found,
+            ..
+        }: UsedSchemas,
     ) -> Result<Option<(WriterSchema, u32)>, BatchRefusal> {
         for (written, at) in found {
-            let is_wanted = self.schemas.is_accepted(&image, topic, (part, strategy), &written).await;
+            let is_wanted = self
+                .schemas
+                .is_accepted(&image, topic, (part, strategy), &written)
+                .await;
             if !is_wanted.map_err(|_| BatchRefusal::Undecided)? {
                 return Ok(Some((written, at)));
             }
@@ -70,8 +94,11 @@ struct UsedSchemas {
 
 impl UsedSchemas {
     fn has_messages(&self, id: SchemaId) -> bool {
-        let schema =
-            self.image.schemas.schema("", id).filter(|_| self.strategy != SubjectNameStrategy::Topic);
+        let schema = self
+            .image
+            .schemas
+            .schema("", id)
+            .filter(|_| self.strategy != SubjectNameStrategy::Topic);
         schema.is_some_and(|schema| schema.language == Language::Protobuf.name())
     }
 }
@@ -79,7 +106,9 @@ impl UsedSchemas {
 impl RecordVisitor for UsedSchemas {
     fn visit(&mut self, at: u32, record: &Record<'_>) -> Result<(), RecordError> {
         // Tombstones and records without a key have nothing to check.
-        let Some(data) = part_of(record, self.part) else { return Ok(()) };
+        let Some(data) = part_of(record, self.part) else {
+            return Ok(());
+        };
         let (id, rest) = framing::split(data).ok_or(RecordError::NoSchemaId { part: self.part })?;
         let id = SchemaId(id);
         match self.last {

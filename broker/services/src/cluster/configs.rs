@@ -69,8 +69,11 @@ impl Cluster {
         wanted: BTreeMap<String, Option<String>>,
         validate_only: bool,
     ) -> Result<(), TopicError> {
-        let mut configs: BTreeMap<_, _> =
-            self.configs_set(owner).into_keys().map(|name| (name, None)).collect();
+        let mut configs: BTreeMap<_, _> = self
+            .configs_set(owner)
+            .into_keys()
+            .map(|name| (name, None))
+            .collect();
         configs.extend(wanted);
         self.change_configs(owner, configs, validate_only).await
     }
@@ -82,8 +85,14 @@ impl Cluster {
         validate_only: bool,
     ) -> Result<(), TopicError> {
         let change = match owner {
-            ConfigOwner::Topic(name) => ControllerCommand::AlterTopic { name: name.to_owned(), configs },
-            ConfigOwner::Group(group) => ControllerCommand::AlterGroup { group: group.to_owned(), configs },
+            ConfigOwner::Topic(name) => ControllerCommand::AlterTopic {
+                name: name.to_owned(),
+                configs,
+            },
+            ConfigOwner::Group(group) => ControllerCommand::AlterGroup {
+                group: group.to_owned(),
+                configs,
+            },
             ConfigOwner::Broker(node) => {
                 if let Some(Some(directories)) = configs.get(CORDONED_LOG_DIRS.name) {
                     self.check_cordoned(node, directories)?;
@@ -118,8 +127,8 @@ impl Cluster {
     /// Validates `cordoned.log.dirs`. A path is accepted only for this broker, because no broker knows another's data
     /// directory.
     fn check_cordoned(&self, node: NodeId, directories: &str) -> Result<(), TopicError> {
-        let is_own =
-            node == self.identity.node() && Path::new(directories.trim()) == self.identity.directory();
+        let is_own = node == self.identity.node()
+            && Path::new(directories.trim()) == self.identity.directory();
         if is_own || matches!(directories.trim(), "" | "*") {
             return Ok(());
         }
@@ -165,5 +174,9 @@ impl Cluster {
 }
 
 fn refused(reason: Reason, text: String) -> TopicError {
-    TopicError::Refused(Refused { reason, text, leader: None })
+    TopicError::Refused(Refused {
+        reason,
+        text,
+        leader: None,
+    })
 }

@@ -46,7 +46,11 @@ impl ProducerIds {
     }
 
     /// Returns the next id. If none is left, requests a block with `ask`, one caller at a time.
-    pub(super) async fn next_id<F>(&self, patience: Duration, ask: impl Fn() -> F) -> Result<u64, Refused>
+    pub(super) async fn next_id<F>(
+        &self,
+        patience: Duration,
+        ask: impl Fn() -> F,
+    ) -> Result<u64, Refused>
     where
         F: Future<Output = Result<Range<u64>, Refused>>,
     {
@@ -57,7 +61,9 @@ impl ProducerIds {
             // Without a controller, each caller ahead in the queue takes the full timeout, so bound the wait for the
             // lock.
             let turn = tokio::time::timeout(patience, self.asking.lock());
-            let _asking = turn.await.map_err(|_| ControllerError::NotLeader { leader: None })?;
+            let _asking = turn
+                .await
+                .map_err(|_| ControllerError::NotLeader { leader: None })?;
             if self.is_low() {
                 self.put(ask().await?);
             }
@@ -103,7 +109,10 @@ mod tests {
     #[tokio::test]
     async fn without_a_controller_only_a_few_callers_request_a_block() {
         const PATIENCE: Duration = Duration::from_millis(50);
-        let (ids, asked) = (Arc::new(ProducerIds::default()), Arc::new(AtomicU32::new(0)));
+        let (ids, asked) = (
+            Arc::new(ProducerIds::default()),
+            Arc::new(AtomicU32::new(0)),
+        );
         let mut clients = tokio::task::JoinSet::new();
         for _ in 0..100 {
             let (ids, asked) = (Arc::clone(&ids), Arc::clone(&asked));
@@ -119,6 +128,9 @@ mod tests {
         while let Some(given) = clients.join_next().await {
             assert!(given.expect("no panic").is_err());
         }
-        assert!((1..20).contains(&asked.load(Ordering::Relaxed)), "{asked:?} of 100 asked");
+        assert!(
+            (1..20).contains(&asked.load(Ordering::Relaxed)),
+            "{asked:?} of 100 asked"
+        );
     }
 }

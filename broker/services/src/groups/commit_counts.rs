@@ -37,14 +37,19 @@ impl Commits {
             counts.retain(|name, _| names.contains(&**name));
             drop(names);
             let commits = |name: &str| counts.get(name).copied().unwrap_or_default();
-            groups.into_iter().map(|group| (commits(&group.group), group)).collect()
+            groups
+                .into_iter()
+                .map(|group| (commits(&group.group), group))
+                .collect()
         };
         // The sort is stable, so ties stay in name order.
         ranked.sort_by_key(|(commits, _)| Reverse(*commits));
         // A client can name its group like the aggregate series, and a duplicate series would invalidate the whole
         // scrape.
-        let (mut others, mut busiest): (Vec<_>, Vec<_>) =
-            ranked.into_iter().map(|(_, group)| group).partition(|it| it.group == sum_name);
+        let (mut others, mut busiest): (Vec<_>, Vec<_>) = ranked
+            .into_iter()
+            .map(|(_, group)| group)
+            .partition(|it| it.group == sum_name);
         others.extend(busiest.drain(count.min(busiest.len())..));
         busiest.sort_by(|one, other| one.group.cmp(&other.group));
         (busiest, others)
@@ -68,9 +73,15 @@ mod tests {
             group_type: GroupType::Classic,
             members: 1,
         };
-        ["c", "b", "c", "gone"].into_iter().for_each(|name| commits.count(name));
-        let names =
-            |groups: Vec<GroupListing>| groups.into_iter().map(|group| group.group).collect::<Vec<_>>();
+        ["c", "b", "c", "gone"]
+            .into_iter()
+            .for_each(|name| commits.count(name));
+        let names = |groups: Vec<GroupListing>| {
+            groups
+                .into_iter()
+                .map(|group| group.group)
+                .collect::<Vec<_>>()
+        };
         let all = || ["a", "b", "c"].map(group).to_vec();
         let (busiest, others) = commits.busiest(all(), 2, OTHERS);
         assert_eq!(
@@ -79,6 +90,9 @@ mod tests {
         );
         assert!(!commits.0.lock().contains_key("gone"));
         assert_eq!(commits.busiest(all(), 9, OTHERS).1, []);
-        assert_eq!(commits.busiest(vec![group(OTHERS)], 9, OTHERS), (vec![], vec![group(OTHERS)]));
+        assert_eq!(
+            commits.busiest(vec![group(OTHERS)], 9, OTHERS),
+            (vec![], vec![group(OTHERS)])
+        );
     }
 }

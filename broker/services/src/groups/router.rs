@@ -44,7 +44,10 @@ pub struct AllGroups {
 type GroupAttempt = Attempt<Result<CoordinatorAnswer, Refused>>;
 
 fn elsewhere(refused: Refused) -> GroupAttempt {
-    Attempt::Elsewhere { leader: refused.leader, refusal: Err(refused) }
+    Attempt::Elsewhere {
+        leader: refused.leader,
+        refusal: Err(refused),
+    }
 }
 
 /// The service that delivers a request to its group's coordinator, on any broker.
@@ -91,7 +94,11 @@ impl GroupRouter {
     ) -> Result<CoordinatorAnswer, Refused> {
         let group = request.group().unwrap_or_default().to_owned();
         let deadline = self.clock.no_later_than(deadline, limits::FORWARD_TIMEOUT);
-        self.router.deliver(deadline, |hint| self.try_group_coordinator(&group, request.clone(), hint)).await
+        self.router
+            .deliver(deadline, |hint| {
+                self.try_group_coordinator(&group, request.clone(), hint)
+            })
+            .await
     }
 
     /// Fetches a group's offsets, forwarding the request if the coordinator has moved. librdkafka does not retry
@@ -109,7 +116,14 @@ impl GroupRouter {
         match tokio::time::timeout(deadline.since(self.clock.monotonic()), asked).await {
             Ok(Ok(found)) => found.answer,
             // This broker is cut off from the cluster, so let the client look for another one.
-            _ if self.view.leader(GroupId::COORDINATOR).and_then(|known| known.leader).is_none() => answer,
+            _ if self
+                .view
+                .leader(GroupId::COORDINATOR)
+                .and_then(|known| known.leader)
+                .is_none() =>
+            {
+                answer
+            }
             _ => Err(GroupError::CoordinatorLoadInProgress),
         }
     }
@@ -128,17 +142,24 @@ impl GroupRouter {
             }
             if needs_a_group(&request) {
                 let answer = Err(GroupError::GroupIdNotFound);
-                return Attempt::Decided(Ok(CoordinatorAnswer { answer, coordinator: own }));
+                return Attempt::Decided(Ok(CoordinatorAnswer {
+                    answer,
+                    coordinator: own,
+                }));
             }
             // A failure is already logged, and leaves the group without a coordinator.
             drop(self.cluster.create_internal_topic(&GROUPS).await);
             partition = self.groups.partition_of(group);
         }
-        let leader = hint.or_else(|| partition.and_then(|partition| self.groups.leader_of(&partition)));
+        let leader =
+            hint.or_else(|| partition.and_then(|partition| self.groups.leader_of(&partition)));
         match leader {
             Some(node) if node == own => match self.groups.ask(request).await {
                 Err(GroupError::NotCoordinator) => elsewhere(no_group_coordinator(group, None)),
-                answer => Attempt::Decided(Ok(CoordinatorAnswer { answer, coordinator: own })),
+                answer => Attempt::Decided(Ok(CoordinatorAnswer {
+                    answer,
+                    coordinator: own,
+                })),
             },
             Some(node) => self.ask_other(group, request, node).await,
             None => elsewhere(no_group_coordinator(group, None)),
@@ -150,13 +171,19 @@ impl GroupRouter {
             Ok(other) => other,
             Err(refused) => return elsewhere(refused),
         };
-        match self.forwarder.unless_down(node, other.ask_group(request)).await {
-            Some(Ok(GroupAnswer { answer: Err(GroupError::NotCoordinator), coordinator })) => {
-                elsewhere(no_group_coordinator(group, coordinator))
-            }
-            Some(Ok(GroupAnswer { answer, .. })) => {
-                Attempt::Decided(Ok(CoordinatorAnswer { answer, coordinator: node }))
-            }
+        match self
+            .forwarder
+            .unless_down(node, other.ask_group(request))
+            .await
+        {
+            Some(Ok(GroupAnswer {
+                answer: Err(GroupError::NotCoordinator),
+                coordinator,
+            })) => elsewhere(no_group_coordinator(group, coordinator)),
+            Some(Ok(GroupAnswer { answer, .. })) => Attempt::Decided(Ok(CoordinatorAnswer {
+                answer,
+                coordinator: node,
+            })),
             // That broker cannot serve forwarded requests, so redirect the client to it.
             Some(Err(NoAnswer::Unsupported)) => {
                 Attempt::Decided(Err(no_group_coordinator(group, Some(node))))
@@ -164,7 +191,11 @@ impl GroupRouter {
             // A broker of another cluster is at that address, perhaps only temporarily.
             Some(Err(NoAnswer::Refused(text))) => {
                 self.forwarder.forget(node);
-                elsewhere(Refused { reason: Reason::NotLeader, text, leader: None })
+                elsewhere(Refused {
+                    reason: Reason::NotLeader,
+                    text,
+                    leader: None,
+                })
             }
             failed => {
                 self.forwarder.forget(node);
@@ -172,7 +203,9 @@ impl GroupRouter {
                     Some(Err(NoAnswer::OutcomeUnknown(status))) => Some(status),
                     _ => None,
                 };
-                let status = status.as_ref().map_or("no response", |status| status.message());
+                let status = status
+                    .as_ref()
+                    .map_or("no response", |status| status.message());
                 tracing::debug!(
                     broker = %node,
                     group = %DisplayName(group),
@@ -185,7 +218,11 @@ impl GroupRouter {
                      may not have taken effect: check the group's state, then try again",
                     DisplayName(group)
                 );
-                Attempt::Decided(Err(Refused { reason: Reason::OutcomeUnknown, text, leader: None }))
+                Attempt::Decided(Err(Refused {
+                    reason: Reason::OutcomeUnknown,
+                    text,
+                    leader: None,
+                }))
             }
         }
     }
@@ -197,12 +234,14 @@ impl GroupRouter {
         loop {
             let mut found = self.list_groups_here(list).await;
             self.list_elsewhere(list, &mut found).await;
-            found.missing =
-                (0..self.groups.partitions()).filter(|one| !found.partitions.contains(one)).count();
+            found.missing = (0..self.groups.partitions())
+                .filter(|one| !found.partitions.contains(one))
+                .count();
             if self.groups.partitions() == 0 && self.view.may_lack_topics(self.identity.node()) {
                 found.missing = 1;
             }
-            if found.missing == 0 || self.clock.monotonic() >= deadline || self.stop.is_cancelled() {
+            if found.missing == 0 || self.clock.monotonic() >= deadline || self.stop.is_cancelled()
+            {
                 return found;
             }
             self.forwarder.wait_for_change().await;
@@ -219,19 +258,30 @@ impl GroupRouter {
     /// Adds the groups of the other brokers to `found`, skipping brokers that do not respond.
     async fn list_elsewhere(&self, list: &ListGroups, found: &mut AllGroups) {
         let (alive, image) = (self.view.alive(), self.view.image());
-        let others =
-            image.brokers.keys().filter(|node| **node != self.identity.node() && alive.contains(node));
+        let others = image
+            .brokers
+            .keys()
+            .filter(|node| **node != self.identity.node() && alive.contains(node));
         for node in others.copied() {
-            if (0..self.groups.partitions()).all(|partition| found.partitions.contains(&partition)) {
+            if (0..self.groups.partitions()).all(|partition| found.partitions.contains(&partition))
+            {
                 return;
             }
-            let Ok(other) = self.forwarder.connection(node).await else { continue };
-            match self.forwarder.unless_down(node, other.list_groups(list.clone())).await {
+            let Ok(other) = self.forwarder.connection(node).await else {
+                continue;
+            };
+            match self
+                .forwarder
+                .unless_down(node, other.list_groups(list.clone()))
+                .await
+            {
                 Some(Ok(told)) => found.take(told, node),
                 failed => {
                     self.forwarder.forget(node);
                     let status = failed.and_then(Result::err);
-                    let status = status.as_ref().map_or("no response", |status| status.message());
+                    let status = status
+                        .as_ref()
+                        .map_or("no response", |status| status.message());
                     tracing::debug!(
                         broker = %node,
                         status,
@@ -245,7 +295,11 @@ impl GroupRouter {
 
 impl AllGroups {
     fn take(&mut self, told: CoordinatedGroups, coordinator: NodeId) {
-        self.groups.extend(told.groups.into_iter().map(|group| (group.group.clone(), (group, coordinator))));
+        self.groups.extend(
+            told.groups
+                .into_iter()
+                .map(|group| (group.group.clone(), (group, coordinator))),
+        );
         self.partitions.extend(told.partitions);
     }
 }
@@ -276,5 +330,9 @@ pub fn no_group_coordinator(group: &str, coordinator: Option<NodeId>) -> Refused
              replicas is up): try again in a moment"
         ),
     };
-    Refused { reason: Reason::NotLeader, text, leader: coordinator }
+    Refused {
+        reason: Reason::NotLeader,
+        text,
+        leader: coordinator,
+    }
 }

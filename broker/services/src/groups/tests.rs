@@ -10,7 +10,8 @@ use raftline_common::clock::Clock;
 use raftline_coordinators::consumer_groups::Groups;
 use raftline_coordinators::consumer_groups::limits::GroupsConfig;
 use raftline_coordinators::consumer_groups::types::{
-    Answer, CommitOffset, GroupError, GroupRequest, GroupResponse, OffsetCommit, OffsetFetch, TopicPartition,
+    Answer, CommitOffset, GroupError, GroupRequest, GroupResponse, OffsetCommit, OffsetFetch,
+    TopicPartition,
 };
 use raftline_engine::threads::completion::Completion;
 use raftline_engine::threads::handle::Shards;
@@ -26,8 +27,8 @@ use raftline_raft::types::Role;
 use raftline_shard::controller::internal_topics::GROUPS;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::types::{
-    Durability, Event, FetchRequest, OffsetQuery, ProduceError, ProduceRequest, Produced, ReplicaDescription,
-    Reply, RequestId,
+    Durability, Event, FetchRequest, OffsetQuery, ProduceError, ProduceRequest, Produced,
+    ReplicaDescription, Reply, RequestId,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -69,7 +70,12 @@ impl Log {
         // Assign the base offset, the batch's first field, as a leader does.
         bytes[..8].copy_from_slice(&self.end.to_be_bytes());
         let bytes = Bytes::from(bytes);
-        self.end = BatchView::open(&bytes).expect("a batch").header().next_offset().0.cast_signed();
+        self.end = BatchView::open(&bytes)
+            .expect("a batch")
+            .header()
+            .next_offset()
+            .0
+            .cast_signed();
         self.batches.push(bytes);
     }
 
@@ -79,7 +85,10 @@ impl Log {
         for batch in &self.batches {
             for record in BatchView::open(batch).expect("a batch").records() {
                 let record = record.expect("a record");
-                records.push((record.key.unwrap_or_default().to_vec(), record.value.map(<[u8]>::to_vec)));
+                records.push((
+                    record.key.unwrap_or_default().to_vec(),
+                    record.value.map(<[u8]>::to_vec),
+                ));
             }
         }
         records
@@ -88,8 +97,11 @@ impl Log {
     /// Compacts the log fully: keeps the last record of each key, and no tombstones.
     fn compact(&mut self) {
         let records = self.records();
-        let last: BTreeMap<&Vec<u8>, usize> =
-            records.iter().enumerate().map(|(at, (key, _))| (key, at)).collect();
+        let last: BTreeMap<&Vec<u8>, usize> = records
+            .iter()
+            .enumerate()
+            .map(|(at, (key, _))| (key, at))
+            .collect();
         let mut log = Self::default();
         for (at, (key, value)) in records.iter().enumerate() {
             if last[key] == at && value.is_some() {
@@ -103,7 +115,9 @@ impl Log {
 fn batch(records: &[KeyValue]) -> Vec<u8> {
     let mut builder = Builder::new(Codec::None);
     for (key, value) in records {
-        builder.push(Timestamp(1), Some(key), value.as_deref(), &[]).expect("a record");
+        builder
+            .push(Timestamp(1), Some(key), value.as_deref(), &[])
+            .expect("a record");
     }
     builder.build().to_vec()
 }
@@ -122,27 +136,49 @@ impl FakeShard {
     fn start() -> Self {
         let (sender, receiver) = inbox(InboxBounds::default());
         let shards = Shards::new(vec![sender]);
-        let (log, stop) = (Arc::new(Mutex::new(Log::default())), Arc::new(AtomicBool::new(false)));
+        let (log, stop) = (
+            Arc::new(Mutex::new(Log::default())),
+            Arc::new(AtomicBool::new(false)),
+        );
         let (here, log_here, stop_here) = (shards.clone(), Arc::clone(&log), Arc::clone(&stop));
         let serve = move || serve(receiver, &here, &log_here, &stop_here);
-        let thread =
-            std::thread::Builder::new().name("test-shard".to_owned()).spawn(serve).expect("a thread");
+        let thread = std::thread::Builder::new()
+            .name("test-shard".to_owned())
+            .spawn(serve)
+            .expect("a thread");
         let commit_timeout = GroupsConfig::default().commit_timeout;
-        Self { shards, log, stop, thread: Some(thread), commit_timeout }
+        Self {
+            shards,
+            log,
+            stop,
+            thread: Some(thread),
+            commit_timeout,
+        }
     }
 
     /// Starts a new coordinator over the log.
     fn coordinator(&self) -> Coordinator {
         let (requests, inbox) = mpsc::channel(100);
         let view = view();
-        view.set_leader(GROUP, GroupLeader { term: TERM, leader: Some(NodeId(1)), role: Role::Leader });
+        view.set_leader(
+            GROUP,
+            GroupLeader {
+                term: TERM,
+                leader: Some(NodeId(1)),
+                role: Role::Leader,
+            },
+        );
         let config = GroupsConfig {
             initial_rebalance_delay: Duration::ZERO,
             commit_timeout: self.commit_timeout,
             ..GroupsConfig::default()
         };
-        let links =
-            EngineHandles { shards: self.shards.clone(), view, clock: Clock::start(), own: NodeId(1) };
+        let links = EngineHandles {
+            shards: self.shards.clone(),
+            view,
+            clock: Clock::start(),
+            own: NodeId(1),
+        };
         let driver = MachineDriver::new(
             (TopicId(1), GROUP),
             links,
@@ -150,7 +186,10 @@ impl FakeShard {
             Groups::new(config.clone()),
             inbox,
         );
-        Coordinator { requests, ended: tokio::spawn(driver.run()) }
+        Coordinator {
+            requests,
+            ended: tokio::spawn(driver.run()),
+        }
     }
 }
 
@@ -202,7 +241,11 @@ fn serve(
             }
             let parked = std::mem::take(&mut log.parked).into_iter();
             replies.extend(parked.filter_map(|fetch| decide(Event::Fetch(fetch), log)));
-            replies.extend(submissions.drain(..).filter_map(|submission| decide(submission.event, log)));
+            replies.extend(
+                submissions
+                    .drain(..)
+                    .filter_map(|submission| decide(submission.event, log)),
+            );
         }
         for (request, reply) in replies {
             if let Some(sink) = shards.sinks().take(0, request) {
@@ -232,13 +275,29 @@ fn decide(event: Event<Payload>, log: &mut Log) -> Option<(RequestId, OutReply)>
         Event::Describe { request, .. } => {
             log.descriptions += 1;
             let mut description = Box::new(description(end));
-            description.commit = if log.is_uncommitted { Index(8) } else { Index(9) };
-            description.role = if log.follows { Role::Follower } else { Role::Leader };
-            Some((request, OutReply::Described { description, log_bytes: 0 }))
+            description.commit = if log.is_uncommitted {
+                Index(8)
+            } else {
+                Index(9)
+            };
+            description.role = if log.follows {
+                Role::Follower
+            } else {
+                Role::Leader
+            };
+            Some((
+                request,
+                OutReply::Described {
+                    description,
+                    log_bytes: 0,
+                },
+            ))
         }
-        Event::ListOffset { request, query: OffsetQuery::LatestIn(TERM), .. } => {
-            Some((request, OutReply::Shard(Reply::Offset(Ok(end)))))
-        }
+        Event::ListOffset {
+            request,
+            query: OffsetQuery::LatestIn(TERM),
+            ..
+        } => Some((request, OutReply::Shard(Reply::Offset(Ok(end))))),
         Event::ReadSnapshot { request, .. } => Some((request, OutReply::Shard(Reply::NoSnapshot))),
         Event::Fetch(fetch) if fetch.from >= end => {
             log.parked.push(fetch);
@@ -246,8 +305,13 @@ fn decide(event: Event<Payload>, log: &mut Log) -> Option<(RequestId, OutReply)>
         }
         Event::Fetch(FetchRequest { request, from, .. }) => {
             log.reads += usize::from(from == Offset::ZERO);
-            let is_at =
-                |batch: &&Bytes| BatchView::open(batch).expect("a batch").header().next_offset() > from;
+            let is_at = |batch: &&Bytes| {
+                BatchView::open(batch)
+                    .expect("a batch")
+                    .header()
+                    .next_offset()
+                    > from
+            };
             let batches = log.batches.iter().filter(is_at).cloned().collect();
             let found = FetchedBatches {
                 batches,
@@ -258,13 +322,31 @@ fn decide(event: Event<Payload>, log: &mut Log) -> Option<(RequestId, OutReply)>
             };
             Some((request, OutReply::Fetched(found)))
         }
-        Event::Produce { produce: ProduceRequest { request, in_term, durability, .. }, payload } => {
-            assert_eq!(in_term, Some(TERM), "a coordinator appends only in its own term");
-            assert_eq!(durability, Durability::Quorum, "a coordinator waits for a majority");
+        Event::Produce {
+            produce:
+                ProduceRequest {
+                    request,
+                    in_term,
+                    durability,
+                    ..
+                },
+            payload,
+        } => {
+            assert_eq!(
+                in_term,
+                Some(TERM),
+                "a coordinator appends only in its own term"
+            );
+            assert_eq!(
+                durability,
+                Durability::Quorum,
+                "a coordinator waits for a majority"
+            );
             let reply = match log.refusal.clone() {
                 Some(refusal) => OutReply::Shard(Reply::Produced(Err(refusal))),
                 None if log.is_stuck => {
-                    log.waiting.push((request, Bytes::copy_from_slice(payload.bytes())));
+                    log.waiting
+                        .push((request, Bytes::copy_from_slice(payload.bytes())));
                     return None;
                 }
                 None => produced(log, payload.bytes()),
@@ -285,7 +367,10 @@ fn description(end: Offset) -> ReplicaDescription {
         leader: None,
         membership: Membership::default(),
         voters_before: Vec::new(),
-        last: EntryId { index: Index(9), term: TERM },
+        last: EntryId {
+            index: Index(9),
+            term: TERM,
+        },
         commit: Index(9),
         durable: Index(9),
         start_offset: Offset::ZERO,
@@ -306,7 +391,11 @@ impl Coordinator {
     async fn ask(&self, request: GroupRequest) -> Answer {
         let (answer, answered) = oneshot::channel();
         self.requests
-            .send(QueuedRequest { freshness: request.freshness(), request, answer })
+            .send(QueuedRequest {
+                freshness: request.freshness(),
+                request,
+                answer,
+            })
             .await
             .expect("the coordinator is running");
         answered.await.expect("an answer")
@@ -329,7 +418,10 @@ impl Coordinator {
             group: group.to_owned(),
             member_id: None,
             member_epoch: -1,
-            partitions: Some(vec![TopicPartition { topic: "t".to_owned(), partition: 0 }]),
+            partitions: Some(vec![TopicPartition {
+                topic: "t".to_owned(),
+                partition: 0,
+            }]),
             require_stable: false,
         };
         match self.ask_when_ready(GroupRequest::OffsetFetch(fetch)).await {
@@ -352,7 +444,10 @@ fn commit(group: &str, offset: i64) -> GroupRequest {
         instance_id: None,
         generation: -1,
         offsets: vec![CommitOffset {
-            topic_partition: TopicPartition { topic: "t".to_owned(), partition: 0 },
+            topic_partition: TopicPartition {
+                topic: "t".to_owned(),
+                partition: 0,
+            },
             offset,
             leader_epoch: -1,
             metadata: String::new(),
@@ -363,7 +458,12 @@ fn commit(group: &str, offset: i64) -> GroupRequest {
 /// Encodes an offset record in the legacy format.
 fn earlier_offset(group: &str, offset: u8) -> KeyValue {
     let size = u8::try_from(group.len()).expect("short");
-    let key = [&[1, size, 0][..], group.as_bytes(), &[1, 0, b't', 0, 0, 0, 0]].concat();
+    let key = [
+        &[1, size, 0][..],
+        group.as_bytes(),
+        &[1, 0, b't', 0, 0, 0, 0],
+    ]
+    .concat();
     let value = [&[1, offset][..], &[0; 7], &[255; 4], &[0, 0], &[9], &[0; 7]].concat();
     (key, Some(value))
 }
@@ -372,27 +472,44 @@ fn earlier_offset(group: &str, offset: u8) -> KeyValue {
 async fn legacy_records_are_read_and_rewritten_once() {
     let shard = FakeShard::start();
     let (one, other) = (earlier_offset("one", 7), earlier_offset("other", 8));
-    shard.log.lock().append(&batch(&[one.clone(), other.clone()]));
+    shard
+        .log
+        .lock()
+        .append(&batch(&[one.clone(), other.clone()]));
     let coordinator = shard.coordinator();
     assert_eq!(coordinator.committed("one").await, 7);
     assert_eq!(coordinator.committed("other").await, 8);
     let records = shard.until(|log| log.records().len() == 6).await;
     coordinator.end().await;
     // The two legacy records are followed by a tombstone and a Kafka-format record for each.
-    assert_eq!((&records[2], &records[4]), (&(one.0, None), &(other.0, None)));
-    assert!(records[3].0.starts_with(&[0, 1, 0, 3, b'o', b'n', b'e']), "{records:?}");
+    assert_eq!(
+        (&records[2], &records[4]),
+        (&(one.0, None), &(other.0, None))
+    );
+    assert!(
+        records[3].0.starts_with(&[0, 1, 0, 3, b'o', b'n', b'e']),
+        "{records:?}"
+    );
 
     // The next coordinator has nothing to rewrite.
     let coordinator = shard.coordinator();
     assert_eq!(coordinator.committed("one").await, 7);
     assert_eq!(shard.log.lock().records().len(), 6);
     // A deleted group stays deleted after compaction has removed its tombstones.
-    let gone = GroupRequest::DeleteGroup { group: "one".to_owned() };
+    let gone = GroupRequest::DeleteGroup {
+        group: "one".to_owned(),
+    };
     assert_eq!(coordinator.ask(gone).await, Ok(GroupResponse::Done));
     coordinator.end().await;
     shard.log.lock().compact();
     let coordinator = shard.coordinator();
-    assert_eq!((coordinator.committed("one").await, coordinator.committed("other").await), (-1, 8));
+    assert_eq!(
+        (
+            coordinator.committed("one").await,
+            coordinator.committed("other").await
+        ),
+        (-1, 8)
+    );
     assert!(coordinator.ask(commit("one", 3)).await.is_ok());
     assert_eq!(coordinator.committed("one").await, 3);
     coordinator.end().await;
@@ -406,7 +523,10 @@ async fn legacy_records_are_served_on_a_full_disk_and_rewritten_first() {
     {
         let mut log = shard.log.lock();
         log.append(&batch(&[earlier_offset("one", 7)]));
-        log.refusal = Some(ProduceError::DiskFull { free_bytes: 1, reserve_bytes: 2 });
+        log.refusal = Some(ProduceError::DiskFull {
+            free_bytes: 1,
+            reserve_bytes: 2,
+        });
     }
     let coordinator = shard.coordinator();
     assert_eq!(coordinator.committed("one").await, 7);
@@ -425,7 +545,11 @@ async fn legacy_records_are_served_on_a_full_disk_and_rewritten_first() {
         (earlier_offset("one", 7).0, None),
         "first the tombstone, then 7 and 20 in Kafka's format"
     );
-    assert_eq!(shard.log.lock().reads, 1, "the coordinator never reloaded its log");
+    assert_eq!(
+        shard.log.lock().reads,
+        1,
+        "the coordinator never reloaded its log"
+    );
 }
 
 /// On a full disk, the coordinator keeps running without reloading its log, and commits get a retriable error.
@@ -434,7 +558,10 @@ async fn a_rejected_append_does_not_stop_the_coordinator() {
     let shard = FakeShard::start();
     let coordinator = shard.coordinator();
     assert!(coordinator.ask_when_ready(commit("group", 5)).await.is_ok());
-    let full = ProduceError::DiskFull { free_bytes: 1, reserve_bytes: 2 };
+    let full = ProduceError::DiskFull {
+        free_bytes: 1,
+        reserve_bytes: 2,
+    };
     for refusal in [full, ProduceError::Busy] {
         shard.log.lock().refusal = Some(refusal);
         for offset in 6..20 {
@@ -446,13 +573,23 @@ async fn a_rejected_append_does_not_stop_the_coordinator() {
         let mut answers = Vec::new();
         for offset in 0..50 {
             let (answer, answered) = oneshot::channel();
-            let asked =
-                QueuedRequest { request: commit("group", offset), freshness: Freshness::Local, answer };
-            coordinator.requests.send(asked).await.expect("the coordinator is running");
+            let asked = QueuedRequest {
+                request: commit("group", offset),
+                freshness: Freshness::Local,
+                answer,
+            };
+            coordinator
+                .requests
+                .send(asked)
+                .await
+                .expect("the coordinator is running");
             answers.push(answered);
         }
         for answered in answers {
-            assert_eq!(answered.await.expect("an answer"), Err(GroupError::CoordinatorLoadInProgress));
+            assert_eq!(
+                answered.await.expect("an answer"),
+                Err(GroupError::CoordinatorLoadInProgress)
+            );
         }
     }
     assert!(!coordinator.ended.is_finished());
@@ -461,7 +598,11 @@ async fn a_rejected_append_does_not_stop_the_coordinator() {
     assert_eq!(coordinator.committed("group").await, 9);
     coordinator.end().await;
     let log = shard.log.lock();
-    assert_eq!((log.records().len(), log.reads), (2, 0), "two commits, and the log was never reloaded");
+    assert_eq!(
+        (log.records().len(), log.reads),
+        (2, 0),
+        "two commits, and the log was never reloaded"
+    );
 }
 
 /// While the other replicas' disks are full, consumer groups keep their members and offset commits get a retriable
@@ -475,13 +616,21 @@ async fn a_stuck_append_fails_commits_but_keeps_the_coordinator_running() {
     shard.log.lock().is_stuck = true;
     for offset in 6..20 {
         let refused = coordinator.ask(commit("group", offset)).await;
-        assert_eq!(refused, Err(GroupError::CoordinatorLoadInProgress), "{offset}");
+        assert_eq!(
+            refused,
+            Err(GroupError::CoordinatorLoadInProgress),
+            "{offset}"
+        );
         assert_eq!(coordinator.committed("group").await, -1);
     }
     assert!(!coordinator.ended.is_finished());
     shard.log.lock().is_stuck = false;
     shard.until(|log| log.reads > 0).await;
-    assert_eq!(coordinator.committed("group").await, 6, "the first commit was appended late");
+    assert_eq!(
+        coordinator.committed("group").await,
+        6,
+        "the first commit was appended late"
+    );
 }
 
 /// The coordinator must read its log to learn whether the append happened.
@@ -491,7 +640,10 @@ async fn an_append_with_an_unknown_outcome_makes_the_coordinator_read_the_log() 
     let coordinator = shard.coordinator();
     coordinator.committed("group").await;
     shard.log.lock().refusal = Some(ProduceError::TimedOut);
-    assert_eq!(coordinator.ask(commit("group", 5)).await, Err(GroupError::NotCoordinator));
+    assert_eq!(
+        coordinator.ask(commit("group", 5)).await,
+        Err(GroupError::NotCoordinator)
+    );
     assert_eq!(
         coordinator.committed("group").await,
         -1,
@@ -520,7 +672,10 @@ async fn requests_get_a_retriable_error_while_the_disk_hangs() {
     let shard = FakeShard::start();
     shard.log.lock().is_hung = true;
     let coordinator = shard.coordinator();
-    assert_eq!(coordinator.ask(commit("group", 5)).await, Err(GroupError::CoordinatorLoadInProgress));
+    assert_eq!(
+        coordinator.ask(commit("group", 5)).await,
+        Err(GroupError::CoordinatorLoadInProgress)
+    );
     shard.log.lock().is_hung = false;
     assert_eq!(coordinator.committed("group").await, -1);
     coordinator.end().await;
@@ -528,10 +683,17 @@ async fn requests_get_a_retriable_error_while_the_disk_hangs() {
 
 /// Returns a view whose only topic is `__consumer_offsets`, with one partition.
 fn view() -> Arc<NodeView> {
-    let partition = PartitionRecord { group: GROUP, replicas: vec![NodeId(1)], changes: None };
+    let partition = PartitionRecord {
+        group: GROUP,
+        replicas: vec![NodeId(1)],
+        changes: None,
+    };
     let id = TopicId(1);
     let topic = TopicImage::new(id, GROUPS.name.to_owned(), vec![partition], BTreeMap::new());
-    let image = MetadataImage { topics: [Arc::new(topic)].into_iter().collect(), ..MetadataImage::default() };
+    let image = MetadataImage {
+        topics: [Arc::new(topic)].into_iter().collect(),
+        ..MetadataImage::default()
+    };
     let view = Arc::new(NodeView::default());
     view.set_image(Arc::new(image));
     view
@@ -546,7 +708,14 @@ async fn a_follower_that_is_elected_serves_without_reloading() {
     shard.log.lock().follows = true;
     let (view, stop) = (view(), CancellationToken::new());
     let set_role = |role| {
-        view.set_leader(GROUP, GroupLeader { term: TERM, leader: Some(NodeId(1)), role });
+        view.set_leader(
+            GROUP,
+            GroupLeader {
+                term: TERM,
+                leader: Some(NodeId(1)),
+                role,
+            },
+        );
         view.changed();
     };
     set_role(Role::Follower);
@@ -559,11 +728,23 @@ async fn a_follower_that_is_elected_serves_without_reloading() {
     let threads = Arc::new(MachineThreads::new(stop.clone()));
     let coordinators = GroupCoordinators::new(links, GroupsConfig::default(), &threads);
     coordinators.machines.reconcile();
-    shard.until(|log| log.reads == 1 && !log.parked.is_empty()).await;
-    assert_eq!(coordinators.ask(commit("group", 6)).await, Err(GroupError::NotCoordinator));
+    shard
+        .until(|log| log.reads == 1 && !log.parked.is_empty())
+        .await;
+    assert_eq!(
+        coordinators.ask(commit("group", 6)).await,
+        Err(GroupError::NotCoordinator)
+    );
     shard.log.lock().follows = false;
     set_role(Role::Leader);
-    while coordinators.ask(commit("group", 6)).await == Err(GroupError::CoordinatorLoadInProgress) {}
-    assert_eq!((shard.until(|log| log.end == 2).await.len(), shard.log.lock().reads), (2, 1));
+    while coordinators.ask(commit("group", 6)).await == Err(GroupError::CoordinatorLoadInProgress) {
+    }
+    assert_eq!(
+        (
+            shard.until(|log| log.end == 2).await.len(),
+            shard.log.lock().reads
+        ),
+        (2, 1)
+    );
     stop.cancel();
 }

@@ -31,7 +31,12 @@ impl<Question: Ord, Answer> RecentAnswers<Question, Answer> {
         question: Question,
         ask: impl Future<Output = Answer>,
     ) -> Arc<Answer> {
-        Arc::clone(self.place(now, question).answer.get_or_init(|| async { Arc::new(ask.await) }).await)
+        Arc::clone(
+            self.place(now, question)
+                .answer
+                .get_or_init(|| async { Arc::new(ask.await) })
+                .await,
+        )
     }
 
     fn place(&self, now: Monotonic, question: Question) -> Arc<RecentAnswer<Answer>> {
@@ -40,7 +45,12 @@ impl<Question: Ord, Answer> RecentAnswers<Question, Answer> {
             Some(_) => now.since(it.asked) < SHARED_AGE_MAX,
             None => Arc::strong_count(it) > 1,
         });
-        let new = || Arc::new(RecentAnswer { asked: now, answer: OnceCell::new() });
+        let new = || {
+            Arc::new(RecentAnswer {
+                asked: now,
+                answer: OnceCell::new(),
+            })
+        };
         if all.len() < STREAMS_MAX || all.contains_key(&question) {
             Arc::clone(all.entry(question).or_insert_with(new))
         } else {
@@ -61,10 +71,21 @@ mod tests {
     async fn a_bounded_number_of_answers_is_cached_until_the_next_refresh() {
         let answers = RecentAnswers::default();
         for question in 0..=STREAMS_MAX {
-            assert_eq!(*answers.get(Monotonic(0), question, ready("first")).await, "first");
+            assert_eq!(
+                *answers.get(Monotonic(0), question, ready("first")).await,
+                "first"
+            );
         }
-        assert_eq!(*answers.get(Monotonic(800_000), 0, ready("second")).await, "first");
-        assert_eq!(*answers.get(Monotonic(800_000), STREAMS_MAX, ready("second")).await, "second");
+        assert_eq!(
+            *answers.get(Monotonic(800_000), 0, ready("second")).await,
+            "first"
+        );
+        assert_eq!(
+            *answers
+                .get(Monotonic(800_000), STREAMS_MAX, ready("second"))
+                .await,
+            "second"
+        );
         assert_eq!(*answers.get(LATER, 0, ready("second")).await, "second");
     }
 

@@ -33,7 +33,11 @@ impl Inspection {
         records_max: u64,
         isolation: Isolation,
     ) -> (Vec<Result<Excerpt, String>>, Vec<Bytes>) {
-        let groups: Vec<_> = places.iter().take(EXCERPTS_MAX).map(|(group, _)| GroupId(*group)).collect();
+        let groups: Vec<_> = places
+            .iter()
+            .take(EXCERPTS_MAX)
+            .map(|(group, _)| GroupId(*group))
+            .collect();
         let peek = |query| self.partitions.peek_offsets(&groups, query);
         let end = match isolation {
             Isolation::ReadUncommitted => OffsetQuery::Latest,
@@ -43,10 +47,16 @@ impl Inspection {
         let (mut excerpts, mut all) = (Vec::new(), Vec::new());
         for ((&(group, from), start), end) in places.iter().zip(starts).zip(ends) {
             let read = async {
-                let offsets = self.narrowed(GroupId(group), number(start?)..number(end?), from).await?;
-                let batches =
-                    self.first_batches(GroupId(group), offsets.clone(), records_max, isolation).await?;
-                let excerpt = Excerpt { offsets, batches: batches.len() };
+                let offsets = self
+                    .narrowed(GroupId(group), number(start?)..number(end?), from)
+                    .await?;
+                let batches = self
+                    .first_batches(GroupId(group), offsets.clone(), records_max, isolation)
+                    .await?;
+                let excerpt = Excerpt {
+                    offsets,
+                    batches: batches.len(),
+                };
                 all.extend(batches);
                 Ok(excerpt)
             };
@@ -74,11 +84,16 @@ impl Inspection {
         let mut found = Vec::new();
         for some in places.chunks(PARTITIONS_AT_ONCE) {
             let groups: Vec<_> = some.iter().map(|(group, _)| GroupId(*group)).collect();
-            let starts = self.partitions.peek_offsets(&groups, OffsetQuery::Earliest).await;
+            let starts = self
+                .partitions
+                .peek_offsets(&groups, OffsetQuery::Earliest)
+                .await;
             let ends = self.partitions.peek_offsets(&groups, end).await;
             for ((&(group, from), start), end) in some.iter().zip(starts).zip(ends) {
-                let offsets =
-                    async { self.narrowed(GroupId(group), number(start?)..number(end?), from).await };
+                let offsets = async {
+                    self.narrowed(GroupId(group), number(start?)..number(end?), from)
+                        .await
+                };
                 found.push(offsets.await.ok());
             }
         }
@@ -94,9 +109,11 @@ impl Inspection {
         let from = match from {
             BrowseFrom::Offset(offset) => offset,
             BrowseFrom::Last(count) => all.end.saturating_sub(count),
-            BrowseFrom::Time(time) => {
-                number(self.partitions.peek_offset(group, OffsetQuery::AtOrAfter(Timestamp(time))).await?)
-            }
+            BrowseFrom::Time(time) => number(
+                self.partitions
+                    .peek_offset(group, OffsetQuery::AtOrAfter(Timestamp(time)))
+                    .await?,
+            ),
         };
         Ok(from.min(all.end).max(all.start)..all.end)
     }
@@ -130,8 +147,8 @@ impl Inspection {
                 Err(_) => break,
             };
             for batch in found {
-                let header =
-                    BatchHeader::decode(&batch).map_err(|why| FetchError::Storage(why.to_string()))?;
+                let header = BatchHeader::decode(&batch)
+                    .map_err(|why| FetchError::Storage(why.to_string()))?;
                 // The batch may start before the wanted offset, and compaction may have removed some of its records.
                 let ahead = header.next_offset().0.saturating_sub(offsets.start);
                 wanted = wanted.saturating_sub(ahead.min(header.record_count.into()));
@@ -151,8 +168,9 @@ impl Inspection {
 }
 
 const fn number(found: FoundOffset) -> u64 {
-    let (FoundOffset::End(offset) | FoundOffset::Record(offset, _) | FoundOffset::None { next: offset }) =
-        found;
+    let (FoundOffset::End(offset)
+    | FoundOffset::Record(offset, _)
+    | FoundOffset::None { next: offset }) = found;
     offset.0
 }
 

@@ -58,13 +58,22 @@ impl Inspection {
             let wall = self.clock.now().wall.0;
             let wait = INTERVAL_MS - wall.rem_euclid(INTERVAL_MS);
             // A timer that fires a little early must not cause a second sample for the same interval.
-            let wait = if wait < INTERVAL_MS / 10 { wait + INTERVAL_MS } else { wait };
+            let wait = if wait < INTERVAL_MS / 10 {
+                wait + INTERVAL_MS
+            } else {
+                wait
+            };
             tokio::time::sleep(Duration::from_millis(wait.unsigned_abs())).await;
             let now = self.read_counters();
             let rates = now.rates_since(&before);
             #[expect(clippy::cast_possible_truncation, reason = "it saturates")]
             let total = |nth: usize| rates.values().map(|rate| rate[nth]).sum::<f64>() as u64;
-            let (mut here, _) = groups.list(&ListGroups { states: Vec::new(), types: Vec::new() }).await;
+            let (mut here, _) = groups
+                .list(&ListGroups {
+                    states: Vec::new(),
+                    types: Vec::new(),
+                })
+                .await;
             here.groups.truncate(GROUPS_MAX);
             let lags = lags(&self.view, &groups, &replicas, &here.groups).await;
             let sizes = self.shards.sizes().await;
@@ -72,9 +81,16 @@ impl Inspection {
                 time: (wall + wait) / 1000,
                 produced: total(1),
                 consumed: total(3),
-                latency_ms: now.latency.as_ref().and_then(|it| p99_ms(it, before.latency.as_ref())),
+                latency_ms: now
+                    .latency
+                    .as_ref()
+                    .and_then(|it| p99_ms(it, before.latency.as_ref())),
                 lag: lags.iter().map(|(_, lag)| lag).sum(),
-                disk_bytes: sizes.iter().flat_map(|shard| &shard.logs).map(|(_, bytes)| bytes).sum(),
+                disk_bytes: sizes
+                    .iter()
+                    .flat_map(|shard| &shard.logs)
+                    .map(|(_, bytes)| bytes)
+                    .sum(),
             };
             let mut history = self.history.lock();
             if history.samples.len() >= SAMPLES_MAX {
@@ -88,11 +104,18 @@ impl Inspection {
     fn read_counters(&self) -> CounterReading {
         let traffic = self.partitions.traffic.by_topic(&self.view.image());
         let latencies = self.partitions.traffic.latencies.read();
-        let latency = latencies.values().map(|topic| topic.committed.snapshot()).reduce(|mut sum, more| {
-            sum.merge(&more);
-            sum
-        });
-        CounterReading { at: self.clock.monotonic(), traffic, latency }
+        let latency = latencies
+            .values()
+            .map(|topic| topic.committed.snapshot())
+            .reduce(|mut sum, more| {
+                sum.merge(&more);
+                sum
+            });
+        CounterReading {
+            at: self.clock.monotonic(),
+            traffic,
+            latency,
+        }
     }
 }
 
@@ -101,7 +124,10 @@ impl CounterReading {
         let seconds = self.at.since(before.at).as_secs_f64().max(0.001);
         let rates = self.traffic.iter().map(|(topic, now)| {
             let then = before.traffic.get(topic).copied().unwrap_or_default();
-            (*topic, std::array::from_fn(|nth| now[nth].saturating_sub(then[nth]) as f64 / seconds))
+            (
+                *topic,
+                std::array::from_fn(|nth| now[nth].saturating_sub(then[nth]) as f64 / seconds),
+            )
         });
         rates.collect()
     }
@@ -109,7 +135,11 @@ impl CounterReading {
 
 /// Returns the upper bound of the bucket that holds the 99th percentile of the values added since `before`.
 fn p99_ms(now: &DistributionSnapshot, before: Option<&DistributionSnapshot>) -> Option<f64> {
-    let earlier = |nth: usize| before.and_then(|it| it.buckets.get(nth)).map_or(0, |(_, count)| *count);
+    let earlier = |nth: usize| {
+        before
+            .and_then(|it| it.buckets.get(nth))
+            .map_or(0, |(_, count)| *count)
+    };
     let added = now
         .buckets
         .iter()

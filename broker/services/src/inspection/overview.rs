@@ -41,19 +41,30 @@ impl Inspection {
     /// Returns the overview as JSON, less than a second old.
     pub async fn overview(self: &Arc<Self>) -> String {
         let survey = Box::pin(async { json_text(&self.build_overview().await) });
-        Arc::unwrap_or_clone(self.survey.last.get(self.clock.monotonic(), (), survey).await)
+        Arc::unwrap_or_clone(
+            self.survey
+                .last
+                .get(self.clock.monotonic(), (), survey)
+                .await,
+        )
     }
 
     /// Counts leaderless and under-replicated partitions, and yields to other tasks after every few hundred partitions.
     /// `seen` carries the number of visited partitions from one call to the next, so that many short calls also yield.
-    pub async fn count_partitions(&self, topics: &[&Arc<TopicImage>], seen: &mut usize) -> PartitionCounts {
+    pub async fn count_partitions(
+        &self,
+        topics: &[&Arc<TopicImage>],
+        seen: &mut usize,
+    ) -> PartitionCounts {
         let (outlook, mut counts) = (self.liveness.snapshot(), PartitionCounts::default());
         for topic in topics {
             for record in &topic.partitions {
                 let (leader, in_sync) = self.liveness.leader_and_in_sync(&outlook, record);
                 counts.under_replicated +=
                     usize::from(in_sync.len() < record.replicas.len() + record.awaited().count());
-                *leader.map_or(&mut counts.leaderless, |leader| counts.led.entry(leader).or_default()) += 1;
+                *leader.map_or(&mut counts.leaderless, |leader| {
+                    counts.led.entry(leader).or_default()
+                }) += 1;
                 *seen += 1;
                 if seen.is_multiple_of(PARTITIONS_AT_ONCE) {
                     tokio::task::yield_now().await;
@@ -67,9 +78,16 @@ impl Inspection {
         let image = self.view.image();
         let nodes: Vec<NodeId> = image.brokers.keys().copied().collect();
         let reports = self.inquire_all::<Value>(nodes, &Inquiry::Broker).await;
-        let counts = self.count_partitions(&image.topics.iter().collect::<Vec<_>>(), &mut 0).await;
-        let (outlook, mut brokers, mut warnings) = (self.liveness.snapshot(), Vec::new(), Vec::new());
-        let mut problems = if reports.is_empty() { self.health.not_ready() } else { Vec::new() };
+        let counts = self
+            .count_partitions(&image.topics.iter().collect::<Vec<_>>(), &mut 0)
+            .await;
+        let (outlook, mut brokers, mut warnings) =
+            (self.liveness.snapshot(), Vec::new(), Vec::new());
+        let mut problems = if reports.is_empty() {
+            self.health.not_ready()
+        } else {
+            Vec::new()
+        };
         for (node, report) in reports {
             match &report {
                 _ if !outlook.is_up(node) => problems.insert(0, format!("broker {node} is down")),
@@ -98,18 +116,23 @@ impl Inspection {
             }));
         }
         let partitions = image.topics.partition_count();
-        for (count, what) in
-            [(counts.leaderless, "have no leader"), (counts.under_replicated, "have an out-of-sync replica")]
-        {
-            problems.extend((count > 0).then(|| format!("{count} of {partitions} partitions {what}")));
+        for (count, what) in [
+            (counts.leaderless, "have no leader"),
+            (counts.under_replicated, "have an out-of-sync replica"),
+        ] {
+            problems
+                .extend((count > 0).then(|| format!("{count} of {partitions} partitions {what}")));
         }
         let sentence = match problems.len() {
             0 => "Healthy: every broker is up, and every partition has a leader and all its replicas."
                 .to_owned(),
             count => format!("Not healthy: {}.", problems[..count.min(2)].join("; ")),
         };
-        let coordinator =
-            self.view.leader(GroupId::COORDINATOR).and_then(|known| known.leader).map(NodeId::get);
+        let coordinator = self
+            .view
+            .leader(GroupId::COORDINATOR)
+            .and_then(|known| known.leader)
+            .map(NodeId::get);
         json!({
             "healthy": problems.is_empty(), "sentence": sentence, "problems": problems, "warnings": warnings, "brokers": brokers,
             "coordinator": coordinator, "topics": image.topics.len(), "partitions": partitions,
@@ -117,7 +140,10 @@ impl Inspection {
     }
 
     pub(super) fn own_report(self: &Arc<Self>) -> Value {
-        let (now, disk) = (self.clock.monotonic(), host::disk(self.identity.directory()));
+        let (now, disk) = (
+            self.clock.monotonic(),
+            host::disk(self.identity.directory()),
+        );
         let troubles = [
             (
                 disk.free_bytes < self.reserve_bytes + self.reserve_bytes / 2,
@@ -144,14 +170,22 @@ impl Inspection {
                 "it detected a bug or corrupt data. Look for errors in its log, and report them with \
                  `raftline debug bundle`",
             ),
-            (self.view.was_short_of_descriptors(now, TROUBLE_KEPT), "it ran out of file descriptors"),
+            (
+                self.view.was_short_of_descriptors(now, TROUBLE_KEPT),
+                "it ran out of file descriptors",
+            ),
             (
                 self.health.has_refused_connections(),
                 "it refused connections because it reached its connection limit (--max-connections)",
             ),
         ];
         let mut problems = self.health.not_ready();
-        problems.extend(troubles.into_iter().filter(|(is_so, _)| *is_so).map(|(_, what)| what.to_owned()));
+        problems.extend(
+            troubles
+                .into_iter()
+                .filter(|(is_so, _)| *is_so)
+                .map(|(_, what)| what.to_owned()),
+        );
         let mut warnings = self.health.warnings();
         warnings.extend(
             self.view
@@ -170,8 +204,10 @@ impl Inspection {
     /// `None` if the cached result predates the cluster's last change.
     fn stop_verdict(self: &Arc<Self>, now: Monotonic) -> Option<Vec<String>> {
         let (mut verdict, changes) = (self.survey.verdict.lock(), self.view.change_count());
-        let found =
-            verdict.found.clone().filter(|(_, by, at)| *by == changes && now.since(*at) < VERDICT_AGE_MAX);
+        let found = verdict
+            .found
+            .clone()
+            .filter(|(_, by, at)| *by == changes && now.since(*at) < VERDICT_AGE_MAX);
         // A reason can disappear without a change of the view, so a negative result is refreshed sooner.
         let is_fresh = found.as_ref().is_some_and(|(reasons, _, at)| {
             now.since(*at) < VERDICT_AGE_MAX.mul_f64(if reasons.is_empty() { 0.9 } else { 0.2 })
@@ -180,7 +216,10 @@ impl Inspection {
             let inspection = Arc::clone(self);
             tokio::spawn(async move {
                 let found = Some((inspection.health.not_safe_to_stop().await, changes, now));
-                *inspection.survey.verdict.lock() = StopVerdict { found, is_being_renewed: false };
+                *inspection.survey.verdict.lock() = StopVerdict {
+                    found,
+                    is_being_renewed: false,
+                };
             });
         }
         found.map(|(reasons, ..)| reasons)

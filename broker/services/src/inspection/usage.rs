@@ -26,7 +26,8 @@ impl Inspection {
         let rates = self.history.lock().rates.clone();
         for topic in image.topics.iter() {
             let groups = topic.partitions.iter().map(|partition| partition.group);
-            let is_led = |group: &GroupId| self.view.leader(*group).and_then(|known| known.leader) == own;
+            let is_led =
+                |group: &GroupId| self.view.leader(*group).and_then(|known| known.leader) == own;
             led.extend(groups.filter(is_led).map(|group| (&*topic.name, group)));
             if let Some([records, ..]) = rates.get(&topic.id) {
                 usage.entry(&topic.name).or_default().rate = *records;
@@ -34,16 +35,28 @@ impl Inspection {
         }
         for some in led.chunks(PARTITIONS_AT_ONCE) {
             let groups: Vec<_> = some.iter().map(|(_, group)| *group).collect();
-            let replies =
-                self.shards.ask_each(&groups, |request, group| Event::Describe { request, group }).await;
+            let replies = self
+                .shards
+                .ask_each(&groups, |request, group| Event::Describe { request, group })
+                .await;
             for ((name, _), reply) in some.iter().zip(replies) {
-                if let Ok(OutReply::Described { description, log_bytes }) = reply {
+                if let Ok(OutReply::Described {
+                    description,
+                    log_bytes,
+                }) = reply
+                {
                     let total = usage.entry(name).or_default();
                     total.bytes += log_bytes;
-                    total.records += description.high_watermark.0.saturating_sub(description.start_offset.0);
+                    total.records += description
+                        .high_watermark
+                        .0
+                        .saturating_sub(description.start_offset.0);
                 }
             }
         }
-        usage.into_iter().map(|(name, total)| (name.to_owned(), total)).collect()
+        usage
+            .into_iter()
+            .map(|(name, total)| (name.to_owned(), total))
+            .collect()
     }
 }

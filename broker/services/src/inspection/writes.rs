@@ -30,7 +30,12 @@ pub type WriteOutcome = Result<u64, WriteFailure>;
 
 impl Inspection {
     /// Appends a batch, given in base64, that the sender has validated against the topic's configs.
-    pub(super) async fn append_here(&self, topic: &str, group: GroupId, batch: &str) -> WriteOutcome {
+    pub(super) async fn append_here(
+        &self,
+        topic: &str,
+        group: GroupId,
+        batch: &str,
+    ) -> WriteOutcome {
         let topic = self.topic_with(topic, group)?;
         let writable = Writable::of(&topic).map_err(WriteFailure::Rejected)?;
         let bytes = Bytes::from(STANDARD.decode(batch).map_err(rejected)?);
@@ -40,17 +45,28 @@ impl Inspection {
             bytes,
             precondition: Precondition::None,
             durability: Durability::Quorum,
-            arrival: Arrival { at: self.clock.monotonic(), trace: None },
+            arrival: Arrival {
+                at: self.clock.monotonic(),
+                trace: None,
+            },
             deadline: self.clock.after(FORWARD_TIMEOUT / 2),
         };
         let (sender, reply) = oneshot::channel();
-        self.partitions.append(writable, append, ReplySink::One(sender)).await.map_err(|_| rejected(BUSY))?;
+        self.partitions
+            .append(writable, append, ReplySink::One(sender))
+            .await
+            .map_err(|_| rejected(BUSY))?;
         match produced(reply.await.map_err(|_| WriteFailure::Unknown)?) {
             Ok(done) => Ok(done.base_offset.0),
-            Err(ProduceError::UnknownGroup | ProduceError::NotLeader { .. }) => Err(rejected(MOVED)),
+            Err(ProduceError::UnknownGroup | ProduceError::NotLeader { .. }) => {
+                Err(rejected(MOVED))
+            }
             Err(ProduceError::Busy) => Err(rejected(BUSY)),
             Err(ProduceError::DiskFull { .. }) => Err(rejected("the leader's disk is full")),
-            Err(ProduceError::TooLarge { batch_bytes, bytes_max }) => Err(rejected(format!(
+            Err(ProduceError::TooLarge {
+                batch_bytes,
+                bytes_max,
+            }) => Err(rejected(format!(
                 "the record has {batch_bytes} bytes, but the topic's max.message.bytes is {bytes_max}"
             ))),
             Err(_) => Err(WriteFailure::Unknown),
@@ -66,9 +82,14 @@ impl Inspection {
         // A spawned task has no client, so the deletion is not audited a second time in the name of the sender.
         let spawn = |(group, up_to)| {
             let (inspection, topic) = (Arc::clone(self), topic.to_owned());
-            tokio::spawn(async move { inspection.delete_one(&topic, GroupId(group), Offset(up_to)).await })
+            tokio::spawn(async move {
+                inspection
+                    .delete_one(&topic, GroupId(group), Offset(up_to))
+                    .await
+            })
         };
-        let (tasks, mut outcomes): (Vec<_>, _) = (ends.into_iter().map(spawn).collect(), Vec::new());
+        let (tasks, mut outcomes): (Vec<_>, _) =
+            (ends.into_iter().map(spawn).collect(), Vec::new());
         for task in tasks {
             outcomes.push(task.await.unwrap_or(Err(WriteFailure::Unknown)));
         }
@@ -76,10 +97,15 @@ impl Inspection {
     }
 
     async fn delete_one(&self, topic: &str, group: GroupId, up_to: Offset) -> WriteOutcome {
-        let (topic, deadline) = (self.topic_with(topic, group)?, self.clock.after(FORWARD_TIMEOUT / 2));
+        let (topic, deadline) = (
+            self.topic_with(topic, group)?,
+            self.clock.after(FORWARD_TIMEOUT / 2),
+        );
         let writable = Writable::of(&topic).map_err(WriteFailure::Rejected)?;
-        let deleted =
-            self.partitions.delete_records(writable, group, DeleteUpTo::Offset(up_to), deadline).await;
+        let deleted = self
+            .partitions
+            .delete_records(writable, group, DeleteUpTo::Offset(up_to), deadline)
+            .await;
         deleted.unwrap_or(Err(DeleteError::Busy)).map(|start| start.0).map_err(|why| match why {
             DeleteError::UnknownGroup | DeleteError::NotLeader { .. } => rejected(MOVED),
             DeleteError::OffsetOutOfRange { high_watermark, .. } => {
@@ -97,7 +123,9 @@ impl Inspection {
     /// Looks up a topic, and checks that it was not recreated since the sender chose the Raft group.
     fn topic_with(&self, name: &str, group: GroupId) -> Result<Arc<TopicImage>, WriteFailure> {
         let topic = self.view.image().topics.named(name).cloned();
-        topic.filter(|it| it.partitions.iter().any(|it| it.group == group)).ok_or_else(|| rejected(MOVED))
+        topic
+            .filter(|it| it.partitions.iter().any(|it| it.group == group))
+            .ok_or_else(|| rejected(MOVED))
     }
 }
 

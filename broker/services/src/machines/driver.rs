@@ -105,12 +105,20 @@ impl<M: Machine> MachineDriver<M> {
         let mut requests = Vec::new();
         loop {
             let now = self.links.clock.now();
-            if self.runtime.next_deadline().is_some_and(|at| at <= now.monotonic) {
-                self.runtime.tick(now, self.links.view.is_clock_doubted(), &mut self.actions);
+            if self
+                .runtime
+                .next_deadline()
+                .is_some_and(|at| at <= now.monotonic)
+            {
+                self.runtime
+                    .tick(now, self.links.view.is_clock_doubted(), &mut self.actions);
             }
             self.status.lock().is_nearly_full = self.runtime.machine().is_nearly_full();
             self.perform_actions();
-            let wait = self.runtime.next_deadline().map(|at| at.since(now.monotonic));
+            let wait = self
+                .runtime
+                .next_deadline()
+                .map(|at| at.since(now.monotonic));
             tokio::select! {
                 count = self.inbox.recv_many(&mut requests, MACHINE_REQUESTS_AT_ONCE) => match count {
                     0 => return,
@@ -136,8 +144,14 @@ impl<M: Machine> MachineDriver<M> {
         }
         self.refresh_topics();
         let now = self.links.clock.now();
-        self.runtime.check_clock(now, self.links.view.is_clock_doubted());
-        for QueuedRequest { request, freshness, answer } in requests.drain(..) {
+        self.runtime
+            .check_clock(now, self.links.view.is_clock_doubted());
+        for QueuedRequest {
+            request,
+            freshness,
+            answer,
+        } in requests.drain(..)
+        {
             self.next_request += 1;
             self.waiting.insert(RequestId(self.next_request), answer);
             self.runtime.handle_request(
@@ -158,11 +172,17 @@ impl<M: Machine> MachineDriver<M> {
                 match action {
                     Action::Ask(ticket, question) => self.ask(ticket, question),
                     Action::Call(ticket, call) => {
-                        self.caller.iter().for_each(|caller| caller(call, ticket, self.call_sender.clone()));
+                        self.caller
+                            .iter()
+                            .for_each(|caller| caller(call, ticket, self.call_sender.clone()));
                     }
                     // The client may have disconnected.
                     Action::Respond { request, answer } => {
-                        drop(self.waiting.remove(&request).map(|sender| sender.send(answer)));
+                        drop(
+                            self.waiting
+                                .remove(&request)
+                                .map(|sender| sender.send(answer)),
+                        );
                     }
                     Action::Report(event) => self.report(event),
                 }
@@ -172,21 +192,38 @@ impl<M: Machine> MachineDriver<M> {
 
     fn ask(&mut self, ticket: Ticket, question: LogRequest) {
         let now = self.links.clock.now();
-        let sink = ReplySink::Stream { replies: self.reply_sender.clone(), tag: ticket.0 };
+        let sink = ReplySink::Stream {
+            replies: self.reply_sender.clone(),
+            tag: ticket.0,
+        };
         let event = machine_log::event(question, self.group, now);
-        if let Err(error) =
-            event.and_then(|event| self.links.shards.request(sink, event).or(Err(ProduceError::Busy)))
-        {
+        if let Err(error) = event.and_then(|event| {
+            self.links
+                .shards
+                .request(sink, event)
+                .or(Err(ProduceError::Busy))
+        }) {
             // The runtime treats this reply as a failure of any kind of request.
-            self.runtime.answered(now, ticket, LogReply::Appended(Err(error)), &mut self.actions);
+            self.runtime.answered(
+                now,
+                ticket,
+                LogReply::Appended(Err(error)),
+                &mut self.actions,
+            );
         }
     }
 
     fn report(&self, event: RuntimeEvent) {
         let (partition, name) = (self.links.view.name_of(self.group), self.name);
-        let term = self.leadership.map(|known| tracing::field::display(known.term));
+        let term = self
+            .leadership
+            .map(|known| tracing::field::display(known.term));
         match event {
-            RuntimeEvent::Leads { records, restored, took } => tracing::info!(
+            RuntimeEvent::Leads {
+                records,
+                restored,
+                took,
+            } => tracing::info!(
                 partition,
                 term,
                 restored,
@@ -210,16 +247,27 @@ impl<M: Machine> MachineDriver<M> {
                  state fail with a retriable error"
             ),
             RuntimeEvent::Notice(text) => tracing::info!(partition, "{text}"),
-            RuntimeEvent::WritesAgain => tracing::info!(partition, term, "the {name} can write again"),
+            RuntimeEvent::WritesAgain => {
+                tracing::info!(partition, term, "the {name} can write again")
+            }
             RuntimeEvent::Reloads(why) => {
-                tracing::info!(partition, "the {name} is loading its state again, because {why}");
+                tracing::info!(
+                    partition,
+                    "the {name} is loading its state again, because {why}"
+                );
             }
             RuntimeEvent::CannotLoad(why) => {
-                tracing::error!(partition, "the {name} cannot serve requests on this broker, because {why}");
+                tracing::error!(
+                    partition,
+                    "the {name} cannot serve requests on this broker, because {why}"
+                );
                 self.status.lock().failure = Some(why);
             }
             RuntimeEvent::LoadsAgain => {
-                tracing::info!(partition, "the {name} has loaded its state, and serves requests again");
+                tracing::info!(
+                    partition,
+                    "the {name} has loaded its state, and serves requests again"
+                );
                 self.status.lock().failure = None;
             }
         }
@@ -235,14 +283,19 @@ impl<M: Machine> MachineDriver<M> {
         self.refresh_topics();
         let leadership = self.links.view.leader(self.group);
         if std::mem::replace(&mut self.leadership, leadership) != leadership {
-            let elected = leadership.filter(|known| known.role == Role::Leader).map(|known| known.term);
-            self.runtime.leadership_changed(self.links.clock.now(), elected, &mut self.actions);
+            let elected = leadership
+                .filter(|known| known.role == Role::Leader)
+                .map(|known| known.term);
+            self.runtime
+                .leadership_changed(self.links.clock.now(), elected, &mut self.actions);
         }
     }
 
     /// Reports changed topics to the state machine, but only once this broker's list of topics is complete.
     fn refresh_topics(&mut self) {
-        let Some(reported) = self.topics.as_mut().filter(|_| self.are_topics_stale) else { return };
+        let Some(reported) = self.topics.as_mut().filter(|_| self.are_topics_stale) else {
+            return;
+        };
         if self.links.view.may_lack_topics(self.links.own) {
             return;
         }
@@ -251,7 +304,8 @@ impl<M: Machine> MachineDriver<M> {
         let changed = machine_log::changed_topics(&before, reported);
         // Other metadata changes, such as new brokers or producer ids, do not concern the machine.
         if !changed.is_empty() {
-            self.runtime.topics_changed(self.links.clock.now(), changed, &mut self.actions);
+            self.runtime
+                .topics_changed(self.links.clock.now(), changed, &mut self.actions);
         }
     }
 }

@@ -38,12 +38,21 @@ pub(crate) enum Attempt<T> {
 impl MachineRouter {
     pub(crate) fn new(node: &LocalNode, forwarder: &Arc<Forwarder>) -> Self {
         let (clock, stop) = (node.clock, node.stop.clone());
-        Self { clock, stop, forwarder: Arc::clone(forwarder), streams: Mutex::default() }
+        Self {
+            clock,
+            stop,
+            forwarder: Arc::clone(forwarder),
+            streams: Mutex::default(),
+        }
     }
 
     /// Repeats `attempt` until it decides or the deadline has passed. Each attempt receives the leader that the
     /// previous one named, if any.
-    pub(crate) async fn deliver<T, F>(&self, deadline: Monotonic, attempt: impl Fn(Option<NodeId>) -> F) -> T
+    pub(crate) async fn deliver<T, F>(
+        &self,
+        deadline: Monotonic,
+        attempt: impl Fn(Option<NodeId>) -> F,
+    ) -> T
     where
         F: Future<Output = Attempt<T>>,
     {
@@ -77,7 +86,11 @@ impl MachineRouter {
         group: GroupId,
         request: (CallKind, Bytes),
     ) -> Result<Bytes, Unanswered> {
-        self.stream_to(node).await.ok_or(Unanswered::NotDelivered)?.ask(group, request).await
+        self.stream_to(node)
+            .await
+            .ok_or(Unanswered::NotDelivered)?
+            .ask(group, request)
+            .await
     }
 
     async fn stream_to(&self, node: NodeId) -> Option<MachineStream> {
@@ -90,18 +103,30 @@ impl MachineRouter {
             slot.clone()
         };
         // The future is polled before the timer starts, so an open stream costs no timer.
-        tokio::time::timeout(FORWARD_LEADER_WAIT, opening).await.ok()?
+        tokio::time::timeout(FORWARD_LEADER_WAIT, opening)
+            .await
+            .ok()?
     }
 
     async fn open(&self, node: NodeId) -> Option<MachineStream> {
-        let opening = async { self.forwarder.connection(node).await.ok()?.open_machine_stream().await.ok() };
-        let Some((stream, receiving)) = self.forwarder.unless_down(node, opening).await.flatten() else {
+        let opening = async {
+            self.forwarder
+                .connection(node)
+                .await
+                .ok()?
+                .open_machine_stream()
+                .await
+                .ok()
+        };
+        let Some((stream, receiving)) = self.forwarder.unless_down(node, opening).await.flatten()
+        else {
             self.forwarder.forget(node);
             return None;
         };
         let (forwarder, stop) = (Arc::clone(&self.forwarder), self.stop.clone());
         tokio::spawn(async move {
-            stop.run_until_cancelled(forwarder.unless_down(node, receiving)).await;
+            stop.run_until_cancelled(forwarder.unless_down(node, receiving))
+                .await;
             forwarder.forget(node);
         });
         Some(stream)

@@ -18,7 +18,10 @@ pub(crate) struct MachineThreads {
 impl MachineThreads {
     pub(crate) fn new(stop: CancellationToken) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        Self { runtimes: Mutex::new(vec![None; (cores / 2).clamp(1, MACHINE_THREADS_MAX)]), stop }
+        Self {
+            runtimes: Mutex::new(vec![None; (cores / 2).clamp(1, MACHINE_THREADS_MAX)]),
+            stop,
+        }
     }
 
     /// Runs a partition's task. Returns `None`, after logging the cause, if its thread cannot be started.
@@ -41,7 +44,10 @@ impl MachineThreads {
     }
 
     fn start(&self) -> io::Result<Handle> {
-        let (stopped, (sender, started)) = (self.stop.clone().cancelled_owned(), std::sync::mpsc::channel());
+        let (stopped, (sender, started)) = (
+            self.stop.clone().cancelled_owned(),
+            std::sync::mpsc::channel(),
+        );
         // The runtime is built on its own thread, because dropping one inside another runtime panics.
         let run = move || match Builder::new_current_thread().enable_time().build() {
             Ok(runtime) => {
@@ -50,7 +56,9 @@ impl MachineThreads {
             }
             Err(error) => drop(sender.send(Err(error))),
         };
-        std::thread::Builder::new().name("raftline-state".to_owned()).spawn(run)?;
+        std::thread::Builder::new()
+            .name("raftline-state".to_owned())
+            .spawn(run)?;
         started.recv().map_err(io::Error::other)?
     }
 }

@@ -26,11 +26,16 @@ pub(super) struct SampleSet(BTreeMap<&'static str, Vec<Sample>>);
 impl SampleSet {
     pub(super) fn put(&mut self, name: &'static str, labels: &[&str], value: SampleValue) {
         debug_assert!(
-            METRICS.iter().any(|key| key.name == name && key.labels.len() == labels.len()),
+            METRICS
+                .iter()
+                .any(|key| key.name == name && key.labels.len() == labels.len()),
             "{name} is missing from the table, or has other labels"
         );
         let labels = labels.iter().map(|label| (*label).to_owned()).collect();
-        self.0.entry(name).or_default().push(Sample { labels, value });
+        self.0
+            .entry(name)
+            .or_default()
+            .push(Sample { labels, value });
     }
 
     pub(super) fn budget(&mut self, budget: &str, used: u64, max: u64) {
@@ -73,32 +78,54 @@ impl Metrics {
         self.gather_tables(&mut found).await;
         self.gather_transactions(&mut found).await;
         Box::pin(self.gather_shares(&mut found)).await;
-        METRICS.iter().map(|key| (key, found.0.remove(key.name).unwrap_or_default())).collect()
+        METRICS
+            .iter()
+            .map(|key| (key, found.0.remove(key.name).unwrap_or_default()))
+            .collect()
     }
 
     fn gather_cluster(&self, found: &mut SampleSet) {
         let (image, outlook) = (self.view.image(), self.sources.liveness.snapshot());
         found.by("raftline_build_info", env!("CARGO_PKG_VERSION"), 1);
-        let up = image.brokers.keys().filter(|node| outlook.is_up(**node)).count();
+        let up = image
+            .brokers
+            .keys()
+            .filter(|node| outlook.is_up(**node))
+            .count();
         found.by("raftline_brokers", "up", up as u64);
-        found.by("raftline_brokers", "down", (image.brokers.len() - up) as u64);
-        let leads = self.view.leader(GroupId::COORDINATOR).is_some_and(|known| known.role == Role::Leader);
+        found.by(
+            "raftline_brokers",
+            "down",
+            (image.brokers.len() - up) as u64,
+        );
+        let leads = self
+            .view
+            .leader(GroupId::COORDINATOR)
+            .is_some_and(|known| known.role == Role::Leader);
         found.set("raftline_coordinator_leader", leads.into());
-        found.set("raftline_ready", self.sources.health.not_ready().is_empty().into());
+        found.set(
+            "raftline_ready",
+            self.sources.health.not_ready().is_empty().into(),
+        );
         found.set("raftline_feature_level", image.feature_level.into());
         let schemas = &image.schemas;
         found.count("raftline_schemas", schemas.len());
         let is_live = |versions: &BTreeMap<_, raftline_shard::image::schemas::SubjectVersion>| {
             versions.values().any(|version| !version.is_deleted)
         };
-        let subjects = schemas.subjects("").filter(|(_, subject)| is_live(&subject.versions)).count();
+        let subjects = schemas
+            .subjects("")
+            .filter(|(_, subject)| is_live(&subject.versions))
+            .count();
         found.count("raftline_schema_subjects", subjects);
         found.set("raftline_schema_text_bytes", schemas.bytes());
     }
 
     async fn gather_followers(&self, found: &mut SampleSet) {
         for group in self.view.counts.most_behind(LAGGING_MAX) {
-            let ReplicaReport::Open(led) = self.sources.replicas.report(group).await else { continue };
+            let ReplicaReport::Open(led) = self.sources.replicas.report(group).await else {
+                continue;
+            };
             let (partition, now) = (self.view.name_of(group), self.clock.monotonic());
             for follower in &led.followers {
                 let labels = [&*partition, &follower.node.to_string()];
@@ -112,9 +139,19 @@ impl Metrics {
                     &labels,
                     SampleValue::Whole(follower.in_flight_bytes),
                 );
-                found.put("raftline_follower_probed", &labels, SampleValue::Whole(follower.is_probed.into()));
-                let silent = follower.asked_since.map_or(0.0, |since| now.since(since).as_secs_f64());
-                found.put("raftline_follower_unanswered_seconds", &labels, SampleValue::Fraction(silent));
+                found.put(
+                    "raftline_follower_probed",
+                    &labels,
+                    SampleValue::Whole(follower.is_probed.into()),
+                );
+                let silent = follower
+                    .asked_since
+                    .map_or(0.0, |since| now.since(since).as_secs_f64());
+                found.put(
+                    "raftline_follower_unanswered_seconds",
+                    &labels,
+                    SampleValue::Fraction(silent),
+                );
                 found.put(
                     "raftline_follower_consecutive_errors",
                     &labels,
@@ -125,36 +162,85 @@ impl Metrics {
     }
 
     fn gather_security(&self, found: &mut SampleSet) {
-        for (file, at) in
-            self.sources.security.certificates.iter().flat_map(|certificates| certificates.expiries())
+        for (file, at) in self
+            .sources
+            .security
+            .certificates
+            .iter()
+            .flat_map(|certificates| certificates.expiries())
         {
-            found.by("raftline_certificate_expiry_timestamp_seconds", file, at.0.unsigned_abs() / 1000);
+            found.by(
+                "raftline_certificate_expiry_timestamp_seconds",
+                file,
+                at.0.unsigned_abs() / 1000,
+            );
         }
-        let (logins, quotas) = (&self.sources.admission.logins, &self.sources.admission.quotas);
+        let (logins, quotas) = (
+            &self.sources.admission.logins,
+            &self.sources.admission.quotas,
+        );
         found.by("raftline_logins", "accepted", logins.accepted.get());
         found.by("raftline_logins", "failed", logins.failed.get());
         found.set("raftline_passwords_hashed", logins.passwords_hashed.get());
         let seconds = |micros: u64| SampleValue::Fraction(micros as f64 / 1e6);
-        found.put("raftline_quota_throttled_seconds", &[], seconds(quotas.throttled.get()));
-        found.put("raftline_quota_request_seconds", &[], seconds(quotas.request_time.get()));
-        found.set("raftline_quota_connections_closed", self.sources.admission.connections.refused.get());
-        found.count("raftline_audit_events_waiting", self.sources.audit.waiting());
-        found.set("raftline_audit_events_dropped", self.sources.audit.dropped.get());
+        found.put(
+            "raftline_quota_throttled_seconds",
+            &[],
+            seconds(quotas.throttled.get()),
+        );
+        found.put(
+            "raftline_quota_request_seconds",
+            &[],
+            seconds(quotas.request_time.get()),
+        );
+        found.set(
+            "raftline_quota_connections_closed",
+            self.sources.admission.connections.refused.get(),
+        );
+        found.count(
+            "raftline_audit_events_waiting",
+            self.sources.audit.waiting(),
+        );
+        found.set(
+            "raftline_audit_events_dropped",
+            self.sources.audit.dropped.get(),
+        );
     }
 
     fn gather_requests(&self, found: &mut SampleSet) {
         let mut by_work: BTreeMap<[&str; 2], DistributionSnapshot> = BTreeMap::new();
         for counts in self.sources.admission.metrics.apis.iter() {
             let (door, times) = (API_LABELS[counts.api_index], counts.times.snapshot());
-            let work = WORKS.iter().find(|(work, _)| *work == counts.work).map_or("", |(_, name)| name);
-            by_work.entry([door, work]).and_modify(|sum| sum.merge(&times)).or_insert_with(|| times.clone());
-            found.put("raftline_api_duration_seconds", &[door, counts.api], SampleValue::Times(times));
-            found.put("raftline_api_errors", &[door, counts.api], SampleValue::Whole(counts.errors.get()));
+            let work = WORKS
+                .iter()
+                .find(|(work, _)| *work == counts.work)
+                .map_or("", |(_, name)| name);
+            by_work
+                .entry([door, work])
+                .and_modify(|sum| sum.merge(&times))
+                .or_insert_with(|| times.clone());
+            found.put(
+                "raftline_api_duration_seconds",
+                &[door, counts.api],
+                SampleValue::Times(times),
+            );
+            found.put(
+                "raftline_api_errors",
+                &[door, counts.api],
+                SampleValue::Whole(counts.errors.get()),
+            );
         }
         for (labels, times) in by_work {
-            found.put("raftline_request_duration_seconds", &labels, SampleValue::Times(times));
+            found.put(
+                "raftline_request_duration_seconds",
+                &labels,
+                SampleValue::Times(times),
+            );
         }
-        for (door, denied) in API_LABELS.iter().zip(&self.sources.admission.metrics.denied) {
+        for (door, denied) in API_LABELS
+            .iter()
+            .zip(&self.sources.admission.metrics.denied)
+        {
             found.by("raftline_requests_denied", door, denied.get());
         }
         for (door, places) in self.sources.slots.by_api() {
@@ -167,9 +253,24 @@ impl Metrics {
     fn gather_budgets(&self, found: &mut SampleSet) {
         let budgets = &self.sources.budgets;
         for (name, permits, bytes_max, permit_bytes) in [
-            ("produce", &budgets.produce, limits::PRODUCE_KIBIBYTES_MAX << 10, 1024),
-            ("redis_replies", &budgets.redis_replies, limits::REDIS_REPLIES_KIBIBYTES << 10, 1024),
-            ("grpc_read_ahead", &budgets.read_ahead, limits::READ_AHEAD_BYTES, limits::READ_AHEAD_STEP_BYTES),
+            (
+                "produce",
+                &budgets.produce,
+                limits::PRODUCE_KIBIBYTES_MAX << 10,
+                1024,
+            ),
+            (
+                "redis_replies",
+                &budgets.redis_replies,
+                limits::REDIS_REPLIES_KIBIBYTES << 10,
+                1024,
+            ),
+            (
+                "grpc_read_ahead",
+                &budgets.read_ahead,
+                limits::READ_AHEAD_BYTES,
+                limits::READ_AHEAD_STEP_BYTES,
+            ),
         ] {
             let used = bytes_max.saturating_sub(permits.available_permits() * permit_bytes);
             found.budget(name, used as u64, bytes_max as u64);
@@ -187,7 +288,12 @@ impl Metrics {
             self.shards.queued_bytes() as u64,
             (self.shards.count() * limits::INBOX_BYTES_MAX) as u64,
         );
-        let queued: Vec<u64> = self.peers.queued_bytes().into_iter().map(|(_, bytes)| bytes).collect();
+        let queued: Vec<u64> = self
+            .peers
+            .queued_bytes()
+            .into_iter()
+            .map(|(_, bytes)| bytes)
+            .collect();
         found.budget(
             "peers",
             queued.iter().sum(),
@@ -207,10 +313,22 @@ impl Metrics {
             );
             turns.merge(&own);
         }
-        found.put("raftline_shard_turn_duration_seconds", &[], SampleValue::Times(turns));
-        found.put("raftline_sync_duration_seconds", &[], SampleValue::Times(counts.syncs.snapshot()));
+        found.put(
+            "raftline_shard_turn_duration_seconds",
+            &[],
+            SampleValue::Times(turns),
+        );
+        found.put(
+            "raftline_sync_duration_seconds",
+            &[],
+            SampleValue::Times(counts.syncs.snapshot()),
+        );
         for (shard, queued) in self.shards.queued().enumerate() {
-            found.by("raftline_shard_inbox_events", &shard.to_string(), queued as u64);
+            found.by(
+                "raftline_shard_inbox_events",
+                &shard.to_string(),
+                queued as u64,
+            );
         }
         found.set("raftline_synced_files", counts.synced_files.get());
         found.set("raftline_journaled_appends", counts.journaled_appends.get());
@@ -225,7 +343,11 @@ impl Metrics {
         let alarms = self.view.alarms().kinds;
         // Report zeros too, or an alert on the counter's increase would miss the first alarm.
         for kind in ShardAlarm::KINDS {
-            found.by("raftline_alarms", kind, alarms.get(kind).copied().unwrap_or_default());
+            found.by(
+                "raftline_alarms",
+                kind,
+                alarms.get(kind).copied().unwrap_or_default(),
+            );
         }
         let drops = &self.view.drops;
         for (reason, count) in [
@@ -240,7 +362,11 @@ impl Metrics {
             found.by("raftline_partition_refusals", reason, count);
         }
         let (alive, mut round_trips) = (self.view.alive(), counts.round_trips());
-        let leads = |group| self.view.leader(group).is_some_and(|known| known.role == Role::Leader);
+        let leads = |group| {
+            self.view
+                .leader(group)
+                .is_some_and(|known| known.role == Role::Leader)
+        };
         let lacking = counts.lag_by_peer(leads);
         for (peer, bytes) in self.peers.queued_bytes() {
             let name = peer.to_string();
@@ -249,10 +375,17 @@ impl Metrics {
             let entries = lacking.get(&peer).copied().unwrap_or_default();
             found.by("raftline_peer_lag_entries", &name, entries);
             if let Some(times) = round_trips.remove(&peer) {
-                found.put("raftline_peer_round_trip_seconds", &[&name], SampleValue::Times(times));
+                found.put(
+                    "raftline_peer_round_trip_seconds",
+                    &[&name],
+                    SampleValue::Times(times),
+                );
             }
         }
-        found.set("raftline_clock_doubted", self.view.is_clock_doubted().into());
+        found.set(
+            "raftline_clock_doubted",
+            self.view.is_clock_doubted().into(),
+        );
     }
 
     #[allow(clippy::cast_precision_loss, reason = "for people")]
@@ -266,15 +399,26 @@ impl Metrics {
         let process = host::process();
         found.set("process_resident_memory_bytes", process.resident_bytes);
         found.set("process_virtual_memory_bytes", process.virtual_bytes);
-        found.set("raftline_page_cache_missed_bytes", host::bytes_read_from_disk());
+        found.set(
+            "raftline_page_cache_missed_bytes",
+            host::bytes_read_from_disk(),
+        );
         found.set("process_threads", process.threads);
-        found.put("process_cpu_seconds", &[], SampleValue::Fraction(process.cpu_seconds));
+        found.put(
+            "process_cpu_seconds",
+            &[],
+            SampleValue::Fraction(process.cpu_seconds),
+        );
         // Computed once, so that the value does not change when the wall clock is set.
         let began = self.began.get_or_init(|| {
             let now = self.clock.now();
             (now.wall.0 as f64 / 1e3 - now.monotonic.0 as f64 / 1e6).floor()
         });
-        found.put("process_start_time_seconds", &[], SampleValue::Fraction(*began));
+        found.put(
+            "process_start_time_seconds",
+            &[],
+            SampleValue::Fraction(*began),
+        );
         let (open, max) = host::descriptors();
         found.set("process_open_fds", open);
         found.set("process_max_fds", max);

@@ -3,7 +3,9 @@
 use super::table::{MetricKey, MetricKind};
 use super::{Metrics, Sample, SampleValue};
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, prometheus_text, text};
+use prometheus_client::encoding::{
+    DescriptorEncoder, MetricEncoder, NoLabelSet, prometheus_text, text,
+};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use std::fmt::{self, Write as _};
@@ -28,9 +30,8 @@ impl Metrics {
             ExpositionFormat::Prometheus => {
                 prometheus_text::encode(&mut written, &registry).map(|()| written)
             }
-            ExpositionFormat::OpenMetrics => {
-                text::encode(&mut written, &registry).and_then(|()| with_exemplars(&written, exemplars))
-            }
+            ExpositionFormat::OpenMetrics => text::encode(&mut written, &registry)
+                .and_then(|()| with_exemplars(&written, exemplars)),
         };
         written.unwrap_or_default()
     }
@@ -38,14 +39,22 @@ impl Metrics {
 
 /// Appends exemplars (trace ids) to the lines of histogram buckets. The metrics library could do this only for its own
 /// histogram type, which takes a lock for each recorded value.
-fn with_exemplars(text: &str, exemplars: Vec<Option<(u128, Duration)>>) -> Result<String, fmt::Error> {
+fn with_exemplars(
+    text: &str,
+    exemplars: Vec<Option<(u128, Duration)>>,
+) -> Result<String, fmt::Error> {
     let (mut whole, mut exemplars) = (String::with_capacity(text.len()), exemplars.into_iter());
     for line in text.lines() {
-        let is_bucket = line.split(['{', ' ']).next().is_some_and(|name| name.ends_with("_bucket"));
+        let is_bucket = line
+            .split(['{', ' '])
+            .next()
+            .is_some_and(|name| name.ends_with("_bucket"));
         match is_bucket.then(|| exemplars.next().flatten()).flatten() {
-            Some((id, took)) => {
-                writeln!(whole, "{line} # {{trace_id=\"{id:032x}\"}} {}", took.as_secs_f64())?
-            }
+            Some((id, took)) => writeln!(
+                whole,
+                "{line} # {{trace_id=\"{id:032x}\"}} {}",
+                took.as_secs_f64()
+            )?,
             None => writeln!(whole, "{line}")?,
         }
     }
@@ -61,8 +70,9 @@ impl Scrape {
         let mut exemplars = Vec::new();
         for sample in self.0.iter().flat_map(|(_, samples)| samples) {
             if let SampleValue::Times(times) = &sample.value {
-                exemplars
-                    .extend((0..times.buckets.len()).map(|bucket| times.exemplars.get(&bucket).copied()));
+                exemplars.extend(
+                    (0..times.buckets.len()).map(|bucket| times.exemplars.get(&bucket).copied()),
+                );
             }
         }
         exemplars
@@ -79,8 +89,12 @@ impl Collector for Scrape {
             };
             let mut metric = encoder.encode_descriptor(key.name, key.help, None, kind)?;
             for Sample { labels, value } in samples {
-                let labels: Vec<(&str, &str)> =
-                    key.labels.iter().copied().zip(labels.iter().map(String::as_str)).collect();
+                let labels: Vec<(&str, &str)> = key
+                    .labels
+                    .iter()
+                    .copied()
+                    .zip(labels.iter().map(String::as_str))
+                    .collect();
                 write(metric.encode_family(&labels)?, key.kind, value)?;
             }
         }

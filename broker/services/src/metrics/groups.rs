@@ -15,9 +15,20 @@ use std::collections::HashSet;
 
 impl Metrics {
     pub(super) async fn gather_groups(&self, found: &mut SampleSet) {
-        let (here, _) = self.sources.groups.list(&ListGroups { states: Vec::new(), types: Vec::new() }).await;
+        let (here, _) = self
+            .sources
+            .groups
+            .list(&ListGroups {
+                states: Vec::new(),
+                types: Vec::new(),
+            })
+            .await;
         found.count("raftline_groups", here.groups.len());
-        let (busiest, others) = self.sources.groups.commits.busiest(here.groups, self.series_max, OTHERS);
+        let (busiest, others) =
+            self.sources
+                .groups
+                .commits
+                .busiest(here.groups, self.series_max, OTHERS);
         for group in &busiest {
             found.by("raftline_group_members", &group.group, group.members.into());
         }
@@ -28,12 +39,22 @@ impl Metrics {
         }
         if others.len() <= limits::OTHER_LAGS_MAX {
             let lags = self.lags(&others).await;
-            found.by("raftline_group_lag_records", OTHERS, lags.into_iter().map(|(_, lag)| lag).sum());
+            found.by(
+                "raftline_group_lag_records",
+                OTHERS,
+                lags.into_iter().map(|(_, lag)| lag).sum(),
+            );
         }
     }
 
     async fn lags<'g>(&self, groups: &'g [GroupListing]) -> Vec<(&'g str, u64)> {
-        lags(&self.view, &self.sources.groups, &self.sources.replicas, groups).await
+        lags(
+            &self.view,
+            &self.sources.groups,
+            &self.sources.replicas,
+            groups,
+        )
+        .await
     }
 }
 
@@ -55,16 +76,25 @@ pub(crate) async fn lags<'g>(
             partitions: None,
             require_stable: false,
         };
-        let answer = coordinators.ask_with(Freshness::Local, GroupRequest::OffsetFetch(fetch)).await;
-        let Ok(GroupResponse::Offsets(offsets)) = answer else { continue };
+        let answer = coordinators
+            .ask_with(Freshness::Local, GroupRequest::OffsetFetch(fetch))
+            .await;
+        let Ok(GroupResponse::Offsets(offsets)) = answer else {
+            continue;
+        };
         let offsets = offsets.into_iter().filter_map(|offset| {
             // Skip the offsets of deleted topics.
             let topic = image.topics.named(&offset.topic_partition.topic)?;
-            let record = topic.partitions.get(usize::try_from(offset.topic_partition.partition).ok()?)?;
+            let record = topic
+                .partitions
+                .get(usize::try_from(offset.topic_partition.partition).ok()?)?;
             Some((record.group, u64::try_from(offset.offset).ok()?))
         });
         let offsets: Vec<(GroupId, u64)> = offsets.collect();
-        let more = offsets.iter().filter(|(partition, _)| !asked.contains(partition)).count();
+        let more = offsets
+            .iter()
+            .filter(|(partition, _)| !asked.contains(partition))
+            .count();
         if !offsets.is_empty() && asked.len() + more <= limits::ENDS_MAX {
             asked.extend(offsets.iter().map(|(partition, _)| *partition));
             committed.push((&*group.group, offsets));
@@ -72,10 +102,13 @@ pub(crate) async fn lags<'g>(
     }
     let ends = replicas.ends(asked).await;
     let lag = |offsets: Vec<(GroupId, u64)>| -> Option<u64> {
-        let behind = offsets
-            .iter()
-            .map(|(partition, offset)| ends.get(partition).map(|end| end.0.saturating_sub(*offset)));
+        let behind = offsets.iter().map(|(partition, offset)| {
+            ends.get(partition).map(|end| end.0.saturating_sub(*offset))
+        });
         behind.sum()
     };
-    committed.into_iter().filter_map(|(group, offsets)| Some((group, lag(offsets)?))).collect()
+    committed
+        .into_iter()
+        .filter_map(|(group, offsets)| Some((group, lag(offsets)?)))
+        .collect()
 }

@@ -33,33 +33,63 @@ impl Metrics {
         ] {
             found.by("raftline_share_records", event, count.load(Relaxed));
         }
-        let Ok(Ok(listed)) = timeout(SHARE_METRICS_WAIT, shares.list_here()).await else { return };
+        let Ok(Ok(listed)) = timeout(SHARE_METRICS_WAIT, shares.list_here()).await else {
+            return;
+        };
         found.count("raftline_share_groups", listed.len());
         let measured = stream::iter(listed)
             .map(|listing| self.share_gauges(listing.group))
             .buffer_unordered(SHARE_CALLS_AT_ONCE);
-        let measured: Vec<_> = measured.take_until(tokio::time::sleep(SHARE_METRICS_WAIT)).collect().await;
+        let measured: Vec<_> = measured
+            .take_until(tokio::time::sleep(SHARE_METRICS_WAIT))
+            .collect()
+            .await;
         let mut groups: Vec<_> = measured.into_iter().flatten().collect();
         groups.sort_by_key(|(_, values)| Reverse(*values));
         let others = groups.split_off(self.series_max.min(groups.len()));
-        let others = others.into_iter().map(|(_, values)| values).reduce(|mut total, values| {
-            // The first is the highest age.
-            total.iter_mut().zip(values).skip(1).for_each(|(total, value)| *total += value);
-            total
-        });
-        for (group, values) in groups.into_iter().chain(others.map(|values| (OTHERS.to_owned(), values))) {
-            GAUGES.into_iter().zip(values).for_each(|(name, value)| found.by(name, &group, value));
+        let others = others
+            .into_iter()
+            .map(|(_, values)| values)
+            .reduce(|mut total, values| {
+                // The first is the highest age.
+                total
+                    .iter_mut()
+                    .zip(values)
+                    .skip(1)
+                    .for_each(|(total, value)| *total += value);
+                total
+            });
+        for (group, values) in groups
+            .into_iter()
+            .chain(others.map(|values| (OTHERS.to_owned(), values)))
+        {
+            GAUGES
+                .into_iter()
+                .zip(values)
+                .for_each(|(name, value)| found.by(name, &group, value));
         }
     }
 
     async fn share_gauges(&self, group: String) -> Option<(String, [u64; GAUGES.len()])> {
         let description = self.sources.shares.describe(&group).await.ok()?;
-        let (statuses, now) = (self.sources.shares.statuses(&description).await, self.clock.now().wall);
-        let sum =
-            |count: fn(&PartitionStatus) -> u32| statuses.iter().map(|status| u64::from(count(status))).sum();
+        let (statuses, now) = (
+            self.sources.shares.statuses(&description).await,
+            self.clock.now().wall,
+        );
+        let sum = |count: fn(&PartitionStatus) -> u32| {
+            statuses.iter().map(|status| u64::from(count(status))).sum()
+        };
         let values = [
-            statuses.iter().filter_map(|status| status.oldest_age(now)).max().unwrap_or_default().as_secs(),
-            statuses.iter().map(|status| status.backlog().unwrap_or(status.head.unfinished.into())).sum(),
+            statuses
+                .iter()
+                .filter_map(|status| status.oldest_age(now))
+                .max()
+                .unwrap_or_default()
+                .as_secs(),
+            statuses
+                .iter()
+                .map(|status| status.backlog().unwrap_or(status.head.unfinished.into()))
+                .sum(),
             sum(|status| status.head.acquired),
             sum(|status| status.head.delayed),
             sum(|status| status.head.archiving),

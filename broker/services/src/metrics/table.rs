@@ -27,12 +27,22 @@ const fn key(
     labels: &'static [&'static str],
     help: &'static str,
 ) -> MetricKey {
-    MetricKey { name, kind, labels, help }
+    MetricKey {
+        name,
+        kind,
+        labels,
+        help,
+    }
 }
 
 /// All metrics, in output order.
 pub(crate) const METRICS: [MetricKey; 110] = [
-    key("raftline_build_info", Gauge, &["version"], "Always 1. The label holds the broker's version."),
+    key(
+        "raftline_build_info",
+        Gauge,
+        &["version"],
+        "Always 1. The label holds the broker's version.",
+    ),
     key(
         "raftline_brokers",
         Gauge,
@@ -45,7 +55,12 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         &[],
         "1 if this broker is the controller, else 0. Exactly one broker of a healthy cluster reports 1.",
     ),
-    key("raftline_ready", Gauge, &[], "1 if /health/ready reports that the broker is ready, else 0."),
+    key(
+        "raftline_ready",
+        Gauge,
+        &[],
+        "1 if /health/ready reports that the broker is ready, else 0.",
+    ),
     key(
         "raftline_certificate_expiry_timestamp_seconds",
         Gauge,
@@ -66,7 +81,12 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "Password hashes (PBKDF2) computed for PLAIN and HTTP Basic logins. A password that was already verified \
          is not hashed again.",
     ),
-    key("raftline_quota_throttled_seconds", Counter, &[], "Time for which quotas throttled clients."),
+    key(
+        "raftline_quota_throttled_seconds",
+        Counter,
+        &[],
+        "Time for which quotas throttled clients.",
+    ),
     key(
         "raftline_quota_request_seconds",
         Counter,
@@ -79,7 +99,12 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         &[],
         "Connections that the broker closed because they exceeded a limit on the number or rate of connections.",
     ),
-    key("raftline_audit_events_waiting", Gauge, &[], "Events waiting to be written to the audit topic."),
+    key(
+        "raftline_audit_events_waiting",
+        Gauge,
+        &[],
+        "Events waiting to be written to the audit topic.",
+    ),
     key(
         "raftline_audit_events_dropped",
         Counter,
@@ -93,17 +118,42 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "The cluster's feature level, which is similar to Kafka's metadata.version. It determines which data \
          formats the brokers may write.",
     ),
-    key("raftline_topics", Gauge, &[], "Number of topics in the cluster."),
-    key("raftline_partitions", Gauge, &[], "Number of partitions in the cluster."),
-    key("raftline_partitions_leaderless", Gauge, &[], "Partitions with no leader known to this broker."),
-    key("raftline_partitions_led", Gauge, &[], "Partitions that this broker leads."),
+    key(
+        "raftline_topics",
+        Gauge,
+        &[],
+        "Number of topics in the cluster.",
+    ),
+    key(
+        "raftline_partitions",
+        Gauge,
+        &[],
+        "Number of partitions in the cluster.",
+    ),
+    key(
+        "raftline_partitions_leaderless",
+        Gauge,
+        &[],
+        "Partitions with no leader known to this broker.",
+    ),
+    key(
+        "raftline_partitions_led",
+        Gauge,
+        &[],
+        "Partitions that this broker leads.",
+    ),
     key(
         "raftline_partitions_under_replicated",
         Gauge,
         &[],
         "Partitions that this broker leads and that have a replica which is not in sync.",
     ),
-    key("raftline_replicas", Gauge, &[], "Replicas of partitions on this broker."),
+    key(
+        "raftline_replicas",
+        Gauge,
+        &[],
+        "Replicas of partitions on this broker.",
+    ),
     key(
         "raftline_replicas_closed",
         Gauge,
@@ -132,7 +182,12 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         &["topic"],
         "Records sent to consumers. Every record of a sent batch counts, even if the consumer skips it.",
     ),
-    key("raftline_sent_bytes", Counter, &["topic"], "Bytes sent to consumers."),
+    key(
+        "raftline_sent_bytes",
+        Counter,
+        &["topic"],
+        "Bytes sent to consumers.",
+    ),
     key(
         "raftline_request_duration_seconds",
         Histogram,
@@ -255,8 +310,18 @@ pub(crate) const METRICS: [MetricKey; 110] = [
          the cause. `not_leader` is normal after a leader change. `outcome_unknown` means that the request may still \
          have succeeded.",
     ),
-    key("raftline_connections", Gauge, &["door"], "Open connections, by API."),
-    key("raftline_connections_max", Gauge, &["door"], "Configured limit on open connections, by API."),
+    key(
+        "raftline_connections",
+        Gauge,
+        &["door"],
+        "Open connections, by API.",
+    ),
+    key(
+        "raftline_connections_max",
+        Gauge,
+        &["door"],
+        "Configured limit on open connections, by API.",
+    ),
     key(
         "raftline_connections_refused",
         Counter,
@@ -325,7 +390,12 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "Bytes read from partition logs for consumers and group coordinators. Includes bytes that were read \
          but not sent because the response was full.",
     ),
-    key("raftline_elections", Counter, &[], "Elections started by replicas on this broker."),
+    key(
+        "raftline_elections",
+        Counter,
+        &[],
+        "Elections started by replicas on this broker.",
+    ),
     key(
         "raftline_leaderships_won",
         Counter,
@@ -359,7 +429,12 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         &["peer"],
         "1 if this broker receives the other broker's heartbeats, else 0.",
     ),
-    key("raftline_peer_queued_bytes", Gauge, &["peer"], "Bytes queued for sending to another broker."),
+    key(
+        "raftline_peer_queued_bytes",
+        Gauge,
+        &["peer"],
+        "Bytes queued for sending to another broker.",
+    ),
     key(
         "raftline_follower_lag_entries",
         Gauge,
@@ -409,16 +484,36 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "Round-trip time of heartbeats to another broker, measured ten times per second. Includes network \
          and CPU scheduling delays.",
     ),
-    key("raftline_disk_size_bytes", Gauge, &[], "Size of the disk that holds the data directory."),
-    key("raftline_disk_free_bytes", Gauge, &[], "Disk space available to this broker."),
-    key("raftline_disk_reserve_bytes", Gauge, &[], "Free disk space below which new records are rejected."),
+    key(
+        "raftline_disk_size_bytes",
+        Gauge,
+        &[],
+        "Size of the disk that holds the data directory.",
+    ),
+    key(
+        "raftline_disk_free_bytes",
+        Gauge,
+        &[],
+        "Disk space available to this broker.",
+    ),
+    key(
+        "raftline_disk_reserve_bytes",
+        Gauge,
+        &[],
+        "Free disk space below which new records are rejected.",
+    ),
     key(
         "raftline_disk_files_free",
         Gauge,
         &[],
         "Free inodes on the disk; 0 if the file system does not report them.",
     ),
-    key("raftline_groups", Gauge, &[], "Consumer groups that this broker coordinates."),
+    key(
+        "raftline_groups",
+        Gauge,
+        &[],
+        "Consumer groups that this broker coordinates.",
+    ),
     key(
         "raftline_group_members",
         Gauge,
@@ -434,14 +529,24 @@ pub(crate) const METRICS: [MetricKey; 110] = [
          any such partition has no leader. Groups beyond the limit --metrics-series-max are summed in the series with \
          group=`(others)`, unless there are over 1,000 of them.",
     ),
-    key("raftline_schemas", Gauge, &[], "Number of schemas in the schema registry."),
+    key(
+        "raftline_schemas",
+        Gauge,
+        &[],
+        "Number of schemas in the schema registry.",
+    ),
     key(
         "raftline_schema_subjects",
         Gauge,
         &[],
         "Number of schema registry subjects that have at least one version that is not deleted.",
     ),
-    key("raftline_schema_text_bytes", Gauge, &[], "Total size of all schema texts."),
+    key(
+        "raftline_schema_text_bytes",
+        Gauge,
+        &[],
+        "Total size of all schema texts.",
+    ),
     key(
         "raftline_clock_doubted",
         Gauge,
@@ -461,11 +566,36 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         &[],
         "Resident memory of the process, including memory-mapped pages of partition logs.",
     ),
-    key("process_virtual_memory_bytes", Gauge, &[], "Virtual memory size of the process."),
-    key("process_cpu_seconds", Counter, &[], "CPU time used by the process."),
-    key("process_start_time_seconds", Gauge, &[], "Start time of the process, in seconds since 1970."),
-    key("process_open_fds", Gauge, &[], "Number of open file descriptors."),
-    key("process_max_fds", Gauge, &[], "Maximum number of open file descriptors."),
+    key(
+        "process_virtual_memory_bytes",
+        Gauge,
+        &[],
+        "Virtual memory size of the process.",
+    ),
+    key(
+        "process_cpu_seconds",
+        Counter,
+        &[],
+        "CPU time used by the process.",
+    ),
+    key(
+        "process_start_time_seconds",
+        Gauge,
+        &[],
+        "Start time of the process, in seconds since 1970.",
+    ),
+    key(
+        "process_open_fds",
+        Gauge,
+        &[],
+        "Number of open file descriptors.",
+    ),
+    key(
+        "process_max_fds",
+        Gauge,
+        &[],
+        "Maximum number of open file descriptors.",
+    ),
     key("process_threads", Gauge, &[], "Threads of the process."),
     key(
         "raftline_tables_memory_used_bytes",
@@ -492,10 +622,30 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         &[],
         "Redis commands on keys that this broker has handled. A transaction counts once.",
     ),
-    key("raftline_region_splits", Counter, &[], "Automatic splits of large Redis partitions (regions)."),
-    key("raftline_table_quota_bytes", Gauge, &["table"], "The table's raftline.table.quota.bytes."),
-    key("raftline_table_keys", Gauge, &["table"], "Keys in this broker's replica of the table."),
-    key("raftline_table_leases", Gauge, &["table"], "Leases in this broker's replica of the table."),
+    key(
+        "raftline_region_splits",
+        Counter,
+        &[],
+        "Automatic splits of large Redis partitions (regions).",
+    ),
+    key(
+        "raftline_table_quota_bytes",
+        Gauge,
+        &["table"],
+        "The table's raftline.table.quota.bytes.",
+    ),
+    key(
+        "raftline_table_keys",
+        Gauge,
+        &["table"],
+        "Keys in this broker's replica of the table.",
+    ),
+    key(
+        "raftline_table_leases",
+        Gauge,
+        &["table"],
+        "Leases in this broker's replica of the table.",
+    ),
     key(
         "raftline_table_revision",
         Gauge,
@@ -508,15 +658,30 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         &["table"],
         "Watches of etcd clients that are waiting on this broker for a key to change.",
     ),
-    key("raftline_share_groups", Gauge, &[], "Share groups that this broker coordinates."),
+    key(
+        "raftline_share_groups",
+        Gauge,
+        &[],
+        "Share groups that this broker coordinates.",
+    ),
     key(
         "raftline_share_group_members",
         Gauge,
         &["group"],
         "Number of members of a share group. Reported by the broker that coordinates the group.",
     ),
-    key("raftline_share_group_backlog_records", Gauge, &["group"], "Lag of a share group, in records."),
-    key("raftline_share_group_in_flight_records", Gauge, &["group"], "Acquired, unacknowledged records."),
+    key(
+        "raftline_share_group_backlog_records",
+        Gauge,
+        &["group"],
+        "Lag of a share group, in records.",
+    ),
+    key(
+        "raftline_share_group_in_flight_records",
+        Gauge,
+        &["group"],
+        "Acquired, unacknowledged records.",
+    ),
     key(
         "raftline_share_group_delayed_records",
         Gauge,
@@ -555,8 +720,18 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         &[],
         "Transactions that this broker coordinates and that are not complete.",
     ),
-    key("raftline_transactional_ids", Gauge, &[], "Transactional ids that this broker coordinates."),
-    key("raftline_transaction_timeout_max_seconds", Gauge, &[], "The value of --transaction-timeout-max-ms."),
+    key(
+        "raftline_transactional_ids",
+        Gauge,
+        &[],
+        "Transactional ids that this broker coordinates.",
+    ),
+    key(
+        "raftline_transaction_timeout_max_seconds",
+        Gauge,
+        &[],
+        "The value of --transaction-timeout-max-ms.",
+    ),
     key(
         "raftline_oldest_transaction_age_seconds",
         Gauge,
@@ -580,19 +755,36 @@ mod tests {
     #[test]
     fn the_docs_list_the_same_metrics_as_the_table() {
         let page = include_str!("../../../../docs/metrics.md");
-        let found: Vec<&str> =
-            page.lines().filter(|line| line.starts_with("| `") && line.matches('|').count() == 5).collect();
+        let found: Vec<&str> = page
+            .lines()
+            .filter(|line| line.starts_with("| `") && line.matches('|').count() == 5)
+            .collect();
         let row = |key: &MetricKey| {
             let (suffix, kind) = match key.kind {
                 Counter => ("_total", "counter"),
                 Gauge => ("", "gauge"),
                 Histogram => ("", "histogram"),
             };
-            let labels: Vec<String> = key.labels.iter().map(|label| format!("`{label}`")).collect();
-            let labels = if labels.is_empty() { "–".to_owned() } else { labels.join(", ") };
-            format!("| `{}{suffix}` | {kind} | {labels} | {} |", key.name, key.help)
+            let labels: Vec<String> = key
+                .labels
+                .iter()
+                .map(|label| format!("`{label}`"))
+                .collect();
+            let labels = if labels.is_empty() {
+                "–".to_owned()
+            } else {
+                labels.join(", ")
+            };
+            format!(
+                "| `{}{suffix}` | {kind} | {labels} | {} |",
+                key.name, key.help
+            )
         };
         let expected: Vec<String> = METRICS.iter().map(row).collect();
-        assert!(found == expected, "update docs/metrics.md to:\n{}", expected.join("\n"));
+        assert!(
+            found == expected,
+            "update docs/metrics.md to:\n{}",
+            expected.join("\n")
+        );
     }
 }

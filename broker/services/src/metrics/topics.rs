@@ -9,8 +9,11 @@ use std::cmp::Reverse;
 
 impl Metrics {
     pub(super) async fn gather_partitions(&self, found: &mut SampleSet) {
-        let (image, outlook, own) =
-            (self.view.image(), self.sources.liveness.snapshot(), self.identity.node());
+        let (image, outlook, own) = (
+            self.view.image(),
+            self.sources.liveness.snapshot(),
+            self.identity.node(),
+        );
         let (mut topics, mut partitions) = (Vec::with_capacity(image.topics.len()), 0);
         for topic in image.topics.iter() {
             let (mut leaderless, mut led, mut lacking) = (0, 0, 0);
@@ -19,34 +22,50 @@ impl Metrics {
                 if partitions % PARTITIONS_AT_ONCE == 0 {
                     tokio::task::yield_now().await;
                 }
-                let leader = self.view.leader(record.group).and_then(|known| known.leader);
+                let leader = self
+                    .view
+                    .leader(record.group)
+                    .and_then(|known| known.leader);
                 let leader = leader.filter(|leader| outlook.is_up(*leader));
                 leaderless += u64::from(leader.is_none());
                 if leader == Some(own) {
                     led += 1;
                     let in_sync = outlook.replicas(&self.view, record, leader).in_sync.len();
-                    lacking += u64::from(in_sync < record.replicas.len() + record.awaited().count());
+                    lacking +=
+                        u64::from(in_sync < record.replicas.len() + record.awaited().count());
                 }
             }
             topics.push((&*topic.name, [leaderless, led, lacking]));
         }
         let names = [
-            ("raftline_partitions_leaderless", "raftline_topic_partitions_leaderless"),
+            (
+                "raftline_partitions_leaderless",
+                "raftline_topic_partitions_leaderless",
+            ),
             ("raftline_partitions_led", "raftline_topic_partitions_led"),
-            ("raftline_partitions_under_replicated", "raftline_topic_partitions_under_replicated"),
+            (
+                "raftline_partitions_under_replicated",
+                "raftline_topic_partitions_under_replicated",
+            ),
         ];
         for (nth, (total, by_topic)) in names.into_iter().enumerate() {
             found.set(total, topics.iter().map(|(_, counts)| counts[nth]).sum());
             self.report_largest(
                 found,
                 by_topic,
-                topics.iter().map(|(name, counts)| (*name, counts[nth])).collect(),
+                topics
+                    .iter()
+                    .map(|(name, counts)| (*name, counts[nth]))
+                    .collect(),
             );
         }
         found.count("raftline_topics", topics.len());
         found.count("raftline_partitions", partitions);
-        let held =
-            image.topics.iter().flat_map(|topic| &topic.partitions).filter(|it| it.replicas.contains(&own));
+        let held = image
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .filter(|it| it.replicas.contains(&own));
         found.count("raftline_replicas", held.count());
         found.count("raftline_replicas_closed", self.view.closed().len());
     }
@@ -55,9 +74,14 @@ impl Metrics {
         let image = self.view.image();
         // Lock before reading the counters, so that an older reading cannot be applied after a newer one.
         let mut shares = self.shares.lock();
-        let (busiest, others) = shares.of(self.sources.partitions.traffic.by_topic(&image), self.series_max);
+        let (busiest, others) = shares.of(
+            self.sources.partitions.traffic.by_topic(&image),
+            self.series_max,
+        );
         drop(shares);
-        let names = busiest.iter().filter_map(|(id, volume)| Some((&*image.topics.get(*id)?.name, *volume)));
+        let names = busiest
+            .iter()
+            .filter_map(|(id, volume)| Some((&*image.topics.get(*id)?.name, *volume)));
         for (topic, volume) in names.chain([(OTHERS, others)]) {
             let names = [
                 "raftline_received_records",
@@ -70,8 +94,9 @@ impl Metrics {
             }
         }
         let latencies = self.sources.partitions.traffic.latencies.read();
-        for (topic, latency) in
-            busiest.iter().filter_map(|(id, _)| image.topics.get(*id).zip(latencies.get(id)))
+        for (topic, latency) in busiest
+            .iter()
+            .filter_map(|(id, _)| image.topics.get(*id).zip(latencies.get(id)))
         {
             found.put(
                 "raftline_topic_commit_latency_seconds",
@@ -88,16 +113,31 @@ impl Metrics {
 
     pub(super) async fn gather_sizes(&self, found: &mut SampleSet) {
         let (shards, image) = (self.shards.sizes().await, self.view.image());
-        let logs: foldhash::HashMap<GroupId, u64> =
-            shards.iter().flat_map(|it| it.logs.iter().copied()).collect();
-        let sizes = image
-            .topics
+        let logs: foldhash::HashMap<GroupId, u64> = shards
             .iter()
-            .map(|topic| (&*topic.name, topic.partitions.iter().filter_map(|it| logs.get(&it.group)).sum()));
+            .flat_map(|it| it.logs.iter().copied())
+            .collect();
+        let sizes = image.topics.iter().map(|topic| {
+            (
+                &*topic.name,
+                topic
+                    .partitions
+                    .iter()
+                    .filter_map(|it| logs.get(&it.group))
+                    .sum(),
+            )
+        });
         self.report_largest(found, "raftline_topic_size_bytes", sizes.collect());
-        let since = shards.iter().flat_map(|it| it.oldest_transactions.iter().copied()).collect();
+        let since = shards
+            .iter()
+            .flat_map(|it| it.oldest_transactions.iter().copied())
+            .collect();
         self.report_oldest_transactions(found, &image, &since);
-        for peer in image.brokers.keys().filter(|node| **node != self.identity.node()) {
+        for peer in image
+            .brokers
+            .keys()
+            .filter(|node| **node != self.identity.node())
+        {
             found.by(
                 "raftline_peer_in_flight_bytes",
                 &peer.to_string(),
@@ -112,11 +152,18 @@ impl Metrics {
     }
 
     /// Reports the largest values by topic and sums the rest, omitting zeros.
-    fn report_largest(&self, found: &mut SampleSet, name: &'static str, mut topics: Vec<(&str, u64)>) {
+    fn report_largest(
+        &self,
+        found: &mut SampleSet,
+        name: &'static str,
+        mut topics: Vec<(&str, u64)>,
+    ) {
         topics.retain(|(_, value)| *value > 0);
         topics.sort_by_key(|(_, value)| Reverse(*value));
         let (largest, others) = topics.split_at(topics.len().min(self.series_max));
-        largest.iter().for_each(|(topic, value)| found.by(name, topic, *value));
+        largest
+            .iter()
+            .for_each(|(topic, value)| found.by(name, topic, *value));
         found.by(name, OTHERS, others.iter().map(|(_, value)| value).sum());
     }
 }

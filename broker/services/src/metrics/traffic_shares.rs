@@ -42,7 +42,10 @@ impl TrafficShares {
         self.reported.retain(|topic, _| now.contains_key(topic));
         self.seen = now;
         (
-            busiest.into_iter().filter_map(|topic| Some((topic, *self.reported.get(&topic)?))).collect(),
+            busiest
+                .into_iter()
+                .filter_map(|topic| Some((topic, *self.reported.get(&topic)?)))
+                .collect(),
             self.others,
         )
     }

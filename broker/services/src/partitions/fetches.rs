@@ -67,7 +67,8 @@ impl PartitionFetch {
             // Return the batches that were already read. The next request reports the error.
             let Ok(more) = &mut more else { return };
             // Compaction may have rewritten the batches in between, so the new ones could overlap.
-            let follows = |first: &Bytes| BatchHeader::decode(first).is_ok_and(|it| it.base_offset >= up_to);
+            let follows =
+                |first: &Bytes| BatchHeader::decode(first).is_ok_and(|it| it.base_offset >= up_to);
             // It may also have removed the marker of an aborted transaction that the first read has returned.
             if more.batches.first().is_some_and(follows)
                 && before.aborted.is_empty()
@@ -76,8 +77,10 @@ impl PartitionFetch {
                 before.batches.append(&mut more.batches);
                 before.aborted.append(&mut more.aborted);
             }
-            (more.batches, more.aborted) =
-                (std::mem::take(&mut before.batches), std::mem::take(&mut before.aborted));
+            (more.batches, more.aborted) = (
+                std::mem::take(&mut before.batches),
+                std::mem::take(&mut before.aborted),
+            );
         }
         self.found = Some(more);
     }
@@ -87,7 +90,8 @@ impl PartitionFetch {
     /// aborted transactions is not extended either.
     fn is_full(&self) -> bool {
         let is_more = |found: &FetchedBatches| {
-            self.found_up_to() < Some(found.readable_end(self.isolation)) || !found.aborted.is_empty()
+            self.found_up_to() < Some(found.readable_end(self.isolation))
+                || !found.aborted.is_empty()
         };
         self.bytes() >= self.bytes_max || self.found.iter().flatten().any(is_more)
     }
@@ -101,7 +105,10 @@ impl Partitions {
     /// Reads all partitions, and waits until they have enough bytes together, one fails, or the deadline passes.
     pub async fn fetch_all(&self, reads: &mut [&mut PartitionFetch], enough: FetchLimits) {
         self.read_all(reads, enough).await;
-        let mut answer = AnswerBytes { left: enough.bytes_max, first: true };
+        let mut answer = AnswerBytes {
+            left: enough.bytes_max,
+            first: true,
+        };
         for read in reads {
             if let Some(Ok(found)) = &mut read.found {
                 if matches!(read.route, ReadRoute::Follower(_)) {
@@ -115,8 +122,10 @@ impl Partitions {
 
     async fn read_all(&self, reads: &mut [&mut PartitionFetch], enough: FetchLimits) {
         let may_overflow = reads.iter().map(|read| read.bytes_max).sum::<u64>() > enough.bytes_max;
-        let mut asking =
-            OutstandingFetches::new(self, may_overflow.then(|| FetchBudget::new(enough.bytes_max)));
+        let mut asking = OutstandingFetches::new(
+            self,
+            may_overflow.then(|| FetchBudget::new(enough.bytes_max)),
+        );
         let deadline = enough.deadline.filter(|_| !is_enough(reads, enough));
         let mut all_wait = deadline.is_some();
         for (nth, read) in reads.iter_mut().enumerate() {
@@ -149,7 +158,9 @@ impl Partitions {
             reads[nth].extend(fetched(reply));
             // The leader was confirming with a majority that the offset is out of range. Ask again, or a busy partition
             // in the same request would cut the check short every time.
-            if matches!(reads[nth].found, Some(Err(FetchError::NotYet))) && cut_short.remove(&(nth as u64)) {
+            if matches!(reads[nth].found, Some(Err(FetchError::NotYet)))
+                && cut_short.remove(&(nth as u64))
+            {
                 asking.ask(nth, reads[nth], None);
             }
         }
@@ -199,7 +210,13 @@ struct OutstandingFetches<'a> {
 impl<'a> OutstandingFetches<'a> {
     fn new(partitions: &'a Partitions, budget: Option<Arc<FetchBudget>>) -> Self {
         let (replies, inbox) = mpsc::unbounded_channel();
-        Self { partitions, budget, replies, inbox, pending: BTreeMap::new() }
+        Self {
+            partitions,
+            budget,
+            replies,
+            inbox,
+            pending: BTreeMap::new(),
+        }
     }
 
     /// Submits one partition's fetch to its shard. If `more_until` is set, the fetch waits for new records until that
@@ -210,7 +227,10 @@ impl<'a> OutstandingFetches<'a> {
             None => (0, self.partitions.clock.monotonic()),
             Some(deadline) => (1, deadline),
         };
-        let mut sink = ReplySink::Stream { replies: self.replies.clone(), tag };
+        let mut sink = ReplySink::Stream {
+            replies: self.replies.clone(),
+            tag,
+        };
         if let (Some(budget), ReadRoute::Here(_)) = (&self.budget, read.route) {
             sink = ReplySink::Sharing(Box::new(sink), budget.share(nth));
         }

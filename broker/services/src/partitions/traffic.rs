@@ -51,7 +51,10 @@ impl Traffic {
         clock: Clock,
     ) -> Arc<PartitionLatency> {
         let new = || {
-            Arc::new(PartitionLatency::new(self.latencies.write().entry(topic).or_default().clone(), clock))
+            Arc::new(PartitionLatency::new(
+                self.latencies.write().entry(topic).or_default().clone(),
+                clock,
+            ))
         };
         self.with(group, |flow| {
             flow.add([records, bytes, 0, 0]);
@@ -61,8 +64,10 @@ impl Traffic {
 
     /// Counts batches that are returned to a consumer.
     pub(crate) fn sent(&self, group: GroupId, batches: &[Bytes]) {
-        let base_offset = |batch: Option<&Bytes>| Some(Offset(u64::from_be_bytes(*batch?.first_chunk()?)));
-        let Some((first, last)) = base_offset(batches.first()).zip(base_offset(batches.last())) else {
+        let base_offset =
+            |batch: Option<&Bytes>| Some(Offset(u64::from_be_bytes(*batch?.first_chunk()?)));
+        let Some((first, last)) = base_offset(batches.first()).zip(base_offset(batches.last()))
+        else {
             return;
         };
         let (mut records, mut bytes) = (0, 0);
@@ -95,17 +100,28 @@ impl Traffic {
     pub(crate) fn by_topic(&self, image: &MetadataImage) -> BTreeMap<TopicId, Volume> {
         let (mut found, flows) = (BTreeMap::new(), self.flows.read());
         for topic in image.topics.iter() {
-            for flow in topic.partitions.iter().filter_map(|partition| flows.get(&partition.group)) {
+            for flow in topic
+                .partitions
+                .iter()
+                .filter_map(|partition| flows.get(&partition.group))
+            {
                 let total: &mut Volume = found.entry(topic.id).or_default();
-                flow.counts.iter().zip(total).for_each(|(count, total)| *total += count.get());
+                flow.counts
+                    .iter()
+                    .zip(total)
+                    .for_each(|(count, total)| *total += count.get());
             }
         }
         found
     }
 
     pub(super) fn forget_deleted(&self, image: &MetadataImage) {
-        self.flows.write().retain(|group, _| !image.deleted_groups.contains(*group));
-        self.latencies.write().retain(|topic, _| image.topics.get(*topic).is_some());
+        self.flows
+            .write()
+            .retain(|group, _| !image.deleted_groups.contains(*group));
+        self.latencies
+            .write()
+            .retain(|topic, _| image.topics.get(*topic).is_some());
     }
 }
 

@@ -32,10 +32,19 @@ impl SchemaRegistry {
             let versions = versions_to_delete(&image.schemas, subject, which, deletion)?;
             let (subject, numbers) = (subject.to_owned(), versions.clone());
             let change = match deletion {
-                Deletion::Soft => SchemaChange::Delete { subject: subject.clone(), versions: numbers },
-                Deletion::Permanent => SchemaChange::Remove { subject: subject.clone(), versions: numbers },
+                Deletion::Soft => SchemaChange::Delete {
+                    subject: subject.clone(),
+                    versions: numbers,
+                },
+                Deletion::Permanent => SchemaChange::Remove {
+                    subject: subject.clone(),
+                    versions: numbers,
+                },
             };
-            match self.change(&image.schemas, &subject, change, deadline).await {
+            match self
+                .change(&image.schemas, &subject, change, deadline)
+                .await
+            {
                 Ok(_) => return Ok(versions),
                 Err(refused) if refused.reason == Reason::SchemasChanged => {}
                 Err(refused) => return Err(refused.into()),
@@ -58,9 +67,11 @@ fn versions_to_delete(
         return match (deletion, is_live) {
             (Deletion::Soft, false) => Err(SchemaRefusal::SubjectDeleted(name())),
             (Deletion::Permanent, true) => Err(SchemaRefusal::SubjectNotDeleted(name())),
-            (Deletion::Soft, true) => {
-                Ok(all.iter().filter(|(_, version)| !version.is_deleted).map(|(number, _)| *number).collect())
-            }
+            (Deletion::Soft, true) => Ok(all
+                .iter()
+                .filter(|(_, version)| !version.is_deleted)
+                .map(|(number, _)| *number)
+                .collect()),
             (Deletion::Permanent, false) => Ok(all.into_keys().collect()),
         };
     };
@@ -68,10 +79,14 @@ fn versions_to_delete(
         WhichVersion::Latest => find(schemas, subject, which, Deleted::Excluded)?.version,
         WhichVersion::Number(number) => number,
     };
-    let found = all.get(&number).ok_or(SchemaRefusal::VersionNotFound(which))?;
+    let found = all
+        .get(&number)
+        .ok_or(SchemaRefusal::VersionNotFound(which))?;
     match deletion {
         Deletion::Soft if found.is_deleted => Err(SchemaRefusal::VersionDeleted(name(), number)),
-        Deletion::Permanent if !found.is_deleted => Err(SchemaRefusal::VersionNotDeleted(name(), number)),
+        Deletion::Permanent if !found.is_deleted => {
+            Err(SchemaRefusal::VersionNotDeleted(name(), number))
+        }
         Deletion::Soft | Deletion::Permanent => Ok(vec![number]),
     }
 }

@@ -45,24 +45,34 @@ impl Details {
 
     /// Returns whether the metadata has all of these properties.
     pub(crate) fn has(&self, properties: &[(String, String)]) -> bool {
-        properties.iter().all(|(key, value)| self.property(key) == Some(value))
+        properties
+            .iter()
+            .all(|(key, value)| self.property(key) == Some(value))
     }
 
     /// Returns the value of one entry in the metadata's `properties`.
     pub(super) fn property(&self, name: &str) -> Option<&str> {
-        self.metadata.as_ref()?.get("properties")?.get(name)?.as_str()
+        self.metadata
+            .as_ref()?
+            .get("properties")?
+            .get(name)?
+            .as_str()
     }
 
     /// Fills in the metadata or the rule set from `before`, if it is missing here.
     fn or(self, before: Self) -> Self {
-        Self { metadata: self.metadata.or(before.metadata), rule_set: self.rule_set.or(before.rule_set) }
+        Self {
+            metadata: self.metadata.or(before.metadata),
+            rule_set: self.rule_set.or(before.rule_set),
+        }
     }
 
     fn written(&self) -> Result<String, SchemaRefusal> {
         if *self == Self::default() {
             return Ok(String::new());
         }
-        let text = serde_json::to_string(self).map_err(|error| SchemaRefusal::Failed(error.to_string()))?;
+        let text = serde_json::to_string(self)
+            .map_err(|error| SchemaRefusal::Failed(error.to_string()))?;
         if text.len() > SCHEMA_DETAILS_BYTES_MAX {
             return Err(SchemaRefusal::InvalidSchema(format!(
                 "the schema's metadata and rules have {} bytes; the limit is {SCHEMA_DETAILS_BYTES_MAX}",
@@ -96,7 +106,13 @@ impl SchemaDraft {
             return Ok(Self { details, ..self });
         }
         let language = Language::named(&last.language).unwrap_or(self.language);
-        Ok(Self { language, text: last.text.clone(), references: last.references.clone(), details, ..self })
+        Ok(Self {
+            language,
+            text: last.text.clone(),
+            references: last.references.clone(),
+            details,
+            ..self
+        })
     }
 
     /// Parses the draft and computes its digest. This can be slow.
@@ -109,9 +125,15 @@ impl SchemaDraft {
     ) -> Result<ParsedDraft, SchemaRefusal> {
         let context = context_of(subject);
         if self.references.len() > REFERENCES_MAX {
-            return Err(SchemaError::TooManyReferences { count: self.references.len() }.into());
+            return Err(SchemaError::TooManyReferences {
+                count: self.references.len(),
+            }
+            .into());
         }
-        let references = self.references.iter().map(|reference| numbered(schemas, context, reference));
+        let references = self
+            .references
+            .iter()
+            .map(|reference| numbered(schemas, context, reference));
         let references = references.collect::<Result<Vec<_>, _>>()?;
         let others = referenced(schemas, context, &references)?;
         let parsed = parse(self.language, &self.text, &others, validation)?;
@@ -122,7 +144,9 @@ impl SchemaDraft {
             hashed.extend((part.len() as u64).to_be_bytes());
             hashed.extend(part.as_bytes());
         };
-        [self.language.name(), parsed.normal_form(), &details].into_iter().for_each(&mut add);
+        [self.language.name(), parsed.normal_form(), &details]
+            .into_iter()
+            .for_each(&mut add);
         for reference in &references {
             add(&reference.name);
             add(&qualified(context, &reference.subject));
@@ -144,7 +168,10 @@ impl SchemaDraft {
             details,
             digest: sha256([hashed]),
         };
-        Ok(ParsedDraft { parsed, schema: Arc::new(schema) })
+        Ok(ParsedDraft {
+            parsed,
+            schema: Arc::new(schema),
+        })
     }
 }
 
@@ -165,5 +192,8 @@ fn numbered(
              Register a schema under that subject first"
         ))
     })?;
-    Ok(SchemaReference { version: latest.version, ..reference.clone() })
+    Ok(SchemaReference {
+        version: latest.version,
+        ..reference.clone()
+    })
 }

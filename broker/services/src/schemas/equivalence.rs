@@ -36,12 +36,19 @@ impl CanonicalForms {
     /// Returns the hash of the schema's canonical form, or `None` if the schema cannot be resolved.
     fn get(&self, schemas: &Schemas, context: &str, schema: &Schema) -> Option<Hash> {
         let others = referenced(schemas, context, &schema.references).ok()?;
-        let digests = others.iter().map(|(_, other)| other.digest).chain([schema.digest]);
+        let digests = others
+            .iter()
+            .map(|(_, other)| other.digest)
+            .chain([schema.digest]);
         let key = sha256(digests);
         if let Some(form) = self.0.lock().get(&key) {
             return *form;
         }
-        let form = canonical_form(Language::named(&schema.language)?, &schema.text, &as_references(&others));
+        let form = canonical_form(
+            Language::named(&schema.language)?,
+            &schema.text,
+            &as_references(&others),
+        );
         let form = form.ok().map(|form| sha256([form]));
         let mut forms = self.0.lock();
         if forms.len() >= CACHED_FORMS_MAX {
@@ -73,20 +80,37 @@ impl Matcher<'_> {
     ) -> Option<RegisteredSchema> {
         let context = context_of(subject);
         let newest = |is_match: &dyn Fn(&Schema) -> bool| {
-            let mut versions = versions.iter().rev().take_while(|_| !self.cancelled.is_cancelled());
+            let mut versions = versions
+                .iter()
+                .rev()
+                .take_while(|_| !self.cancelled.is_cancelled());
             versions.find_map(|(number, SubjectVersion { id, .. })| {
-                let schema = Arc::clone(self.schemas.schema(context, *id).filter(|schema| is_match(schema))?);
-                Some(RegisteredSchema { subject: subject.to_owned(), version: *number, id: *id, schema })
+                let schema = Arc::clone(
+                    self.schemas
+                        .schema(context, *id)
+                        .filter(|schema| is_match(schema))?,
+                );
+                Some(RegisteredSchema {
+                    subject: subject.to_owned(),
+                    version: *number,
+                    id: *id,
+                    schema,
+                })
             })
         };
         // An Avro schema without references may contain the definitions that the stored one refers to.
-        let is_written_out = wanted.language == Language::Avro.name() && wanted.references.is_empty();
+        let is_written_out =
+            wanted.language == Language::Avro.name() && wanted.references.is_empty();
         let is_candidate = |stored: &Schema| {
             has_same_details(stored, wanted)
                 && (is_written_out || has_same_references(context, stored, wanted))
         };
         newest(&|stored| stored.digest == wanted.digest)
-            .or_else(|| newest(&|stored| is_candidate(stored) && self.has_same_form(context, stored, wanted)))
+            .or_else(|| {
+                newest(&|stored| {
+                    is_candidate(stored) && self.has_same_form(context, stored, wanted)
+                })
+            })
             .or_else(|| {
                 let is_old_text = protobuf::is_printed_without_options(sent)?;
                 newest(&|stored| is_candidate(stored) && is_old_text(&stored.text))
@@ -96,23 +120,33 @@ impl Matcher<'_> {
     /// Searches all subjects of a schema context (namespace) for a schema that is equivalent to `wanted`, so that both
     /// can share an id. The search is bounded. If it misses a match, `wanted` gets a new id.
     pub(super) fn shared(self, context: &str, wanted: &Schema) -> Option<Arc<Schema>> {
-        let language = Language::named(&wanted.language).filter(|language| *language != Language::Json)?;
+        let language =
+            Language::named(&wanted.language).filter(|language| *language != Language::Json)?;
         if self.schemas.id_of(context, &wanted.digest).is_some() {
             return None;
         }
         let others = referenced(self.schemas, context, &wanted.references).ok()?;
-        let name =
-            record_name(language, &wanted.text, &as_references(&others), &[]).ok()?.unwrap_or_default();
+        let name = record_name(language, &wanted.text, &as_references(&others), &[])
+            .ok()?
+            .unwrap_or_default();
         let name = name.rsplit('.').next().unwrap_or_default();
-        let newest = self.schemas.schemas(context).rev().take(SEARCHED_SCHEMAS_MAX).map(|(_, stored)| stored);
+        let newest = self
+            .schemas
+            .schemas(context)
+            .rev()
+            .take(SEARCHED_SCHEMAS_MAX)
+            .map(|(_, stored)| stored);
         let candidates = newest.filter(|stored| {
             has_same_details(stored, wanted)
                 && stored.text.contains(name)
                 && has_same_references(context, stored, wanted)
         });
-        let mut candidates =
-            candidates.take(COMPARED_SCHEMAS_MAX).take_while(|_| !self.cancelled.is_cancelled());
-        candidates.find(|stored| self.has_same_form(context, stored, wanted)).cloned()
+        let mut candidates = candidates
+            .take(COMPARED_SCHEMAS_MAX)
+            .take_while(|_| !self.cancelled.is_cancelled());
+        candidates
+            .find(|stored| self.has_same_form(context, stored, wanted))
+            .cloned()
     }
 
     fn has_same_form(self, context: &str, stored: &Schema, wanted: &Schema) -> bool {

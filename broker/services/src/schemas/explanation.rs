@@ -14,7 +14,11 @@ pub(super) fn explain(found: &Incompatibility, reader: Reader, language: Languag
     let Incompatibility { code, path, detail } = found;
     if *code == "UNRESOLVED_SCHEMA" {
         // The detail names the side that cannot be resolved.
-        let side = if (detail == "reader") == matches!(reader, Reader::NewSchema) { "new" } else { "old" };
+        let side = if (detail == "reader") == matches!(reader, Reader::NewSchema) {
+            "new"
+        } else {
+            "old"
+        };
         return format!(
             "{{errorType:'{code}', description:'Compatibility cannot be checked, so the schema counts as \
              incompatible: the {side} schema uses types that cannot be resolved. To register the new \
@@ -22,27 +26,41 @@ pub(super) fn explain(found: &Incompatibility, reader: Reader, language: Languag
         );
     }
     let outcome = match reader {
-        Reader::NewSchema => "The new schema (reader) cannot read data written with the old schema (writer)",
-        Reader::OldSchema => "The old schema (reader) cannot read data written with the new schema (writer)",
+        Reader::NewSchema => {
+            "The new schema (reader) cannot read data written with the old schema (writer)"
+        }
+        Reader::OldSchema => {
+            "The old schema (reader) cannot read data written with the new schema (writer)"
+        }
     };
     let place = match language {
         _ if path == "/" => String::new(),
         // The cause names the message already.
-        Language::Protobuf if *code == "MESSAGE_REMOVED" && path.strip_prefix('/') == Some(detail) => {
+        Language::Protobuf
+            if *code == "MESSAGE_REMOVED" && path.strip_prefix('/') == Some(detail) =>
+        {
             String::new()
         }
         Language::Protobuf => format!(" at {}", protobuf_place(path)),
         Language::Avro | Language::Json => format!(" at {path}"),
     };
     let cause = cause(code, detail);
-    format!("{{errorType:'{code}', description:'{outcome}{place}: {cause}', additionalInfo:'{detail}'}}")
+    format!(
+        "{{errorType:'{code}', description:'{outcome}{place}: {cause}', additionalInfo:'{detail}'}}"
+    )
 }
 
 /// Turns a path such as `/Order/1` into "field number 1 of message Order".
 fn protobuf_place(path: &str) -> String {
     let parts: Vec<&str> = path.split('/').skip(1).collect();
-    let Some(at) = parts.iter().position(|part| part.parse::<u32>().is_ok()) else { return parts.join(".") };
-    let field = format!("field number {} of message {}", parts[at], parts[..at].join("."));
+    let Some(at) = parts.iter().position(|part| part.parse::<u32>().is_ok()) else {
+        return parts.join(".");
+    };
+    let field = format!(
+        "field number {} of message {}",
+        parts[at],
+        parts[..at].join(".")
+    );
     match parts[at + 1..].join(".").as_str() {
         "" => field,
         inner => format!("field {inner} of the imported type used by {field}"),
@@ -56,19 +74,29 @@ fn cause(code: &str, detail: &str) -> String {
         "MISSING_UNION_BRANCH" => {
             format!("no branch of the reader's union accepts the writer's type ({detail})")
         }
-        "MISSING_ENUM_SYMBOLS" => format!("the reader's enum has no default, and lacks the symbols {detail}"),
+        "MISSING_ENUM_SYMBOLS" => {
+            format!("the reader's enum has no default, and lacks the symbols {detail}")
+        }
         "READER_FIELD_MISSING_DEFAULT_VALUE" => {
-            format!("the writer lacks the field `{detail}`, and the reader has no default value for it")
+            format!(
+                "the writer lacks the field `{detail}`, and the reader has no default value for it"
+            )
         }
         "NAME_MISMATCH" => {
-            format!("the writer's type is named `{detail}`, but the reader's type has no such name or alias")
+            format!(
+                "the writer's type is named `{detail}`, but the reader's type has no such name or alias"
+            )
         }
         "MESSAGE_REMOVED" => format!("the reader does not define the message `{detail}`"),
         "ONEOF_FIELD_REMOVED" => {
             format!("the writer has the oneof field `{detail}`, but the reader does not")
         }
-        "REQUIRED_FIELD_REMOVED" => format!("the reader lacks the writer's required field `{detail}`"),
-        "REQUIRED_FIELD_ADDED" => format!("the writer lacks the reader's required field `{detail}`"),
+        "REQUIRED_FIELD_REMOVED" => {
+            format!("the reader lacks the writer's required field `{detail}`")
+        }
+        "REQUIRED_FIELD_ADDED" => {
+            format!("the writer lacks the reader's required field `{detail}`")
+        }
         "MULTIPLE_FIELDS_MOVED_TO_ONEOF" | "FIELD_MOVED_TO_EXISTING_ONEOF" => {
             format!(
                 "the reader's oneof `{detail}` allows only one of its fields to be set, but the writer can \
@@ -121,7 +149,10 @@ mod tests {
 
     #[test]
     fn a_protobuf_path_is_explained_in_words() {
-        assert_eq!(protobuf_place("/Order/Line/1"), "field number 1 of message Order.Line");
+        assert_eq!(
+            protobuf_place("/Order/Line/1"),
+            "field number 1 of message Order.Line"
+        );
         assert_eq!(protobuf_place("/Order/Line"), "Order.Line");
         assert_eq!(
             protobuf_place("/Order/1/2"),

@@ -34,7 +34,11 @@ impl FromStr for Guid {
     fn from_str(text: &str) -> Result<Self, ()> {
         let digits = text.replace('-', "");
         let number = u128::from_str_radix(&digits, 16).map_err(|_| ())?;
-        if digits.len() == 32 { Ok(Self(number.to_be_bytes())) } else { Err(()) }
+        if digits.len() == 32 {
+            Ok(Self(number.to_be_bytes()))
+        } else {
+            Err(())
+        }
     }
 }
 
@@ -47,7 +51,11 @@ mod tests {
         let guid = Guid(std::array::from_fn(|at| u8::try_from(at * 16).unwrap()));
         assert_eq!(guid.to_string(), "00102030-4050-6070-8090-a0b0c0d0e0f0");
         assert_eq!(guid.to_string().parse(), Ok(guid));
-        for other in ["", "00102030-4050-6070-8090-a0b0c0d0e0", "x0102030-4050-6070-8090-a0b0c0d0e0f0"] {
+        for other in [
+            "",
+            "00102030-4050-6070-8090-a0b0c0d0e0",
+            "x0102030-4050-6070-8090-a0b0c0d0e0f0",
+        ] {
             assert_eq!(other.parse::<Guid>(), Err(()), "{other}");
         }
     }

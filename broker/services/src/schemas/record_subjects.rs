@@ -38,16 +38,23 @@ impl SchemaRegistry {
         let subject = match strategy {
             SubjectNameStrategy::Topic => format!("{}-{}", topic.name, part.name()),
             SubjectNameStrategy::Record | SubjectNameStrategy::TopicRecord => {
-                let Some(name) = self.name_of(image, written).await? else { return Ok(false) };
+                let Some(name) = self.name_of(image, written).await? else {
+                    return Ok(false);
+                };
                 match strategy {
                     SubjectNameStrategy::TopicRecord => format!("{}-{name}", topic.name),
                     _ => name.to_string(),
                 }
             }
         };
-        let versions =
-            image.schemas.subject(&subject).into_iter().flat_map(|subject| subject.versions.values());
-        Ok(versions.into_iter().any(|version| version.id == written.0 && Deleted::Excluded.admits(version)))
+        let versions = image
+            .schemas
+            .subject(&subject)
+            .into_iter()
+            .flat_map(|subject| subject.versions.values());
+        Ok(versions
+            .into_iter()
+            .any(|version| version.id == written.0 && Deleted::Excluded.admits(version)))
     }
 
     /// Returns the record type's name, or `None` if the schema does not exist or has no name.
@@ -56,7 +63,9 @@ impl SchemaRegistry {
         image: &Arc<MetadataImage>,
         written: &WriterSchema,
     ) -> Result<Option<Arc<str>>, SchemaRefusal> {
-        let Some(schema) = image.schemas.schema("", written.0).cloned() else { return Ok(None) };
+        let Some(schema) = image.schemas.schema("", written.0).cloned() else {
+            return Ok(None);
+        };
         let named = (schema.digest, written.1.clone());
         if let Some(known) = self.names.0.lock().get(&named) {
             return Ok(known.clone());
@@ -65,8 +74,13 @@ impl SchemaRegistry {
         let read = move |_: &CancellationToken| {
             let language = Language::named(&schema.language)?;
             let others = referenced(&image.schemas, "", &schema.references).ok()?;
-            let others: Vec<Reference<'_>> =
-                others.iter().map(|(name, schema)| Reference { name, text: &schema.text }).collect();
+            let others: Vec<Reference<'_>> = others
+                .iter()
+                .map(|(name, schema)| Reference {
+                    name,
+                    text: &schema.text,
+                })
+                .collect();
             record_name(language, &schema.text, &others, &message).ok()?
         };
         let name: Option<Arc<str>> = self.run_blocking(read).await?.map(Arc::from);

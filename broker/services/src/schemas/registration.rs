@@ -7,8 +7,8 @@ use super::equivalence::Matcher;
 use super::explanation::{Reader, explain};
 use super::settings::{compatibility, compatibility_group, is_normalizing, mode, validation};
 use super::{
-    Compatibility, Deleted, Mode, RegisteredSchema, SchemaRefusal, SchemaRegistry, WhichVersion, find, parse,
-    referenced, versions,
+    Compatibility, Deleted, Mode, RegisteredSchema, SchemaRefusal, SchemaRegistry, WhichVersion,
+    find, parse, referenced, versions,
 };
 use raftline_engine::threads::controller::Reason;
 use raftline_proto::metadata::Schema;
@@ -56,7 +56,11 @@ impl SchemaRegistry {
             let forms = Arc::clone(&self.forms);
             let judge = move |cancelled: &CancellationToken| {
                 plan_registration(
-                    Matcher { schemas: &at.schemas, forms: &forms, cancelled },
+                    Matcher {
+                        schemas: &at.schemas,
+                        forms: &forms,
+                        cancelled,
+                    },
                     &name,
                     &asked,
                     wants_normal_form,
@@ -66,14 +70,29 @@ impl SchemaRegistry {
             let (version, schema) = match judged {
                 // Allowed in any mode: serialisers register an existing schema to learn its id.
                 Ok(RegistrationPlan::Existing(registered)) => return Ok(registered),
-                Ok(RegistrationPlan::New { version, schema }) => permitted.map(|()| (version, schema)),
+                Ok(RegistrationPlan::New { version, schema }) => {
+                    permitted.map(|()| (version, schema))
+                }
                 Err(refusal) => permitted.and(Err(refusal)),
             }?;
             let (subject, kept) = (subject.to_owned(), Arc::clone(&schema));
-            let change = SchemaChange::Register { subject: subject.clone(), version, id, schema };
-            match self.change(&image.schemas, &subject, change, deadline).await {
+            let change = SchemaChange::Register {
+                subject: subject.clone(),
+                version,
+                id,
+                schema,
+            };
+            match self
+                .change(&image.schemas, &subject, change, deadline)
+                .await
+            {
                 Ok(ControllerReply::SchemaRegistered(id)) => {
-                    return Ok(RegisteredSchema { subject, version, id, schema: kept });
+                    return Ok(RegisteredSchema {
+                        subject,
+                        version,
+                        id,
+                        schema: kept,
+                    });
                 }
                 Ok(_) => {
                     let why = "internal error: the controller sent an unexpected reply, so the schema may \
@@ -82,7 +101,12 @@ impl SchemaRegistry {
                     return Err(SchemaRefusal::Failed(why.to_owned()));
                 }
                 // The subject changed concurrently, or the schema may already be registered. Check again.
-                Err(refused) if matches!(refused.reason, Reason::SchemasChanged | Reason::OutcomeUnknown) => {
+                Err(refused)
+                    if matches!(
+                        refused.reason,
+                        Reason::SchemasChanged | Reason::OutcomeUnknown
+                    ) =>
+                {
                     if deadline.is_some_and(|deadline| self.clock.monotonic() >= deadline) {
                         return Err(refused.into());
                     }
@@ -107,10 +131,17 @@ impl SchemaRegistry {
         let (name, forms) = (subject.to_owned(), Arc::clone(&self.forms));
         let look = move |left: &CancellationToken| {
             let schemas = &image.schemas;
-            let matcher = Matcher { schemas, forms: &forms, cancelled: left };
+            let matcher = Matcher {
+                schemas,
+                forms: &forms,
+                cancelled: left,
+            };
             look_up(matcher, &name, &wanted, deleted).or_else(|refusal| {
-                let mut others = in_other_contexts(schemas, &name).take_while(|_| !left.is_cancelled());
-                others.find_map(|name| look_up(matcher, &name, &wanted, deleted).ok()).ok_or(refusal)
+                let mut others =
+                    in_other_contexts(schemas, &name).take_while(|_| !left.is_cancelled());
+                others
+                    .find_map(|name| look_up(matcher, &name, &wanted, deleted).ok())
+                    .ok_or(refusal)
             })
         };
         self.run_blocking(look).await?
@@ -135,9 +166,13 @@ impl SchemaRegistry {
             let before = match beside {
                 None => live(schemas, &name),
                 Some(which) => match find(schemas, &name, which, Deleted::Excluded) {
-                    Ok(found) => {
-                        BTreeMap::from([(found.version, SubjectVersion { id: found.id, is_deleted: false })])
-                    }
+                    Ok(found) => BTreeMap::from([(
+                        found.version,
+                        SubjectVersion {
+                            id: found.id,
+                            is_deleted: false,
+                        },
+                    )]),
                     // A subject's first version is always compatible.
                     Err(_) if which == WhichVersion::Latest => BTreeMap::new(),
                     Err(_) => return Err(SchemaRefusal::VersionNotFound(which)),
@@ -177,7 +212,11 @@ fn live(schemas: &Schemas, subject: &str) -> BTreeMap<u32, SubjectVersion> {
 }
 
 fn check_mode(schemas: &Schemas, subject: &str, is_copied: bool) -> Result<(), SchemaRefusal> {
-    let needed = if is_copied { Mode::Import } else { Mode::ReadWrite };
+    let needed = if is_copied {
+        Mode::Import
+    } else {
+        Mode::ReadWrite
+    };
     match mode(schemas, subject) {
         mode if mode == needed => Ok(()),
         mode => Err(SchemaRefusal::NotPermitted(format!(
@@ -195,12 +234,21 @@ fn plan_registration(
     wanted: &SchemaDraft,
     wants_normal_form: bool,
 ) -> Result<RegistrationPlan, SchemaRefusal> {
-    let Matcher { schemas, cancelled: left, .. } = matcher;
+    let Matcher {
+        schemas,
+        cancelled: left,
+        ..
+    } = matcher;
     let live = live(schemas, subject);
     let last = find(schemas, subject, WhichVersion::Latest, Deleted::Excluded).ok();
     let is_copied = wanted.id.is_some();
-    for (what, number) in [("id", wanted.id.map(|id| id.0)), ("version", wanted.version)] {
-        let Some(number) = number.filter(|number| *number > IMPORTED_NUMBER_MAX) else { continue };
+    for (what, number) in [
+        ("id", wanted.id.map(|id| id.0)),
+        ("version", wanted.version),
+    ] {
+        let Some(number) = number.filter(|number| *number > IMPORTED_NUMBER_MAX) else {
+            continue;
+        };
         let why = format!(
             "the {what} {number} is too large: an imported schema's {what} is at most {IMPORTED_NUMBER_MAX}"
         );
@@ -215,7 +263,10 @@ fn plan_registration(
     // A serialiser registers its schema to learn the id, which must work for an imported schema that is invalid as a new one.
     let (ParsedDraft { parsed, schema }, invalid) = match read(validation(schemas, subject)) {
         Ok(read) => (read, None),
-        Err(refusal) => (read(Validation::Lenient).map_err(|_| refusal.clone())?, Some(refusal)),
+        Err(refusal) => (
+            read(Validation::Lenient).map_err(|_| refusal.clone())?,
+            Some(refusal),
+        ),
     };
     if wanted.version.is_none()
         && let Some(found) = matcher.version(subject, &live, &schema, &wanted.text)
@@ -230,7 +281,12 @@ fn plan_registration(
     if let (Some(id), Some(version)) = (wanted.id, wanted.version)
         && let Some(there) = all.get(&version)
     {
-        let found = find(schemas, subject, WhichVersion::Number(version), Deleted::Included)?;
+        let found = find(
+            schemas,
+            subject,
+            WhichVersion::Number(version),
+            Deleted::Included,
+        )?;
         if there.id == id && !there.is_deleted && found.schema.digest == schema.digest {
             return Ok(RegistrationPlan::Existing(found));
         }
@@ -245,8 +301,9 @@ fn plan_registration(
     let version = match wanted.version {
         Some(version) if is_copied || version == next => version,
         Some(version) => {
-            let why =
-                format!("version {version} was requested, but the subject's next version must be {next}");
+            let why = format!(
+                "version {version} was requested, but the subject's next version must be {next}"
+            );
             return Err(SchemaRefusal::InvalidSchema(why));
         }
         None => next,
@@ -254,11 +311,18 @@ fn plan_registration(
     if !is_copied {
         let why = incompatibilities((schemas, left), subject, (&parsed, &wanted.details), &live)?;
         if !why.is_empty() {
-            return Err(SchemaRefusal::Incompatible { subject: subject.to_owned(), why });
+            return Err(SchemaRefusal::Incompatible {
+                subject: subject.to_owned(),
+                why,
+            });
         }
     }
-    let shared = (is_normalizing && !is_copied).then(|| matcher.shared(context_of(subject), &schema));
-    Ok(RegistrationPlan::New { version, schema: shared.flatten().unwrap_or(schema) })
+    let shared =
+        (is_normalizing && !is_copied).then(|| matcher.shared(context_of(subject), &schema));
+    Ok(RegistrationPlan::New {
+        version,
+        schema: shared.flatten().unwrap_or(schema),
+    })
 }
 
 /// Returns a schema's incompatibilities with earlier versions, in the format of Confluent's registry. Each comparison
@@ -273,10 +337,15 @@ fn incompatibilities(
     let context = context_of(subject);
     let group = compatibility_group(schemas, subject);
     let is_of_group = |version: &SubjectVersion| {
-        let Some((group, schema)) = group.zip(schemas.schema(context, version.id)) else { return true };
+        let Some((group, schema)) = group.zip(schemas.schema(context, version.id)) else {
+            return true;
+        };
         Details::of(schema).property(group) == details.property(group)
     };
-    let before: Vec<_> = before.iter().filter(|(_, version)| is_of_group(version)).collect();
+    let before: Vec<_> = before
+        .iter()
+        .filter(|(_, version)| is_of_group(version))
+        .collect();
     let count = match compatibility {
         Compatibility::None => 0,
         _ if compatibility.is_transitive() => before.len(),
@@ -284,14 +353,19 @@ fn incompatibilities(
     };
     for (number, version) in before.into_iter().rev().take(count) {
         if left.is_cancelled() {
-            return Err(SchemaRefusal::Failed("the request was cancelled".to_owned()));
+            return Err(SchemaRefusal::Failed(
+                "the request was cancelled".to_owned(),
+            ));
         }
-        let Some(schema) = schemas.schema(context, version.id) else { continue };
+        let Some(schema) = schemas.schema(context, version.id) else {
+            continue;
+        };
         let others = referenced(schemas, context, &schema.references)?;
         let language = Language::named(&schema.language).unwrap_or(Language::Avro);
         let old = parse(language, &schema.text, &others, Validation::Lenient)?;
         let found = compared(compatibility, new, &old);
-        let mut why = found.map_err(|TooComplex| SchemaRefusal::InvalidSchema(TooComplex.to_string()))?;
+        let mut why =
+            found.map_err(|TooComplex| SchemaRefusal::InvalidSchema(TooComplex.to_string()))?;
         if !why.is_empty() {
             why.push(format!("{{oldSchemaVersion: {number}}}"));
             why.push(format!("{{oldSchema: '{}'}}", schema.text));
@@ -314,12 +388,17 @@ fn compared(
         Compatibility::Full | Compatibility::FullTransitive => (true, true),
     };
     let mut why = Vec::new();
-    for (is_checked, side, reader, writer) in
-        [(reads, Reader::NewSchema, new, old), (is_read, Reader::OldSchema, old, new)]
-    {
+    for (is_checked, side, reader, writer) in [
+        (reads, Reader::NewSchema, new, old),
+        (is_read, Reader::OldSchema, old, new),
+    ] {
         if is_checked {
             let found = reader.incompatibilities(writer)?;
-            why.extend(found.iter().map(|found| explain(found, side, new.language())));
+            why.extend(
+                found
+                    .iter()
+                    .map(|found| explain(found, side, new.language())),
+            );
         }
     }
     Ok(why)

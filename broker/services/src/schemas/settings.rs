@@ -72,7 +72,10 @@ impl Compatibility {
 
     /// Returns whether a schema is checked against all versions, not only the latest.
     pub(crate) const fn is_transitive(self) -> bool {
-        matches!(self, Self::BackwardTransitive | Self::ForwardTransitive | Self::FullTransitive)
+        matches!(
+            self,
+            Self::BackwardTransitive | Self::ForwardTransitive | Self::FullTransitive
+        )
     }
 }
 
@@ -99,11 +102,15 @@ impl Mode {
 }
 
 fn named<T: Copy>(all: &[(T, &str)], name: &str) -> Option<T> {
-    all.iter().find(|(_, known)| known.eq_ignore_ascii_case(name)).map(|(one, _)| *one)
+    all.iter()
+        .find(|(_, known)| known.eq_ignore_ascii_case(name))
+        .map(|(one, _)| *one)
 }
 
 fn name_of<T: Copy + PartialEq>(all: &[(T, &'static str)], wanted: T) -> &'static str {
-    all.iter().find(|(one, _)| *one == wanted).map_or("", |(_, name)| name)
+    all.iter()
+        .find(|(one, _)| *one == wanted)
+        .map_or("", |(_, name)| name)
 }
 
 const COMPATIBILITY: &str = "compatibility";
@@ -111,7 +118,12 @@ const COMPATIBILITY_GROUP: &str = "compatibilityGroup";
 const NORMALIZE: &str = "normalize";
 const VALIDATE_NEW_SCHEMAS: &str = "validateNewSchemas";
 const MODE: &str = "mode";
-const CONFIG_KEYS: [&str; 4] = [COMPATIBILITY, COMPATIBILITY_GROUP, NORMALIZE, VALIDATE_NEW_SCHEMAS];
+const CONFIG_KEYS: [&str; 4] = [
+    COMPATIBILITY,
+    COMPATIBILITY_GROUP,
+    NORMALIZE,
+    VALIDATE_NEW_SCHEMAS,
+];
 
 /// Returns a setting that is set directly on `scope`, ignoring inherited values. The scope is a subject, a schema
 /// context (namespace) or the whole registry.
@@ -133,7 +145,9 @@ pub fn is_for_all(scope: &str) -> bool {
 /// Returns the value of a setting that applies to a subject: its own, or else that of its schema context (namespace),
 /// or else the global one.
 fn in_scope<'s>(schemas: &'s Schemas, subject: &str, key: &str) -> Option<&'s str> {
-    scopes(subject).into_iter().find_map(|scope| own(schemas, scope, key))
+    scopes(subject)
+        .into_iter()
+        .find_map(|scope| own(schemas, scope, key))
 }
 
 /// Returns the compatibility level that applies to a subject. The default is `BACKWARD`.
@@ -168,14 +182,20 @@ pub fn validates_new_schemas(schemas: &Schemas, subject: &str) -> Option<bool> {
 /// Returns true if a setting that `/config` reports is set directly on `scope`: a subject, a schema context (namespace)
 /// or the whole registry.
 pub fn has_own_config(schemas: &Schemas, scope: &str) -> bool {
-    CONFIG_KEYS.iter().any(|key| own(schemas, scope, key).is_some())
+    CONFIG_KEYS
+        .iter()
+        .any(|key| own(schemas, scope, key).is_some())
 }
 
 /// Returns the checks that a new version of a subject must pass.
 pub(super) fn validation(schemas: &Schemas, subject: &str) -> Validation {
-    let is_lenient =
-        mode(schemas, subject) == Mode::Import || validates_new_schemas(schemas, subject) == Some(false);
-    if is_lenient { Validation::Lenient } else { Validation::Strict }
+    let is_lenient = mode(schemas, subject) == Mode::Import
+        || validates_new_schemas(schemas, subject) == Some(false);
+    if is_lenient {
+        Validation::Lenient
+    } else {
+        Validation::Strict
+    }
 }
 
 /// Returns the mode that applies to a subject. The default is `READWRITE`.
@@ -183,10 +203,16 @@ pub fn mode(schemas: &Schemas, subject: &str) -> Mode {
     let [_, of_context, of_all] = scopes(subject);
     let scopes = [of_context, of_all];
     let set = |scope: &&str| own(schemas, scope, MODE).and_then(Mode::named);
-    if scopes.iter().filter_map(set).any(|mode| mode == Mode::ReadOnlyOverride) {
+    if scopes
+        .iter()
+        .filter_map(set)
+        .any(|mode| mode == Mode::ReadOnlyOverride)
+    {
         return Mode::ReadOnlyOverride;
     }
-    in_scope(schemas, subject, MODE).and_then(Mode::named).unwrap_or(Mode::ReadWrite)
+    in_scope(schemas, subject, MODE)
+        .and_then(Mode::named)
+        .unwrap_or(Mode::ReadWrite)
 }
 
 /// Checks that a subject may be changed.
@@ -195,9 +221,9 @@ pub fn mode(schemas: &Schemas, subject: &str) -> Mode {
 /// Fails if the subject is in a read-only mode.
 pub(super) fn check_writable(schemas: &Schemas, subject: &str) -> Result<(), SchemaRefusal> {
     match mode(schemas, subject) {
-        Mode::ReadOnly | Mode::ReadOnlyOverride => {
-            Err(SchemaRefusal::NotPermitted(format!("Subject {subject} is in read-only mode")))
-        }
+        Mode::ReadOnly | Mode::ReadOnlyOverride => Err(SchemaRefusal::NotPermitted(format!(
+            "Subject {subject} is in read-only mode"
+        ))),
         Mode::ReadWrite | Mode::Import => Ok(()),
     }
 }
@@ -229,7 +255,12 @@ impl SchemaRegistry {
     pub async fn configure(
         &self,
         scope: &str,
-        NewSettings { compatibility, compatibility_group, is_normalizing, validates_new_schemas }: NewSettings,
+        NewSettings {
+            compatibility,
+            compatibility_group,
+            is_normalizing,
+            validates_new_schemas,
+        }: NewSettings,
         deadline: Option<Monotonic>,
     ) -> Result<(), SchemaRefusal> {
         let set = |schemas: &Schemas, configs: &mut BTreeMap<String, String>| {
@@ -239,7 +270,9 @@ impl SchemaRegistry {
             }
             match compatibility_group.as_deref() {
                 Some("") => drop(configs.remove(COMPATIBILITY_GROUP)),
-                Some(group) => drop(configs.insert(COMPATIBILITY_GROUP.to_owned(), group.to_owned())),
+                Some(group) => {
+                    drop(configs.insert(COMPATIBILITY_GROUP.to_owned(), group.to_owned()))
+                }
                 None => {}
             }
             if let Some(is_normalizing) = is_normalizing {
@@ -265,7 +298,8 @@ impl SchemaRegistry {
         if mode == Mode::Import && !is_forced {
             let image = self.current(deadline).await?;
             let is_there = image.schemas.subjects("").any(|(name, subject)| {
-                scopes(name).contains(&scope) && subject.versions.values().any(|version| !version.is_deleted)
+                scopes(name).contains(&scope)
+                    && subject.versions.values().any(|version| !version.is_deleted)
             });
             if is_there {
                 let why = "cannot switch to IMPORT mode because there are subjects already: delete them \
@@ -293,7 +327,11 @@ impl SchemaRegistry {
             Settings::Mode => &[MODE],
         };
         let reset = |_: &Schemas, configs: &mut BTreeMap<String, String>| {
-            let is_set = keys.iter().filter(|key| configs.remove(**key).is_some()).count() > 0;
+            let is_set = keys
+                .iter()
+                .filter(|key| configs.remove(**key).is_some())
+                .count()
+                > 0;
             if is_set || is_for_all(scope) {
                 Ok(())
             } else {
@@ -317,7 +355,10 @@ impl SchemaRegistry {
             if configs == before {
                 return Ok(());
             }
-            let change = SchemaChange::Configure { subject: scope.to_owned(), configs };
+            let change = SchemaChange::Configure {
+                subject: scope.to_owned(),
+                configs,
+            };
             match self.change(&image.schemas, scope, change, deadline).await {
                 Ok(_) => return Ok(()),
                 // The scope changed concurrently. Apply this change on top of the new settings.

@@ -30,7 +30,9 @@ impl ShareGroups {
         if let Err(why) = &written {
             self.warn(
                 &handle.group,
-                &format!("records cannot be written to the group's dead-letter topic, because {why}"),
+                &format!(
+                    "records cannot be written to the group's dead-letter topic, because {why}"
+                ),
             );
             tokio::time::sleep(DEAD_LETTER_PAUSE).await;
         }
@@ -55,11 +57,20 @@ impl ShareGroups {
         let mut source = Vec::new();
         if settings.copies_records {
             let limits = (SHARE_READ_BYTES, Duration::ZERO);
-            match self.fetch(handle.raft_group, letters[0].offset, Isolation::ReadUncommitted, limits).await {
+            match self
+                .fetch(
+                    handle.raft_group,
+                    letters[0].offset,
+                    Isolation::ReadUncommitted,
+                    limits,
+                )
+                .await
+            {
                 Ok(found) if !found.batches.is_empty() => source = found.batches,
                 Err(FetchError::OffsetOutOfRange { start_offset, .. }) => {
-                    letters =
-                        &letters[..letters.partition_point(|letter| letter.offset < start_offset.0).max(1)];
+                    letters = &letters[..letters
+                        .partition_point(|letter| letter.offset < start_offset.0)
+                        .max(1)];
                 }
                 Ok(_) | Err(_) => {
                     return Err(format!(
@@ -70,37 +81,62 @@ impl ShareGroups {
                 }
             }
         }
-        let origin = Origin { group: &handle.group, topic: &handle.topic, partition: handle.partition.index };
+        let origin = Origin {
+            group: &handle.group,
+            topic: &handle.topic,
+            partition: handle.partition.index,
+        };
         let bytes_max = Settings::of(&topic.configs).message_bytes_max as usize;
-        let (batch, count) = dead_letters(origin, letters, &source, (self.links.clock.now().wall, bytes_max));
-        let index = handle.partition.index % i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+        let (batch, count) = dead_letters(
+            origin,
+            letters,
+            &source,
+            (self.links.clock.now().wall, bytes_max),
+        );
+        let index =
+            handle.partition.index % i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let partition = Partition::new(topic.id, index);
         let (_, target) = self.locate(partition).map_err(|failure| failure.message)?;
-        let call = Call::DeadLetters(DeadLetters { partition: Some(partition), batch });
-        self.deliver(target, &call).await.map_err(|failure| failure.message)?;
+        let call = Call::DeadLetters(DeadLetters {
+            partition: Some(partition),
+            batch,
+        });
+        self.deliver(target, &call)
+            .await
+            .map_err(|failure| failure.message)?;
         Ok(count)
     }
 
     /// Appends dead letters to a partition that this broker leads, and waits for a quorum's disks.
     pub(super) async fn append_dead_letters(
         &self,
-        DeadLetters { partition, batch: bytes }: DeadLetters,
+        DeadLetters {
+            partition,
+            batch: bytes,
+        }: DeadLetters,
     ) -> Result<(), Failure> {
         let invalid = |why: String| Failure::new(Code::InvalidRequest, why);
         let (topic, group) = self.locate(partition.unwrap_or_default())?;
-        let writable =
-            check_dead_letter_topic(&topic).and_then(|()| Writable::of(&topic)).map_err(invalid)?;
+        let writable = check_dead_letter_topic(&topic)
+            .and_then(|()| Writable::of(&topic))
+            .map_err(invalid)?;
         let append = Append {
             group,
             info: batch::validate(&bytes).map_err(|error| invalid(error.to_string()))?,
             bytes,
             precondition: Precondition::None,
             durability: Durability::Quorum,
-            arrival: Arrival { at: self.links.clock.monotonic(), trace: None },
+            arrival: Arrival {
+                at: self.links.clock.monotonic(),
+                trace: None,
+            },
             deadline: self.links.clock.after(SHARE_REQUEST_TIMEOUT),
         };
         let (sender, reply) = oneshot::channel();
-        self.partitions.append(writable, append, ReplySink::One(sender)).await.map_err(|_| not_leader())?;
+        self.partitions
+            .append(writable, append, ReplySink::One(sender))
+            .await
+            .map_err(|_| not_leader())?;
         match reply.await.map(produced) {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(ProduceError::DiskFull { .. })) => Err(invalid(format!(

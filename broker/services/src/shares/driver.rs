@@ -59,9 +59,13 @@ impl ShareGroups {
         let mut state = handle.state.lock();
         handle.failure().map_or(Ok(()), Err)?;
         let (now, settings) = (self.links.clock.now(), Arc::new(self.settings(handle)));
-        let Some(mut queue) =
-            Queue::open(now, handle.partition, &progress, settings, Arc::clone(&self.counts))
-        else {
+        let Some(mut queue) = Queue::open(
+            now,
+            handle.partition,
+            &progress,
+            settings,
+            Arc::clone(&self.counts),
+        ) else {
             let why = "the share group's stored progress in a partition is corrupt: reset the group's offsets \
                  with `raftline share reset`";
             self.warn(&handle.group, why);
@@ -78,11 +82,16 @@ impl ShareGroups {
     async fn take_over(self: &Arc<Self>, handle: &QueueHandle) -> Result<Progress, Failure> {
         let mut start = None;
         loop {
-            let open =
-                Open { partition: Some(handle.partition), owner: rand::random_range(1..=u64::MAX), start };
+            let open = Open {
+                partition: Some(handle.partition),
+                owner: rand::random_range(1..=u64::MAX),
+                start,
+            };
             match self.ask_once(&handle.group, Operation::Open(open)).await? {
                 Response::Progress(progress) => return Ok(progress),
-                Response::NeedsStart(_) if start.is_none() => start = Some(self.start_offset(handle).await?),
+                Response::NeedsStart(_) if start.is_none() => {
+                    start = Some(self.start_offset(handle).await?)
+                }
                 _ => return Err(unexpected()),
             }
         }
@@ -94,23 +103,33 @@ impl ShareGroups {
             StartPosition::Latest => OffsetQuery::Latest,
             StartPosition::Ago(age) => {
                 let age = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
-                OffsetQuery::AtOrAfter(Timestamp(self.links.clock.now().wall.0.saturating_sub(age).max(0)))
+                OffsetQuery::AtOrAfter(Timestamp(
+                    self.links.clock.now().wall.0.saturating_sub(age).max(0),
+                ))
             }
         };
-        let (FoundOffset::End(offset) | FoundOffset::Record(offset, _) | FoundOffset::None { next: offset }) =
-            self.partitions.settled_offset(handle.raft_group, query).await.map_err(|_| unavailable())?;
+        let (FoundOffset::End(offset)
+        | FoundOffset::Record(offset, _)
+        | FoundOffset::None { next: offset }) = self
+            .partitions
+            .settled_offset(handle.raft_group, query)
+            .await
+            .map_err(|_| unavailable())?;
         Ok(offset.0)
     }
 
     /// Performs the queue's tasks, and returns the reason why it must stop.
     async fn run(self: &Arc<Self>, handle: &Arc<QueueHandle>) -> Failure {
-        let (mut tasks, mut completion, mut busy_at) = (FuturesUnordered::new(), None, Instant::now());
+        let (mut tasks, mut completion, mut busy_at) =
+            (FuturesUnordered::new(), None, Instant::now());
         let mut timer = Box::pin(sleep(SHARE_IDLE_TIME));
         loop {
             let read_bytes = self.queues.read_bytes();
             let wait = {
                 let (mut state, now) = (handle.state.lock(), self.links.clock.now());
-                let Some(queue) = &mut state.queue else { return not_leader() };
+                let Some(queue) = &mut state.queue else {
+                    return not_leader();
+                };
                 match completion.take() {
                     Some(Completion::Read(read, result)) => queue.read_finished(&read, result),
                     Some(Completion::Write(Err(failure))) => return failure,
@@ -123,14 +142,21 @@ impl ShareGroups {
                 }
                 queue.tick(now, self.expiry());
                 while let Some(task) = queue.next_task(now, read_bytes) {
-                    tasks.push(self.perform(handle, task, Arc::clone(queue.settings()), read_bytes));
+                    tasks.push(self.perform(
+                        handle,
+                        task,
+                        Arc::clone(queue.settings()),
+                        read_bytes,
+                    ));
                 }
                 if !queue.is_idle() {
                     busy_at = Instant::now();
                 } else if busy_at.elapsed() >= SHARE_IDLE_TIME {
                     return not_leader();
                 }
-                let wait = queue.next_deadline(now).map_or(SHARE_IDLE_TIME, |at| at.since(now.monotonic));
+                let wait = queue
+                    .next_deadline(now)
+                    .map_or(SHARE_IDLE_TIME, |at| at.since(now.monotonic));
                 if queue.is_ready() {
                     state.wake_waiters();
                 }
@@ -162,9 +188,9 @@ impl ShareGroups {
                 Completion::Read(read, result)
             }
             Task::Write(write) => Completion::Write(self.write(handle, write).await),
-            Task::DeadLetters(letters) => {
-                Completion::DeadLetters(Box::pin(self.write_dead_letters(handle, letters, &settings)).await)
-            }
+            Task::DeadLetters(letters) => Completion::DeadLetters(
+                Box::pin(self.write_dead_letters(handle, letters, &settings)).await,
+            ),
         }
     }
 
@@ -175,16 +201,34 @@ impl ShareGroups {
         settings: &ShareSettings,
         bytes_max: usize,
     ) -> ReadResult {
-        let wait = if read.target == ReadTarget::Ahead { SHARE_READ_WAIT } else { Duration::ZERO };
+        let wait = if read.target == ReadTarget::Ahead {
+            SHARE_READ_WAIT
+        } else {
+            Duration::ZERO
+        };
         let (began, lost_before) = (Instant::now(), pages_lost());
-        let mut batches =
-            match self.fetch(handle.raft_group, read.from, settings.isolation, (bytes_max, wait)).await {
-                Ok(found) => share_batches::scan(found.batches, read, settings),
-                Err(FetchError::OffsetOutOfRange { start_offset, high_watermark, .. }) => {
-                    return ReadResult::OutOfRange { start: start_offset.0, end: high_watermark.0 };
-                }
-                Err(_) => Vec::new(),
-            };
+        let mut batches = match self
+            .fetch(
+                handle.raft_group,
+                read.from,
+                settings.isolation,
+                (bytes_max, wait),
+            )
+            .await
+        {
+            Ok(found) => share_batches::scan(found.batches, read, settings),
+            Err(FetchError::OffsetOutOfRange {
+                start_offset,
+                high_watermark,
+                ..
+            }) => {
+                return ReadResult::OutOfRange {
+                    start: start_offset.0,
+                    end: high_watermark.0,
+                };
+            }
+            Err(_) => Vec::new(),
+        };
         if pages_lost() != lost_before {
             // A mapped page became unreadable, so zeros may have been copied.
             batches.clear();
@@ -219,17 +263,28 @@ impl ShareGroups {
     /// Repeats a write until it has committed. Fails if the queue is fenced.
     async fn write(self: &Arc<Self>, handle: &QueueHandle, write: Write) -> Result<(), Failure> {
         loop {
-            match self.ask(&handle.group, Operation::Write(write.clone()), false).await {
+            match self
+                .ask(&handle.group, Operation::Write(write.clone()), false)
+                .await
+            {
                 Ok(_) => return Ok(()),
-                Err(failure) if failure.is_retriable() => self.warn(&handle.group, &failure.message),
+                Err(failure) if failure.is_retriable() => {
+                    self.warn(&handle.group, &failure.message)
+                }
                 // Clients react to this code by fetching again, which starts a new queue.
-                Err(failure) => return Err(Failure::new(Code::NotLeaderOrFollower, failure.message)),
+                Err(failure) => {
+                    return Err(Failure::new(Code::NotLeaderOrFollower, failure.message));
+                }
             }
             sleep(SHARE_RETRY_PAUSE).await;
         }
     }
 
     fn expiry(&self) -> Expiry {
-        if self.links.view.is_clock_doubted() { Expiry::Paused } else { Expiry::Allowed }
+        if self.links.view.is_clock_doubted() {
+            Expiry::Paused
+        } else {
+            Expiry::Allowed
+        }
     }
 }

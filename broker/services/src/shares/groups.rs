@@ -2,7 +2,9 @@
 
 use super::{ShareGroups, not_leader, unavailable, unexpected};
 use crate::audit::{self, changes};
-use crate::limits::{SHARE_CALLS_AT_ONCE, SHARE_LOOKUP_WAIT, SHARE_PREPARE_WAIT, SHARE_TOPIC_POLL_INTERVAL};
+use crate::limits::{
+    SHARE_CALLS_AT_ONCE, SHARE_LOOKUP_WAIT, SHARE_PREPARE_WAIT, SHARE_TOPIC_POLL_INTERVAL,
+};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use raftline_coordinators::consumer_groups::types::{GroupError, GroupRequest};
@@ -14,8 +16,8 @@ use raftline_proto::shares::reply::Response;
 use raftline_proto::shares::request::Operation;
 use raftline_proto::shares::reset::Start;
 use raftline_proto::shares::{
-    Assignment, Code, Description, Empty, Failure, Forget, Head, Heartbeat, Inspect, LogPosition, Partition,
-    QueueName, Request, Reset,
+    Assignment, Code, Description, Empty, Failure, Forget, Head, Heartbeat, Inspect, LogPosition,
+    Partition, QueueName, Request, Reset,
 };
 use raftline_proto::transactions::Isolation;
 use raftline_shard::controller::group_configs::ShareSettings;
@@ -56,7 +58,8 @@ impl PartitionStatus {
     pub fn backlog(&self) -> Option<u64> {
         let log = self.log?;
         Some(
-            log.high_watermark.saturating_sub(self.head.end.max(log.log_start))
+            log.high_watermark
+                .saturating_sub(self.head.end.max(log.log_start))
                 + u64::from(self.head.unfinished),
         )
     }
@@ -65,13 +68,17 @@ impl PartitionStatus {
     #[must_use]
     pub fn oldest_age(&self, now: raftline_proto::time::Timestamp) -> Option<Duration> {
         let timestamp = self.log?.timestamp.filter(|timestamp| *timestamp >= 0)?;
-        Some(Duration::from_millis(now.0.saturating_sub(timestamp).try_into().unwrap_or(0)))
+        Some(Duration::from_millis(
+            now.0.saturating_sub(timestamp).try_into().unwrap_or(0),
+        ))
     }
 }
 
 impl ShareGroups {
     pub fn group_settings(&self, group: &str) -> ShareSettings {
-        self.links.view.with_image(|image| ShareSettings::of_group(image, group))
+        self.links
+            .view
+            .with_image(|image| ShareSettings::of_group(image, group))
     }
 
     /// Lets a member join, stay in or leave a group. The group's configs override `heartbeat.session_timeout_ms`.
@@ -87,18 +94,27 @@ impl ShareGroups {
         mut heartbeat: Heartbeat,
     ) -> Result<ShareMembership, Failure> {
         let settings = self.group_settings(group);
-        heartbeat.session_timeout_ms = settings.session_timeout.as_millis().try_into().unwrap_or(u32::MAX);
+        heartbeat.session_timeout_ms = settings
+            .session_timeout
+            .as_millis()
+            .try_into()
+            .unwrap_or(u32::MAX);
         let (joins, operation) = (heartbeat.member_epoch == 0, Operation::Heartbeat(heartbeat));
         let answer = if joins {
             self.ask_creating(group, operation).await
         } else {
             self.ask(group, operation, false).await
         };
-        let Response::Membership(membership) = answer? else { return Err(unexpected()) };
+        let Response::Membership(membership) = answer? else {
+            return Err(unexpected());
+        };
         let preparing = stream::iter(membership.unprepared).for_each_concurrent(
             SHARE_CALLS_AT_ONCE,
             |partition| async move {
-                let call = Call::Prepare(QueueName { group: group.into(), partition: Some(partition) });
+                let call = Call::Prepare(QueueName {
+                    group: group.into(),
+                    partition: Some(partition),
+                });
                 // If this fails, the first fetch fixes the start offset.
                 if let Ok((_, target)) = self.locate(partition) {
                     drop(self.deliver(target, &call).await);
@@ -106,7 +122,11 @@ impl ShareGroups {
             },
         );
         drop(timeout(SHARE_PREPARE_WAIT, preparing).await);
-        let interval_max = if membership.awaits_topic { SHARE_TOPIC_POLL_INTERVAL } else { Duration::MAX };
+        let interval_max = if membership.awaits_topic {
+            SHARE_TOPIC_POLL_INTERVAL
+        } else {
+            Duration::MAX
+        };
         let heartbeat_interval = settings.heartbeat_interval.min(interval_max);
         Ok(ShareMembership {
             member_epoch: membership.member_epoch,
@@ -118,7 +138,10 @@ impl ShareGroups {
     /// Returns whether a share group has this id. Returns false if its coordinator does not answer quickly, so that
     /// consumer groups do not depend on it.
     pub async fn exists(self: &Arc<Self>, group: &str) -> bool {
-        let asking = Box::pin(timeout(SHARE_LOOKUP_WAIT, self.ask(group, Operation::Find(Empty {}), false)));
+        let asking = Box::pin(timeout(
+            SHARE_LOOKUP_WAIT,
+            self.ask(group, Operation::Find(Empty {}), false),
+        ));
         matches!(asking.await, Ok(Ok(_)))
     }
 
@@ -127,7 +150,10 @@ impl ShareGroups {
     /// # Errors
     /// Fails if the group does not exist, or has no coordinator.
     pub async fn describe(self: &Arc<Self>, group: &str) -> Result<Description, Failure> {
-        match self.ask(group, Operation::Describe(Empty {}), false).await? {
+        match self
+            .ask(group, Operation::Describe(Empty {}), false)
+            .await?
+        {
             Response::Description(description) => Ok(description),
             _ => Err(unexpected()),
         }
@@ -139,17 +165,31 @@ impl ShareGroups {
         let deadline = tokio::time::Instant::now() + SHARE_LOOKUP_WAIT;
         let inspect = |(partition, head): (Partition, Head)| async move {
             let (topic, target) = self.locate(partition).ok()?;
-            let call = Call::Inspect(Inspect { partition: Some(partition), offset: head.start });
+            let call = Call::Inspect(Inspect {
+                partition: Some(partition),
+                offset: head.start,
+            });
             let log = match tokio::time::timeout_at(deadline, self.deliver(target, &call)).await {
                 Ok(Ok(Response::Position(position))) => Some(position),
                 _ => None,
             };
-            Some(PartitionStatus { topic: topic.name.clone(), partition, head, log })
+            Some(PartitionStatus {
+                topic: topic.name.clone(),
+                partition,
+                head,
+                log,
+            })
         };
-        let heads: Vec<_> =
-            description.partitions.iter().filter_map(|it| it.partition.zip(it.head)).collect();
-        let found: Vec<_> =
-            stream::iter(heads).map(inspect).buffer_unordered(SHARE_CALLS_AT_ONCE).collect().await;
+        let heads: Vec<_> = description
+            .partitions
+            .iter()
+            .filter_map(|it| it.partition.zip(it.head))
+            .collect();
+        let found: Vec<_> = stream::iter(heads)
+            .map(inspect)
+            .buffer_unordered(SHARE_CALLS_AT_ONCE)
+            .collect()
+            .await;
         let mut statuses: Vec<_> = found.into_iter().flatten().collect();
         statuses.sort_by(|one, other| {
             (&one.topic, one.partition.index).cmp(&(&other.topic, other.partition.index))
@@ -170,20 +210,30 @@ impl ShareGroups {
     /// # Errors
     /// Fails like [`ShareGroups::list`].
     pub async fn list_here(self: &Arc<Self>) -> Result<Vec<Listing>, Failure> {
-        self.list_where(|coordinator| self.leader(coordinator) == Some(self.links.own)).await
+        self.list_where(|coordinator| self.leader(coordinator) == Some(self.links.own))
+            .await
     }
 
     /// Sets the start offsets of a group without members, and creates the group if necessary. Audits the change.
     ///
     /// # Errors
     /// Fails if the group has members, or has no coordinator.
-    pub async fn reset(self: &Arc<Self>, group: &str, starts: &[(Partition, u64)]) -> Result<(), Failure> {
+    pub async fn reset(
+        self: &Arc<Self>,
+        group: &str,
+        starts: &[(Partition, u64)],
+    ) -> Result<(), Failure> {
         let change = || {
             let name = |partition: &Partition| {
-                self.locate(*partition).map(|(topic, _)| topic.name.clone()).unwrap_or_default()
+                self.locate(*partition)
+                    .map(|(topic, _)| topic.name.clone())
+                    .unwrap_or_default()
             };
             let offsets = starts.iter().map(|(partition, offset)| {
-                (format!("{}/{}", name(partition), partition.index), json!(offset))
+                (
+                    format!("{}/{}", name(partition), partition.index),
+                    json!(offset),
+                )
             });
             changes::one(
                 "reset-offsets",
@@ -191,8 +241,13 @@ impl ShareGroups {
                 json!({ "offsets": offsets.collect::<serde_json::Map<_, _>>() }),
             )
         };
-        let starts =
-            starts.iter().map(|&(partition, offset)| Start { partition: Some(partition), offset }).collect();
+        let starts = starts
+            .iter()
+            .map(|&(partition, offset)| Start {
+                partition: Some(partition),
+                offset,
+            })
+            .collect();
         audit::recorded(
             change,
             self.ask_creating(group, Operation::Reset(Reset { starts })),
@@ -206,10 +261,28 @@ impl ShareGroups {
     ///
     /// # Errors
     /// Fails if the group does not exist, has members, or has no coordinator.
-    pub async fn delete_offsets(self: &Arc<Self>, group: &str, topics: &[String]) -> Result<(), Failure> {
-        let change = || changes::one("delete-offsets", format!("group:{group}"), json!({ "topics": topics }));
-        let deleting = self.ask(group, Operation::Forget(Forget { topics: topics.to_vec() }), false);
-        audit::recorded(change, deleting, changes::outcome).await.map(drop)
+    pub async fn delete_offsets(
+        self: &Arc<Self>,
+        group: &str,
+        topics: &[String],
+    ) -> Result<(), Failure> {
+        let change = || {
+            changes::one(
+                "delete-offsets",
+                format!("group:{group}"),
+                json!({ "topics": topics }),
+            )
+        };
+        let deleting = self.ask(
+            group,
+            Operation::Forget(Forget {
+                topics: topics.to_vec(),
+            }),
+            false,
+        );
+        audit::recorded(change, deleting, changes::outcome)
+            .await
+            .map(drop)
     }
 
     /// Deletes a group without members, and audits that. As in Kafka, its configs remain.
@@ -218,20 +291,37 @@ impl ShareGroups {
     /// Fails like [`ShareGroups::delete_offsets`].
     pub async fn delete(self: &Arc<Self>, group: &str) -> Result<(), Failure> {
         let change = || changes::one("delete-group", format!("group:{group}"), json!({}));
-        audit::recorded(change, self.ask(group, Operation::Delete(Empty {}), false), changes::outcome)
-            .await
-            .map(drop)
+        audit::recorded(
+            change,
+            self.ask(group, Operation::Delete(Empty {}), false),
+            changes::outcome,
+        )
+        .await
+        .map(drop)
     }
 
     /// Returns the bounds of a partition that this broker leads, and the timestamp at `offset`.
-    pub(super) async fn log_position(&self, group: GroupId, mut offset: u64) -> Result<LogPosition, Failure> {
+    pub(super) async fn log_position(
+        &self,
+        group: GroupId,
+        mut offset: u64,
+    ) -> Result<LogPosition, Failure> {
         loop {
-            let found = match self.fetch(group, offset, Isolation::ReadUncommitted, (1, Duration::ZERO)).await
+            let found = match self
+                .fetch(
+                    group,
+                    offset,
+                    Isolation::ReadUncommitted,
+                    (1, Duration::ZERO),
+                )
+                .await
             {
                 Ok(found) => found,
-                Err(FetchError::OffsetOutOfRange { start_offset, high_watermark, .. })
-                    if start_offset <= high_watermark =>
-                {
+                Err(FetchError::OffsetOutOfRange {
+                    start_offset,
+                    high_watermark,
+                    ..
+                }) if start_offset <= high_watermark => {
                     offset = offset.max(start_offset.0).min(high_watermark.0);
                     continue;
                 }
@@ -250,7 +340,10 @@ impl ShareGroups {
                 .last()
                 .and_then(|batch| BatchHeader::decode(batch).ok())
                 .map(|header| header.max_timestamp);
-            let timestamp = record.map(|record| record.timestamp).or(nearby).map(|timestamp| timestamp.0);
+            let timestamp = record
+                .map(|record| record.timestamp)
+                .or(nearby)
+                .map(|timestamp| timestamp.0);
             return Ok(LogPosition {
                 log_start: found.start_offset.0,
                 high_watermark: found.high_watermark.0,
@@ -260,15 +353,23 @@ impl ShareGroups {
     }
 
     /// Sends a request that creates its group, unless a consumer group has the same id.
-    async fn ask_creating(self: &Arc<Self>, group: &str, operation: Operation) -> Result<Response, Failure> {
+    async fn ask_creating(
+        self: &Arc<Self>,
+        group: &str,
+        operation: Operation,
+    ) -> Result<Response, Failure> {
         self.create_state_topic().await?;
         match self.ask(group, operation.clone(), false).await {
             Err(failure) if failure.code() == Code::GroupIdNotFound => {}
             answer => return answer,
         }
         for request in [
-            GroupRequest::Describe { group: group.into() },
-            GroupRequest::ConsumerDescribe { group: group.into() },
+            GroupRequest::Describe {
+                group: group.into(),
+            },
+            GroupRequest::ConsumerDescribe {
+                group: group.into(),
+            },
         ] {
             match Box::pin(self.consumer_groups.ask_group_coordinator(request, None))
                 .await
@@ -292,15 +393,28 @@ impl ShareGroups {
         self: &Arc<Self>,
         is_asked: impl Fn(GroupId) -> bool,
     ) -> Result<Vec<Listing>, Failure> {
-        let call =
-            Call::Coordinator(Request { operation: Some(Operation::List(Empty {})), ..Request::default() });
+        let call = Call::Coordinator(Request {
+            operation: Some(Operation::List(Empty {})),
+            ..Request::default()
+        });
         let (topic, mut groups) = (self.state_topic(), Vec::new());
-        let coordinators = topic.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.group);
-        let coordinators: Vec<_> = coordinators.filter(|coordinator| is_asked(*coordinator)).collect();
-        for answer in
-            join_all(coordinators.into_iter().map(|coordinator| self.deliver(coordinator, &call))).await
+        let coordinators = topic
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .map(|partition| partition.group);
+        let coordinators: Vec<_> = coordinators
+            .filter(|coordinator| is_asked(*coordinator))
+            .collect();
+        for answer in join_all(
+            coordinators
+                .into_iter()
+                .map(|coordinator| self.deliver(coordinator, &call)),
+        )
+        .await
         {
-            let Response::Listings(listings) = answer? else { return Err(unexpected()) };
+            let Response::Listings(listings) = answer? else {
+                return Err(unexpected());
+            };
             groups.extend(listings.groups);
         }
         groups.sort_by(|one, other| one.group.cmp(&other.group));

@@ -2,7 +2,9 @@
 //! partition's leadership, when the coordinator fences it, or when it has been idle for a while.
 
 use super::{ShareGroups, not_leader};
-use crate::limits::{SHARE_CACHE_BYTES, SHARE_QUEUES_MAX, SHARE_READ_BYTES, SHARE_SUPERVISION_PAUSE};
+use crate::limits::{
+    SHARE_CACHE_BYTES, SHARE_QUEUES_MAX, SHARE_READ_BYTES, SHARE_SUPERVISION_PAUSE,
+};
 use parking_lot::{Mutex, RwLock};
 use raftline_coordinators::shares::Queue;
 use raftline_coordinators::shares::queue::{Holder, WriteNumber};
@@ -52,14 +54,18 @@ pub(super) enum Phase {
 
 impl QueueState {
     pub fn wake_waiters(&mut self) {
-        self.waiters.drain().for_each(|(_, waiter)| waiter.notify_one());
+        self.waiters
+            .drain()
+            .for_each(|(_, waiter)| waiter.notify_one());
     }
 }
 
 impl QueueHandle {
     /// Waits until the progress is loaded.
     pub async fn opened(&self) -> Result<(), Failure> {
-        self.committed(WriteNumber(0)).await.and_then(|()| self.failure().map_or(Ok(()), Err))
+        self.committed(WriteNumber(0))
+            .await
+            .and_then(|()| self.failure().map_or(Ok(()), Err))
     }
 
     /// Waits until a write has committed. Fails if the queue stops first, in which case the write may still commit.
@@ -79,7 +85,11 @@ impl QueueHandle {
 
     /// Returns the reason why the queue has stopped, if it has.
     pub fn failure(&self) -> Option<Failure> {
-        if let Phase::Closed(failure, _) = &*self.phase.borrow() { Some(failure.clone()) } else { None }
+        if let Phase::Closed(failure, _) = &*self.phase.borrow() {
+            Some(failure.clone())
+        } else {
+            None
+        }
     }
 }
 
@@ -92,13 +102,20 @@ impl Queues {
     /// Stops a queue, and fails the requests that wait for it.
     pub fn close(&self, handle: &Arc<QueueHandle>, failure: Failure) {
         let (key, mut queues) = ((handle.group.clone(), handle.partition), self.0.write());
-        if queues.get(&key).is_none_or(|running| !Arc::ptr_eq(running, handle)) {
+        if queues
+            .get(&key)
+            .is_none_or(|running| !Arc::ptr_eq(running, handle))
+        {
             return;
         }
         queues.remove(&key);
         drop(queues);
         let mut state = handle.state.lock();
-        let committed = state.queue.take().map(|queue| queue.committed()).unwrap_or_default();
+        let committed = state
+            .queue
+            .take()
+            .map(|queue| queue.committed())
+            .unwrap_or_default();
         handle.phase.send_replace(Phase::Closed(failure, committed));
         state.wake_waiters();
         handle.changed.notify_one();
@@ -168,14 +185,18 @@ impl ShareGroups {
             tokio::time::sleep(SHARE_SUPERVISION_PAUSE).await;
         }
         let running: Vec<_> = self.queues.0.read().values().cloned().collect();
-        running.iter().for_each(|handle| self.queues.close(handle, not_leader()));
+        running
+            .iter()
+            .for_each(|handle| self.queues.close(handle, not_leader()));
     }
 
     /// Returns a queue's settings. A record of the group's own dead-letter topic gets no dead letter, because it
     /// already is one, and the group would read its copies forever.
     pub(super) fn settings(&self, handle: &QueueHandle) -> ShareSettings {
         let mut settings = self.group_settings(&handle.group);
-        settings.dead_letter_topic.take_if(|topic| *topic == handle.topic);
+        settings
+            .dead_letter_topic
+            .take_if(|topic| *topic == handle.topic);
         settings
     }
 
@@ -187,7 +208,13 @@ impl ShareGroups {
     }
 
     fn leads_in(&self, raft_group: GroupId) -> Option<Term> {
-        let known = self.links.view.leader(raft_group).filter(|_| !self.stop.is_cancelled());
-        known.filter(|known| known.role == Role::Leader).map(|known| known.term)
+        let known = self
+            .links
+            .view
+            .leader(raft_group)
+            .filter(|_| !self.stop.is_cancelled());
+        known
+            .filter(|known| known.role == Role::Leader)
+            .map(|known| known.term)
     }
 }

@@ -54,7 +54,13 @@ impl ShareGroups {
     pub fn open_session(self: &Arc<Self>, group: &str) -> ShareSession {
         let holder = Holder(self.sessions.fetch_add(1, Relaxed));
         let (ready, state) = Default::default();
-        ShareSession { shares: Arc::clone(self), group: group.into(), holder, ready, state }
+        ShareSession {
+            shares: Arc::clone(self),
+            group: group.into(),
+            holder,
+            ready,
+            state,
+        }
     }
 }
 
@@ -110,8 +116,14 @@ impl ShareSession {
             }
         }
         for mut records in durable {
-            self.shares.partitions.traffic.sent(records.queue.raft_group, &records.acquisition.batches);
-            results.push((records.queue.partition, Ok(std::mem::take(&mut records.acquisition))));
+            self.shares
+                .partitions
+                .traffic
+                .sent(records.queue.raft_group, &records.acquisition.batches);
+            results.push((
+                records.queue.partition,
+                Ok(std::mem::take(&mut records.acquisition)),
+            ));
         }
         results
     }
@@ -136,9 +148,12 @@ impl ShareSession {
         mut limits: AcquireLimits,
         deadline: Monotonic,
     ) -> (Vec<Unsent>, Vec<FetchResult>) {
-        let (mut unsent, mut failures, now) = (Vec::new(), Vec::new(), self.shares.links.clock.now());
+        let (mut unsent, mut failures, now) =
+            (Vec::new(), Vec::new(), self.shares.links.clock.now());
         let first = self.state.lock().turn;
-        for position in (first..first + partitions.len()).map(|position| position % partitions.len()) {
+        for position in
+            (first..first + partitions.len()).map(|position| position % partitions.len())
+        {
             let (handle, is_new) = match self.queue(partitions[position]) {
                 Ok(found) => found,
                 Err(failure) => {
@@ -187,7 +202,9 @@ impl ShareSession {
     fn queue(&self, partition: Partition) -> Result<(Arc<QueueHandle>, bool), Failure> {
         let queues = &mut self.state.lock().queues;
         if let Some(known) = queues.get(&partition) {
-            let Some(failure) = known.failure() else { return Ok((Arc::clone(known), false)) };
+            let Some(failure) = known.failure() else {
+                return Ok((Arc::clone(known), false));
+            };
             queues.remove(&partition);
             // A queue that was fenced or idle can simply start again.
             if failure.code != not_leader().code {

@@ -25,8 +25,9 @@ impl Tables {
         split_command(encoded, &mut arguments);
         let name = arguments[0].to_ascii_lowercase();
         let cursor = |argument: &[u8]| str::from_utf8(argument).ok()?.parse::<u64>().ok();
-        let cursor =
-            (name == b"scan").then(|| cursor(arguments[1]).ok_or("ERR invalid cursor")).transpose()?;
+        let cursor = (name == b"scan")
+            .then(|| cursor(arguments[1]).ok_or("ERR invalid cursor"))
+            .transpose()?;
         let mut slot = cursor.map_or(0, |cursor| slot_of_cursor(cursor).unwrap_or(SLOTS));
         let (mut replies, mut bytes, mut deadline) = (Vec::new(), 0, None);
         while slot < SLOTS {
@@ -35,11 +36,24 @@ impl Tables {
                 let start = cursor.map(|cursor| cursor.max(first_position(slot)).to_string());
                 let steps = start.map_or_else(
                     || encoded.to_vec(),
-                    |start| encode_command(&[&[arguments[0], start.as_bytes()], &arguments[2..]].concat()),
+                    |start| {
+                        encode_command(
+                            &[&[arguments[0], start.as_bytes()], &arguments[2..]].concat(),
+                        )
+                    },
                 );
-                let (needs_leader, slots) = (route.needs_leader, Some(slots_message(&region.slots)));
-                let commands = Commands { steps: steps.into(), is_resp3: false, needs_leader, slots };
-                let reply = self.ask_region(table, region.partition, commands).await?.replies;
+                let (needs_leader, slots) =
+                    (route.needs_leader, Some(slots_message(&region.slots)));
+                let commands = Commands {
+                    steps: steps.into(),
+                    is_resp3: false,
+                    needs_leader,
+                    slots,
+                };
+                let reply = self
+                    .ask_region(table, region.partition, commands)
+                    .await?
+                    .replies;
                 if reply.is_empty() {
                     self.wait_for_owner(table, &mut deadline).await?;
                     continue;
@@ -61,9 +75,13 @@ impl Tables {
 /// Builds one reply from the replies of all regions.
 fn combine(name: &[u8], replies: Vec<RedisReply>, protocol: Protocol) -> Bytes {
     let (mut sum, mut keys, mut out) = (0, Vec::new(), ReplyWriter::new(protocol));
-    for reply in
-        replies.into_iter().flat_map(|it| if let RedisReply::Array(items) = it { items } else { vec![it] })
-    {
+    for reply in replies.into_iter().flat_map(|it| {
+        if let RedisReply::Array(items) = it {
+            items
+        } else {
+            vec![it]
+        }
+    }) {
         match reply {
             RedisReply::Integer(count) => sum += count,
             RedisReply::Bytes(key) => keys.push(key),

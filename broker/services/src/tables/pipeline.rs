@@ -67,22 +67,37 @@ impl RedisTable {
 
     /// Returns the route of a command, or `None` if the table is sharded and the keys have different slots.
     pub fn route(&self, command: &CommandSpec, arguments: &[&[u8]]) -> Option<Route> {
-        let (concerns_all_keys, needs_leader) =
-            (command.key_spec == KeySpec::All, command.access != Access::Read);
+        let (concerns_all_keys, needs_leader) = (
+            command.key_spec == KeySpec::All,
+            command.access != Access::Read,
+        );
         let keys = command.keys(arguments).take_while(|_| self.is_sharded);
-        keys.map(|key| Route { slot: Some(slot_of(key)), ..Route::default() })
-            .try_fold(Route { slot: None, concerns_all_keys, needs_leader }, Route::join)
+        keys.map(|key| Route {
+            slot: Some(slot_of(key)),
+            ..Route::default()
+        })
+        .try_fold(
+            Route {
+                slot: None,
+                concerns_all_keys,
+                needs_leader,
+            },
+            Route::join,
+        )
     }
 }
 
 impl Route {
     /// Returns the route of a transaction with both commands, or `None` if their slots differ.
     pub fn join(self, other: Self) -> Option<Self> {
-        self.slot.zip(other.slot).is_none_or(|(own, other)| own == other).then_some(Self {
-            slot: self.slot.or(other.slot),
-            concerns_all_keys: self.concerns_all_keys || other.concerns_all_keys,
-            needs_leader: self.needs_leader || other.needs_leader,
-        })
+        self.slot
+            .zip(other.slot)
+            .is_none_or(|(own, other)| own == other)
+            .then_some(Self {
+                slot: self.slot.or(other.slot),
+                concerns_all_keys: self.concerns_all_keys || other.concerns_all_keys,
+                needs_leader: self.needs_leader || other.needs_leader,
+            })
     }
 }
 
@@ -90,8 +105,11 @@ impl Pipeline {
     /// Adds a command or transaction, which is the concatenation of `parts`.
     pub fn push(&mut self, route: Route, parts: &[&[u8]]) {
         let start = self.encoded.len();
-        parts.iter().for_each(|part| self.encoded.extend_from_slice(part));
-        self.steps.push_back(Step::Waiting(start..self.encoded.len(), route));
+        parts
+            .iter()
+            .for_each(|part| self.encoded.extend_from_slice(part));
+        self.steps
+            .push_back(Step::Waiting(start..self.encoded.len(), route));
     }
 
     /// Adds a reply that needs no region.
@@ -105,7 +123,10 @@ impl Pipeline {
 
     /// Removes the first step, if it has been answered.
     pub fn pop_reply(&mut self) -> Option<Bytes> {
-        let Step::Answered(reply) = self.steps.pop_front_if(|step| matches!(step, Step::Answered(_)))? else {
+        let Step::Answered(reply) = self
+            .steps
+            .pop_front_if(|step| matches!(step, Step::Answered(_)))?
+        else {
             return None;
         };
         if self.steps.is_empty() {
@@ -117,8 +138,13 @@ impl Pipeline {
 
     /// Answers all waiting steps with an error.
     pub fn fail(&mut self, text: &str) {
-        let (reply, waiting) = (error_reply(text), |step: &&mut Step| matches!(step, Step::Waiting(..)));
-        self.steps.iter_mut().filter(waiting).for_each(|step| *step = Step::Answered(reply.clone()));
+        let (reply, waiting) = (error_reply(text), |step: &&mut Step| {
+            matches!(step, Step::Waiting(..))
+        });
+        self.steps
+            .iter_mut()
+            .filter(waiting)
+            .for_each(|step| *step = Step::Answered(reply.clone()));
         self.stalled_until = None;
     }
 
@@ -137,8 +163,10 @@ impl Pipeline {
 
     /// Groups the next steps by region. Returns each region's request with the indexes of its steps.
     fn requests(&self, table: &RedisTable) -> BTreeMap<PartitionIndex, (Commands, Vec<usize>)> {
-        let (mut batches, mut held_bytes) =
-            (BTreeMap::<_, (&RegionSlots, Vec<u8>, bool, Vec<usize>)>::new(), 0);
+        let (mut batches, mut held_bytes) = (
+            BTreeMap::<_, (&RegionSlots, Vec<u8>, bool, Vec<usize>)>::new(),
+            0,
+        );
         for (index, step) in self.steps.iter().enumerate() {
             match step {
                 // Replies that wait for an earlier step must not pile up.
@@ -147,8 +175,9 @@ impl Pipeline {
                 Step::Waiting(_, route) if route.concerns_all_keys && table.is_sharded => break,
                 Step::Waiting(range, route) => {
                     let region = table.map.owner(route.slot.unwrap_or(0));
-                    let (_, steps, needs_leader, indexes) =
-                        batches.entry(region.partition).or_insert((region, Vec::new(), false, Vec::new()));
+                    let (_, steps, needs_leader, indexes) = batches
+                        .entry(region.partition)
+                        .or_insert((region, Vec::new(), false, Vec::new()));
                     steps.extend_from_slice(&self.encoded[range.clone()]);
                     *needs_leader |= route.needs_leader;
                     indexes.push(index);
@@ -167,7 +196,10 @@ impl Pipeline {
                 indexes,
             )
         };
-        batches.into_iter().map(|(partition, batch)| (partition, request(batch))).collect()
+        batches
+            .into_iter()
+            .map(|(partition, batch)| (partition, request(batch)))
+            .collect()
     }
 
     /// Stores a region's answer. Returns the number of steps that it has answered.
@@ -176,7 +208,9 @@ impl Pipeline {
             Ok(replies) => replies,
             Err(text) => {
                 let reply = error_reply(text);
-                indexes.iter().for_each(|index| self.steps[*index] = Step::Answered(reply.clone()));
+                indexes
+                    .iter()
+                    .for_each(|index| self.steps[*index] = Step::Answered(reply.clone()));
                 return indexes.len();
             }
         };
@@ -202,10 +236,17 @@ impl Tables {
         known: Option<&Arc<RedisTable>>,
     ) -> Result<Arc<RedisTable>, OpenError> {
         let topic = self.topic(name, TableKind::Redis)?;
-        Ok(known.filter(|known| Arc::ptr_eq(&known.topic, &topic)).cloned().unwrap_or_else(|| {
-            let is_sharded = TableKind::of(&topic.configs) == Some(TableKind::ShardedRedis);
-            Arc::new(RedisTable { map: RegionMap::of(&topic.configs), is_sharded, topic })
-        }))
+        Ok(known
+            .filter(|known| Arc::ptr_eq(&known.topic, &topic))
+            .cloned()
+            .unwrap_or_else(|| {
+                let is_sharded = TableKind::of(&topic.configs) == Some(TableKind::ShardedRedis);
+                Arc::new(RedisTable {
+                    map: RegionMap::of(&topic.configs),
+                    is_sharded,
+                    topic,
+                })
+            }))
     }
 
     /// Sends the waiting steps to their regions once. Some may remain, for example during a split, so the caller takes
@@ -225,26 +266,40 @@ impl Tables {
             }
             _ => {
                 let table = &**table;
-                let asked =
-                    pipeline.requests(table).into_iter().map(|(partition, (commands, indexes))| async move {
+                let asked = pipeline.requests(table).into_iter().map(
+                    |(partition, (commands, indexes))| async move {
                         (indexes, self.ask_region(table, partition, commands).await)
-                    });
+                    },
+                );
                 let answers = join_all(asked).await;
-                answers.into_iter().map(|(indexes, answer)| pipeline.accept(&indexes, answer)).sum()
+                answers
+                    .into_iter()
+                    .map(|(indexes, answer)| pipeline.accept(&indexes, answer))
+                    .sum()
             }
         };
         self.redis_steps.add(answered as u64);
         if answered > 0 {
             pipeline.stalled_until = None;
-        } else if let Err(text) = Box::pin(self.wait_for_owner(table, &mut pipeline.stalled_until)).await {
+        } else if let Err(text) =
+            Box::pin(self.wait_for_owner(table, &mut pipeline.stalled_until)).await
+        {
             pipeline.fail(text);
         }
     }
 
     /// Returns a region's size, or `None` if it does not answer by the deadline.
-    pub async fn region_usage(&self, partition: &PartitionRecord, deadline: Monotonic) -> Option<Usage> {
+    pub async fn region_usage(
+        &self,
+        partition: &PartitionRecord,
+        deadline: Monotonic,
+    ) -> Option<Usage> {
         let request = Operation::Usage(UsageRequest { linearizable: true });
-        match self.regions.ask(partition.group, request, Some(deadline), Duration::ZERO).await {
+        match self
+            .regions
+            .ask(partition.group, request, Some(deadline), Duration::ZERO)
+            .await
+        {
             Ok(Outcome::Usage(usage)) => Some(usage),
             _ => None,
         }
@@ -258,7 +313,11 @@ impl Tables {
         commands: Commands,
     ) -> Result<Replies, &'static str> {
         let (group, may_write) = (table.partition(partition).group, commands.needs_leader);
-        match self.regions.ask(group, Operation::Commands(commands), None, Duration::ZERO).await {
+        match self
+            .regions
+            .ask(group, Operation::Commands(commands), None, Duration::ZERO)
+            .await
+        {
             Ok(Outcome::Replies(replies)) => Ok(replies),
             Err(TableError::DiskFull) => Err(
                 "MISCONF the command had no effect, because the disk is full on the broker that leads this \

@@ -55,7 +55,10 @@ macro_rules! table_machine {
             }
 
             fn encode_request(request: Self::Request) -> Vec<u8> {
-                $request { operation: Some(request) }.encode_to_vec()
+                $request {
+                    operation: Some(request),
+                }
+                .encode_to_vec()
             }
 
             fn decode_request(encoded: Bytes) -> Option<Self::Request> {
@@ -64,7 +67,10 @@ macro_rules! table_machine {
 
             fn encode_answer(answer: Self::Answer) -> Vec<u8> {
                 let outcome = answer.unwrap_or_else(|error| $module::Outcome::Error(error.into()));
-                $reply { outcome: Some(outcome) }.encode_to_vec()
+                $reply {
+                    outcome: Some(outcome),
+                }
+                .encode_to_vec()
             }
 
             fn decode_answer(encoded: Bytes) -> Option<Self::Answer> {
@@ -100,7 +106,9 @@ impl<M: TableMachine> TableReplicas<M> {
         wait: Duration,
     ) -> M::Answer {
         let answer_by = self.clock.no_later_than(deadline, TABLE_REQUEST_TIMEOUT) + wait;
-        self.router.deliver(answer_by, |_| self.attempt(group, &request, answer_by)).await
+        self.router
+            .deliver(answer_by, |_| self.attempt(group, &request, answer_by))
+            .await
     }
 
     /// Handles a request that another broker forwarded, and returns the encoded answer. Returns `None` if the request
@@ -114,14 +122,22 @@ impl<M: TableMachine> TableReplicas<M> {
             let freshness = M::freshness(&request);
             self.machines.submit(group, request, freshness).ok()
         });
-        async move { Some(M::encode_answer(submitted?.await.unwrap_or(Err(TableError::OutcomeUnknown))).into()) }
+        async move {
+            Some(
+                M::encode_answer(submitted?.await.unwrap_or(Err(TableError::OutcomeUnknown)))
+                    .into(),
+            )
+        }
     }
 
     /// Asks every local replica for its own state. Returns the answers with the names of their tables.
     pub async fn ask_all(&self, request: M::Request) -> Vec<(String, M::Outcome)> {
         let mut outcomes = Vec::new();
         for (name, group) in self.machines.running() {
-            if let Ok(Ok(outcome)) = self.machines.ask(group, request.clone(), Freshness::ReplicaLocal).await
+            if let Ok(Ok(outcome)) = self
+                .machines
+                .ask(group, request.clone(), Freshness::ReplicaLocal)
+                .await
             {
                 outcomes.push((name, outcome));
             }
@@ -133,13 +149,26 @@ impl<M: TableMachine> TableReplicas<M> {
         self.view.leader(group).and_then(|known| known.leader)
     }
 
-    async fn attempt(&self, group: GroupId, request: &M::Request, deadline: Monotonic) -> Attempt<M::Answer> {
-        let asking =
-            tokio::time::timeout(deadline.since(self.clock.monotonic()), self.ask_once(group, request));
+    async fn attempt(
+        &self,
+        group: GroupId,
+        request: &M::Request,
+        deadline: Monotonic,
+    ) -> Attempt<M::Answer> {
+        let asking = tokio::time::timeout(
+            deadline.since(self.clock.monotonic()),
+            self.ask_once(group, request),
+        );
         match asking.await.unwrap_or(Err(TableError::OutcomeUnknown)) {
-            refusal @ Err(TableError::Unavailable) => Attempt::Elsewhere { refusal, leader: None },
+            refusal @ Err(TableError::Unavailable) => Attempt::Elsewhere {
+                refusal,
+                leader: None,
+            },
             refusal @ Err(TableError::OutcomeUnknown) if M::is_repeatable(request) => {
-                Attempt::Elsewhere { refusal, leader: None }
+                Attempt::Elsewhere {
+                    refusal,
+                    leader: None,
+                }
             }
             answer => Attempt::Decided(answer),
         }
@@ -148,16 +177,26 @@ impl<M: TableMachine> TableReplicas<M> {
     async fn ask_once(&self, group: GroupId, request: &M::Request) -> M::Answer {
         let freshness = M::freshness(request);
         if freshness != Freshness::Local || self.leader(group) == Some(self.own) {
-            let answer =
-                self.machines.ask(group, request.clone(), freshness).await.map_err(unanswered).flatten();
+            let answer = self
+                .machines
+                .ask(group, request.clone(), freshness)
+                .await
+                .map_err(unanswered)
+                .flatten();
             if !matches!(answer, Err(TableError::Unavailable)) {
                 return answer;
             }
         }
-        let leader =
-            self.leader(group).filter(|leader| *leader != self.own).ok_or(TableError::Unavailable)?;
+        let leader = self
+            .leader(group)
+            .filter(|leader| *leader != self.own)
+            .ok_or(TableError::Unavailable)?;
         let encoded = M::encode_request(request.clone()).into();
-        let answer = self.router.forward(leader, group, (M::CALL, encoded)).await.map_err(unanswered)?;
+        let answer = self
+            .router
+            .forward(leader, group, (M::CALL, encoded))
+            .await
+            .map_err(unanswered)?;
         M::decode_answer(answer).unwrap_or(Err(TableError::OutcomeUnknown))
     }
 }

@@ -31,15 +31,22 @@ impl Tables {
         slot: u16,
         deadline: Option<Monotonic>,
     ) -> Result<(), Refused> {
-        self.cluster.execute(split_command(topic, slot, SplitPhase::Begin), deadline).await.map(drop)
+        self.cluster
+            .execute(split_command(topic, slot, SplitPhase::Begin), deadline)
+            .await
+            .map(drop)
     }
 
     /// Runs until the broker stops.
     pub(super) async fn run_splits(self: Arc<Self>) {
-        let (mut changes, mut checks) = (self.regions.view.changes(), interval(REGION_CHECK_INTERVAL));
+        let (mut changes, mut checks) =
+            (self.regions.view.changes(), interval(REGION_CHECK_INTERVAL));
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut tasks, mut busy, warnings) =
-            (JoinSet::new(), BTreeSet::new(), Arc::new(LogLimit::once_in(REPEATED_LOG_INTERVAL)));
+        let (mut tasks, mut busy, warnings) = (
+            JoinSet::new(),
+            BTreeSet::new(),
+            Arc::new(LogLimit::once_in(REPEATED_LOG_INTERVAL)),
+        );
         loop {
             let checks_sizes = tokio::select! {
                 () = self.stop.cancelled() => return,
@@ -51,14 +58,20 @@ impl Tables {
                 }
             };
             for (table, partition) in self.led_regions() {
-                let (group, split) =
-                    (table.partition(partition).group, table.map.split_of(partition).cloned());
+                let (group, split) = (
+                    table.partition(partition).group,
+                    table.map.split_of(partition).cloned(),
+                );
                 if (checks_sizes || split.is_some()) && busy.insert(group) {
                     let (tables, warnings) = (Arc::clone(&self), Arc::clone(&warnings));
                     tasks.spawn(async move {
                         match split {
                             Some(split) => tables.carry_out(table, &split, &warnings).await,
-                            None => tables.split_if_oversized(&table.topic, group, &warnings).await,
+                            None => {
+                                tables
+                                    .split_if_oversized(&table.topic, group, &warnings)
+                                    .await
+                            }
                         }
                         group
                     });
@@ -75,17 +88,26 @@ impl Tables {
         let region = |(name, group): (String, GroupId)| {
             last = self.redis_table(&name, last.as_ref()).ok();
             let table = last.clone().filter(|table| table.is_sharded)?;
-            let found =
-                table.map.regions().iter().find(|it| table.partition(it.partition).group == group)?.partition;
+            let found = table
+                .map
+                .regions()
+                .iter()
+                .find(|it| table.partition(it.partition).group == group)?
+                .partition;
             Some((table, found))
         };
         running.into_iter().filter_map(region).collect()
     }
 
     async fn split_if_oversized(&self, topic: &TopicImage, group: GroupId, warnings: &LogLimit) {
-        let asked =
-            self.regions.machines.ask(group, Operation::Usage(<_>::default()), Freshness::ReplicaLocal);
-        let Ok(Ok(Outcome::Usage(usage))) = asked.await else { return };
+        let asked = self.regions.machines.ask(
+            group,
+            Operation::Usage(<_>::default()),
+            Freshness::ReplicaLocal,
+        );
+        let Ok(Ok(Outcome::Usage(usage))) = asked.await else {
+            return;
+        };
         if usage.has_garbage || usage.bytes <= region_bytes(&topic.configs) {
             return;
         }
@@ -113,9 +135,13 @@ impl Tables {
 
     /// Advances a split until it has committed, or until another broker leads its source.
     async fn carry_out(&self, table: Arc<RedisTable>, split: &Split, warnings: &LogLimit) {
-        let [source, target] = [split.source, split.target].map(|partition| table.partition(partition).group);
-        let (partition, slot, clock) =
-            (self.regions.view.name_of(source), split.slots.start, self.regions.clock);
+        let [source, target] =
+            [split.source, split.target].map(|partition| table.partition(partition).group);
+        let (partition, slot, clock) = (
+            self.regions.view.name_of(source),
+            split.slots.start,
+            self.regions.clock,
+        );
         let target_index = split.target.0;
         tracing::info!(
             partition,
@@ -134,11 +160,13 @@ impl Tables {
         while self.leader(source) == Some(self.regions.own) && is_running() {
             let ask = async |group, request| {
                 let answer = self.regions.ask(group, request, None, Duration::ZERO).await;
-                answer.map(|outcome| SplitStep::after(split, outcome)).map_err(|error| {
-                    let asked = self.regions.view.name_of(group);
-                    let cause = error.as_str_name().to_lowercase().replace('_', " ");
-                    format!("a request to partition {asked} failed ({cause})")
-                })
+                answer
+                    .map(|outcome| SplitStep::after(split, outcome))
+                    .map_err(|error| {
+                        let asked = self.regions.view.name_of(group);
+                        let cause = error.as_str_name().to_lowercase().replace('_', " ");
+                        format!("a request to partition {asked} failed ({cause})")
+                    })
             };
             let next = match step {
                 SplitStep::AskSource(request) => ask(source, request).await,
@@ -162,7 +190,9 @@ impl Tables {
                             "finished splitting a partition with Redis keys"
                         );
                     }
-                    committed.map(|_| SplitStep::Wait).map_err(|refused| refused.text)
+                    committed
+                        .map(|_| SplitStep::Wait)
+                        .map_err(|refused| refused.text)
                 }
             };
             step = next.unwrap_or_else(|why| {
@@ -182,5 +212,10 @@ impl Tables {
 }
 
 fn split_command(topic: &TopicImage, slot: u16, phase: SplitPhase) -> ControllerCommand {
-    ControllerCommand::SplitRegion { name: topic.name.clone(), id: topic.id, slot, phase }
+    ControllerCommand::SplitRegion {
+        name: topic.name.clone(),
+        id: topic.id,
+        slot,
+        phase,
+    }
 }

@@ -85,8 +85,18 @@ impl TransactionCoordinators {
     /// `UnknownId`, `InvalidState` if no transaction is ongoing, or a retriable error.
     pub async fn abort(&self, id: &str) -> Result<(), TransactionError> {
         self.check_used()?;
-        let change = || changes::one("abort-transaction", format!("transactional-id:{id}"), json!({}));
-        let aborting = async { self.ask(id, Operation::Abort, Reach::Anywhere).await.map(drop) };
+        let change = || {
+            changes::one(
+                "abort-transaction",
+                format!("transactional-id:{id}"),
+                json!({}),
+            )
+        };
+        let aborting = async {
+            self.ask(id, Operation::Abort, Reach::Anywhere)
+                .await
+                .map(drop)
+        };
         audit::recorded(change, aborting, audited_outcome).await
     }
 
@@ -105,19 +115,36 @@ impl TransactionCoordinators {
         if is_internal(&partition.topic) && partition.topic != GROUPS.name {
             return Err(TransactionError::InvalidState);
         }
-        let marker = Marker { outcome: Outcome::Abort, serial: Serial::NONE, coordinator_epoch };
-        let call = partition.marker_call(MarkerWrite { producer, marker, raises_epoch: false });
+        let marker = Marker {
+            outcome: Outcome::Abort,
+            serial: Serial::NONE,
+            coordinator_epoch,
+        };
+        let call = partition.marker_call(MarkerWrite {
+            producer,
+            marker,
+            raises_epoch: false,
+        });
         let attempt = |_| async {
             match self.markers.send(call).await {
-                Err(error) if error.is_retriable() => {
-                    Attempt::Elsewhere { refusal: Err(error), leader: None }
-                }
+                Err(error) if error.is_retriable() => Attempt::Elsewhere {
+                    refusal: Err(error),
+                    leader: None,
+                },
                 answer => Attempt::Decided(answer),
             }
         };
-        let aborting = self.router.deliver(self.links.clock.after(TRANSACTION_REQUEST_TIMEOUT), attempt);
+        let aborting = self
+            .router
+            .deliver(self.links.clock.after(TRANSACTION_REQUEST_TIMEOUT), attempt);
         let details = || json!({ "partition": partition.partition, "producer_id": producer.id.0 });
-        let change = || changes::one("abort-transaction", format!("topic:{}", partition.topic), details());
+        let change = || {
+            changes::one(
+                "abort-transaction",
+                format!("topic:{}", partition.topic),
+                details(),
+            )
+        };
         audit::recorded(change, aborting, audited_outcome).await
     }
 
@@ -133,7 +160,10 @@ impl TransactionCoordinators {
         let producers = self.describe_replica_producers(topic, group).await?;
         match self.links.view.leader(group) {
             Some(known) if known.leader == Some(self.links.own) => Ok(producers),
-            Some(known) => Err(FetchError::NotLeader { leader: known.leader, term: known.term }),
+            Some(known) => Err(FetchError::NotLeader {
+                leader: known.leader,
+                term: known.term,
+            }),
             None => Err(FetchError::UnknownGroup),
         }
     }
@@ -149,24 +179,31 @@ impl TransactionCoordinators {
         group: GroupId,
     ) -> Result<Vec<ProducerSummary>, FetchError> {
         let now = self.links.clock.now();
-        let described =
-            match self.links.shards.ask(|request| Event::DescribeProducers { request, group }).await {
-                Ok(OutReply::Shard(Reply::Producers(described))) => described?,
-                Ok(_) | Err(_) => return Err(FetchError::Busy),
-            };
+        let described = match self
+            .links
+            .shards
+            .ask(|request| Event::DescribeProducers { request, group })
+            .await
+        {
+            Ok(OutReply::Shard(Reply::Producers(described))) => described?,
+            Ok(_) | Err(_) => return Err(FetchError::Busy),
+        };
         if topic != GROUPS.name {
             let summary = |it: ProducerDescription| ProducerSummary {
                 producer: it.producer,
                 last_sequence: it.last_sequence,
                 last_timestamp: it.last_timestamp,
                 coordinator_epoch: it.coordinator_epoch,
-                open: it.open.map(|open| (open.start.offset, now.monotonic.since(open.since))),
+                open: it
+                    .open
+                    .map(|open| (open.start.offset, now.monotonic.since(open.since))),
             };
             return Ok(described.into_iter().map(summary).collect());
         }
         let summary = |PendingProducer { producer, since }| {
-            let age =
-                Duration::from_millis(u64::try_from(now.wall.get().saturating_sub(since.get())).unwrap_or(0));
+            let age = Duration::from_millis(
+                u64::try_from(now.wall.get().saturating_sub(since.get())).unwrap_or(0),
+            );
             let open = Some((Offset::ZERO, age));
             ProducerSummary {
                 producer,
@@ -176,9 +213,17 @@ impl TransactionCoordinators {
                 open,
             }
         };
-        match self.groups.ask_one(group, GroupRequest::PendingProducers, Freshness::Local).await {
-            Ok(GroupResponse::PendingProducers(pending)) => Ok(pending.into_iter().map(summary).collect()),
-            Err(GroupError::NotCoordinator) if self.leader(group) != Some(self.links.own) => Ok(Vec::new()),
+        match self
+            .groups
+            .ask_one(group, GroupRequest::PendingProducers, Freshness::Local)
+            .await
+        {
+            Ok(GroupResponse::PendingProducers(pending)) => {
+                Ok(pending.into_iter().map(summary).collect())
+            }
+            Err(GroupError::NotCoordinator) if self.leader(group) != Some(self.links.own) => {
+                Ok(Vec::new())
+            }
             Err(GroupError::NotCoordinator) => Err(FetchError::UnknownGroup),
             Ok(_) | Err(_) => Err(FetchError::NotYet),
         }
@@ -198,13 +243,21 @@ impl TransactionCoordinators {
     }
 
     fn coordinator_groups(&self) -> Vec<GroupId> {
-        self.topic().iter().flat_map(|topic| &topic.partitions).map(|partition| partition.group).collect()
+        self.topic()
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .map(|partition| partition.group)
+            .collect()
     }
 
     /// Fails if no client has ever used a transactional id.
     fn check_used(&self) -> Result<(), TransactionError> {
         let is_unused = self.topic().is_none() && !self.links.view.may_lack_topics(self.links.own);
-        if is_unused { Err(TransactionError::UnknownId) } else { Ok(()) }
+        if is_unused {
+            Err(TransactionError::UnknownId)
+        } else {
+            Ok(())
+        }
     }
 }
 

@@ -26,8 +26,17 @@ pub(super) struct Markers {
 }
 
 impl Markers {
-    pub fn new(links: EngineHandles, router: &Arc<MachineRouter>, groups: &Arc<GroupCoordinators>) -> Self {
-        Self { links, router: Arc::clone(router), groups: Arc::clone(groups), runtime: OnceLock::new() }
+    pub fn new(
+        links: EngineHandles,
+        router: &Arc<MachineRouter>,
+        groups: &Arc<GroupCoordinators>,
+    ) -> Self {
+        Self {
+            links,
+            router: Arc::clone(router),
+            groups: Arc::clone(groups),
+            runtime: OnceLock::new(),
+        }
     }
 
     pub fn use_current_runtime(&self) {
@@ -40,7 +49,8 @@ impl Markers {
         Arc::new(move |call, ticket, results| {
             let sender = Arc::clone(&markers);
             // The coordinator may have stopped meanwhile.
-            let sending = async move { results.send((ticket, sender.send(call).await.is_ok())).ok() };
+            let sending =
+                async move { results.send((ticket, sender.send(call).await.is_ok())).ok() };
             drop(markers.runtime.get().map(|runtime| runtime.spawn(sending)));
         })
     }
@@ -48,25 +58,43 @@ impl Markers {
     /// Makes one attempt to get a marker committed, on whichever broker leads its partition.
     pub async fn send(&self, Call { target, request }: Call) -> MarkerAnswer {
         let sending = async {
-            let leader = self.links.view.leader(target).and_then(|known| known.leader);
+            let leader = self
+                .links
+                .view
+                .leader(target)
+                .and_then(|known| known.leader);
             let leader = leader.ok_or(TransactionError::Unavailable)?;
             if leader == self.links.own {
                 return self.write(target, request).await;
             }
-            let encoded = (CallKind::Transaction, TransactionCall::Participant(request).encode());
+            let encoded = (
+                CallKind::Transaction,
+                TransactionCall::Participant(request).encode(),
+            );
             let answer = self.router.forward(leader, target, encoded).await;
             decode_marker_answer(answer.or(Err(TransactionError::Unavailable))?)
         };
-        let answer =
-            tokio::time::timeout(CALL_TIMEOUT, sending).await.unwrap_or(Err(TransactionError::Unavailable));
-        answer.or_else(|error| if self.links.view.image().is_deleted(target) { Ok(()) } else { Err(error) })
+        let answer = tokio::time::timeout(CALL_TIMEOUT, sending)
+            .await
+            .unwrap_or(Err(TransactionError::Unavailable));
+        answer.or_else(|error| {
+            if self.links.view.image().is_deleted(target) {
+                Ok(())
+            } else {
+                Err(error)
+            }
+        })
     }
 
     /// Passes a marker to a partition that this broker leads, and waits until it is committed.
     pub async fn write(&self, group: GroupId, request: CallRequest) -> MarkerAnswer {
         match request {
             CallRequest::Marker(write) => {
-                let reply = self.links.shards.ask(marker_event(write, group, self.links.clock.now())).await;
+                let reply = self
+                    .links
+                    .shards
+                    .ask(marker_event(write, group, self.links.clock.now()))
+                    .await;
                 match reply.map(produced) {
                     Ok(Ok(_)) => Ok(()),
                     Ok(Err(ProduceError::TransactionState)) => Err(TransactionError::InvalidState),
@@ -77,10 +105,14 @@ impl Markers {
             CallRequest::OffsetsMarker(write) => {
                 let request = GroupRequest::Marker(write);
                 let freshness = request.freshness();
-                self.groups.ask_one(group, request, freshness).await.map(drop).map_err(|error| match error {
-                    GroupError::InvalidTxnState => TransactionError::InvalidState,
-                    _ => TransactionError::Unavailable,
-                })
+                self.groups
+                    .ask_one(group, request, freshness)
+                    .await
+                    .map(drop)
+                    .map_err(|error| match error {
+                        GroupError::InvalidTxnState => TransactionError::InvalidState,
+                        _ => TransactionError::Unavailable,
+                    })
             }
         }
     }

@@ -7,7 +7,9 @@ use raftline_coordinators::consumer_groups::types::{
     GroupError, GroupRequest, GroupResponse, OffsetCommit, VerifiedTransaction,
 };
 use raftline_coordinators::transactions::record::Participant;
-use raftline_coordinators::transactions::types::{Operation, TransactionError, TransactionResponse};
+use raftline_coordinators::transactions::types::{
+    Operation, TransactionError, TransactionResponse,
+};
 use raftline_proto::ids::GroupId;
 use raftline_proto::transactions::{Producer, Serial};
 use raftline_shard::controller::internal_topics::GROUPS;
@@ -50,19 +52,36 @@ impl TransactionCoordinators {
         sender: TransactionalSender<'_>,
         partitions: &[Participant],
     ) -> Vec<Result<Precondition, Refusal<ProduceError>>> {
-        let (groups, producer): (Vec<GroupId>, _) =
-            (partitions.iter().map(|it| it.group).collect(), sender.producer);
-        let check = |request, group| Event::CheckTransaction { request, group, producer };
-        let checked = self.links.shards.ask_each(&groups, check).await.into_iter().map(|reply| match reply {
-            Ok(OutReply::Shard(Reply::TransactionChecked(checked))) => checked,
-            Ok(_) | Err(_) => Err(ProduceError::Busy),
-        });
+        let (groups, producer): (Vec<GroupId>, _) = (
+            partitions.iter().map(|it| it.group).collect(),
+            sender.producer,
+        );
+        let check = |request, group| Event::CheckTransaction {
+            request,
+            group,
+            producer,
+        };
+        let checked = self
+            .links
+            .shards
+            .ask_each(&groups, check)
+            .await
+            .into_iter()
+            .map(|reply| match reply {
+                Ok(OutReply::Shard(Reply::TransactionChecked(checked))) => checked,
+                Ok(_) | Err(_) => Err(ProduceError::Busy),
+            });
         let checked: Vec<_> = checked.collect();
-        let opening = partitions.iter().zip(&checked).filter(|(_, checked)| matches!(checked, Ok(Some(_))));
+        let opening = partitions
+            .iter()
+            .zip(&checked)
+            .filter(|(_, checked)| matches!(checked, Ok(Some(_))));
         let opening: Vec<Participant> = opening.map(|(partition, _)| partition.clone()).collect();
         let missing = match opening.is_empty() {
             true => Ok(Vec::new()),
-            false => Box::pin(self.join(sender, opening)).await.map(|(_, missing)| missing),
+            false => Box::pin(self.join(sender, opening))
+                .await
+                .map(|(_, missing)| missing),
         };
         let starts_at_zero = sender.version == TransactionVersion::Two;
         let admit = |(group, checked): (&GroupId, Result<_, _>)| match (checked, &missing) {
@@ -72,7 +91,10 @@ impl TransactionCoordinators {
             (Ok(Some(_)), Ok(missing)) if missing.contains(group) => {
                 Err(Refusal::Coordinator(TransactionError::InvalidState))
             }
-            (Ok(Some(since)), Ok(_)) => Ok(Precondition::Verified { since, starts_at_zero }),
+            (Ok(Some(since)), Ok(_)) => Ok(Precondition::Verified {
+                since,
+                starts_at_zero,
+            }),
         };
         groups.iter().zip(checked).map(admit).collect()
     }
@@ -90,11 +112,18 @@ impl TransactionCoordinators {
         let partition = partition.filter(|it| self.leader(it.group) == Some(self.links.own));
         let partition = partition.ok_or(Refusal::Participant(GroupError::NotCoordinator))?;
         let asked_at = self.links.clock.monotonic();
-        let (serial, missing) = self.join(sender, vec![partition]).await.map_err(Refusal::Coordinator)?;
+        let (serial, missing) = self
+            .join(sender, vec![partition])
+            .await
+            .map_err(Refusal::Coordinator)?;
         if !missing.is_empty() {
             return Err(Refusal::Coordinator(TransactionError::InvalidState));
         }
-        let verified = VerifiedTransaction { producer: sender.producer, serial, asked_at };
+        let verified = VerifiedTransaction {
+            producer: sender.producer,
+            serial,
+            asked_at,
+        };
         self.groups
             .ask(GroupRequest::TransactionalCommit(commit, verified))
             .await
@@ -104,8 +133,10 @@ impl TransactionCoordinators {
     /// Returns the partition of `__consumer_offsets` that stores a group, or `None` if that topic does not exist yet.
     pub fn offsets_participant(&self, group: &str) -> Option<Participant> {
         let partition = self.groups.partition_of(group)?;
-        let index =
-            raftline_coordinators::consumer_groups::coordinator_partition(group, self.groups.partitions());
+        let index = raftline_coordinators::consumer_groups::coordinator_partition(
+            group,
+            self.groups.partitions(),
+        );
         Some(Participant {
             topic: GROUPS.name.into(),
             partition: index.cast_signed(),
@@ -117,12 +148,22 @@ impl TransactionCoordinators {
     /// transaction's serial and the partitions that it lacks.
     async fn join(
         &self,
-        TransactionalSender { id, producer, version }: TransactionalSender<'_>,
+        TransactionalSender {
+            id,
+            producer,
+            version,
+        }: TransactionalSender<'_>,
         participants: Vec<Participant>,
     ) -> Result<(Serial, Vec<GroupId>), TransactionError> {
         let operation = match version {
-            TransactionVersion::One => Operation::Verify { producer, participants },
-            TransactionVersion::Two => Operation::Add { producer, participants },
+            TransactionVersion::One => Operation::Verify {
+                producer,
+                participants,
+            },
+            TransactionVersion::Two => Operation::Add {
+                producer,
+                participants,
+            },
         };
         match self.ask(id, operation, Reach::Anywhere).await {
             Ok(TransactionResponse::Joined { serial, missing }) => Ok((serial, missing)),
@@ -137,9 +178,15 @@ impl TransactionCoordinators {
                     .ok()
                     .flatten()
                     .ok_or(TransactionError::Unavailable)?;
-                let exists =
-                    image.topics.named(super::TRANSACTIONS.name).is_some_and(|it| super::is_state_topic(it));
-                Err(if exists { TransactionError::Unavailable } else { TransactionError::WrongProducerId })
+                let exists = image
+                    .topics
+                    .named(super::TRANSACTIONS.name)
+                    .is_some_and(|it| super::is_state_topic(it));
+                Err(if exists {
+                    TransactionError::Unavailable
+                } else {
+                    TransactionError::WrongProducerId
+                })
             }
             Ok(_) => Err(TransactionError::Unavailable),
             Err(error) => Err(error),

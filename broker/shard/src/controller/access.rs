@@ -40,7 +40,11 @@ pub(super) fn plan(image: &MetadataImage, changes: &[AccessRecord]) -> Plan {
         ACCESS_RECORDS_MAX,
         "Delete unused ones first",
     )?;
-    let records: Vec<_> = changes.iter().cloned().map(MetadataRecord::Access).collect();
+    let records: Vec<_> = changes
+        .iter()
+        .cloned()
+        .map(MetadataRecord::Access)
+        .collect();
     Ok((records, ControllerReply::Done))
 }
 
@@ -50,21 +54,31 @@ pub(super) fn plan(image: &MetadataImage, changes: &[AccessRecord]) -> Plan {
 /// Returns the reason why the change is invalid.
 pub fn check(change: &AccessRecord) -> Result<(), String> {
     match change {
-        AccessRecord::Credential { user, credential: Some(credential), .. } => {
-            check_credential(user, credential)?
-        }
+        AccessRecord::Credential {
+            user,
+            credential: Some(credential),
+            ..
+        } => check_credential(user, credential)?,
         AccessRecord::Quota { entity, kind, .. } => check_quota(entity, *kind)?,
-        AccessRecord::AclCreated(_) | AccessRecord::AclDeleted(_) | AccessRecord::Credential { .. } => {}
+        AccessRecord::AclCreated(_)
+        | AccessRecord::AclDeleted(_)
+        | AccessRecord::Credential { .. } => {}
     }
-    encode_metadata(&[MetadataRecord::Access(change.clone())]).map(drop).map_err(|error| error.to_string())
+    encode_metadata(&[MetadataRecord::Access(change.clone())])
+        .map(drop)
+        .map_err(|error| error.to_string())
 }
 
 fn check_credential(
     user: &str,
-    ScramCredential { iterations, salt, .. }: &ScramCredential,
+    ScramCredential {
+        iterations, salt, ..
+    }: &ScramCredential,
 ) -> Result<(), String> {
     if ["", "*", "ANONYMOUS"].contains(&user) || user.contains(char::is_control) {
-        return Err("a user's name cannot be empty, * or ANONYMOUS, or contain control characters".into());
+        return Err(
+            "a user's name cannot be empty, * or ANONYMOUS, or contain control characters".into(),
+        );
     }
     if !SCRAM_ITERATIONS.contains(iterations) {
         return Err(format!(
@@ -90,10 +104,12 @@ fn check_quota(entity: &QuotaEntity, kind: QuotaKind) -> Result<(), String> {
             .into());
     }
     match (kind, is_client) {
-        (QuotaKind::Connections, true) => {
-            Err(format!("the quota {kind} is for an ip, not for a user or a client id"))
-        }
+        (QuotaKind::Connections, true) => Err(format!(
+            "the quota {kind} is for an ip, not for a user or a client id"
+        )),
         (QuotaKind::Connections, false) | (_, true) => Ok(()),
-        (_, false) => Err(format!("the quota {kind} is for a user or a client id, not for an ip")),
+        (_, false) => Err(format!(
+            "the quota {kind} is for a user or a client id, not for an ip"
+        )),
     }
 }

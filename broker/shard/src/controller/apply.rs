@@ -19,7 +19,11 @@ use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
 /// Returns the reason why the record is invalid. The image is then unchanged.
 pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &'static str> {
     match record {
-        MetadataRecord::Cluster { id, name, feature_level } => {
+        MetadataRecord::Cluster {
+            id,
+            name,
+            feature_level,
+        } => {
             if image.cluster.is_some() {
                 return Err("the change sets the cluster id, but the cluster already has an id");
             }
@@ -33,22 +37,34 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
         MetadataRecord::Broker(broker) => {
             let known = image.brokers.get(&broker.node);
             if known.is_some_and(|known| known.incarnation != broker.incarnation) {
-                return Err("the change registers a broker that already has a different data directory");
+                return Err(
+                    "the change registers a broker that already has a different data directory",
+                );
             }
             if image.removed.contains(&(broker.node, broker.incarnation)) {
-                return Err("the change registers a removed broker again with its old data directory");
+                return Err(
+                    "the change registers a removed broker again with its old data directory",
+                );
             }
             Arc::make_mut(&mut image.brokers).insert(broker.node, broker.clone());
         }
         MetadataRecord::BrokerRemoved { node, incarnation } => {
             if !Arc::make_mut(&mut image.removed).insert((*node, *incarnation)) {
-                return Err("the change removes a broker that was already removed from the cluster");
+                return Err(
+                    "the change removes a broker that was already removed from the cluster",
+                );
             }
-            if image.brokers.get(node).is_some_and(|known| known.incarnation == *incarnation) {
+            if image
+                .brokers
+                .get(node)
+                .is_some_and(|known| known.incarnation == *incarnation)
+            {
                 Arc::make_mut(&mut image.brokers).remove(node);
                 Arc::make_mut(&mut image.broker_configs).remove(node);
                 let level = image.feature_level;
-                change_partitions(image, |partition| without_lost_replica(partition, *node, level));
+                change_partitions(image, |partition| {
+                    without_lost_replica(partition, *node, level)
+                });
             }
         }
         MetadataRecord::BrokerConfigured { node, configs } if configs.is_empty() => {
@@ -64,11 +80,19 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             Arc::make_mut(&mut image.group_configs).insert(group.clone(), configs.clone());
         }
         MetadataRecord::CoordinatorVoters { voters, wanted } => {
-            image.metadata_voters = Some(MetadataVoters { voters: voters.clone(), wanted: *wanted });
+            image.metadata_voters = Some(MetadataVoters {
+                voters: voters.clone(),
+                wanted: *wanted,
+            });
         }
         MetadataRecord::CoordinatorRecovered { epoch } => image.recoveries = *epoch,
         MetadataRecord::Access(record) => image.access.apply(record),
-        MetadataRecord::TopicCreated { id, name, partitions, configs } => {
+        MetadataRecord::TopicCreated {
+            id,
+            name,
+            partitions,
+            configs,
+        } => {
             if image.topics.get(*id).is_some() || image.topics.named(name).is_some() {
                 return Err("the topic to create already exists");
             }
@@ -77,25 +101,40 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             image.topics.insert(Arc::new(topic));
         }
         MetadataRecord::TopicDeleted { id } => {
-            let topic = image.topics.remove(*id).ok_or("the topic to delete does not exist")?;
+            let topic = image
+                .topics
+                .remove(*id)
+                .ok_or("the topic to delete does not exist")?;
             for partition in &topic.partitions {
                 image.deleted_groups.insert(partition.group);
             }
         }
         MetadataRecord::TopicConfigured { id, configs } => {
-            let topic = image.topics.get(*id).ok_or("the topic to configure does not exist")?;
-            let configured = TopicImage { configs: configs.clone(), ..TopicImage::clone(topic) };
+            let topic = image
+                .topics
+                .get(*id)
+                .ok_or("the topic to configure does not exist")?;
+            let configured = TopicImage {
+                configs: configs.clone(),
+                ..TopicImage::clone(topic)
+            };
             image.topics.insert(Arc::new(configured));
         }
         MetadataRecord::PartitionsAdded { id, partitions } => {
-            let topic =
-                image.topics.get(*id).ok_or("the change adds partitions to a topic that does not exist")?;
+            let topic = image
+                .topics
+                .get(*id)
+                .ok_or("the change adds partitions to a topic that does not exist")?;
             let mut grown = TopicImage::clone(topic);
             take_groups(image, partitions)?;
             grown.partitions.extend(partitions.iter().cloned());
             image.topics.insert(Arc::new(grown));
         }
-        MetadataRecord::PartitionPlaced { id, index, partition } => {
+        MetadataRecord::PartitionPlaced {
+            id,
+            index,
+            partition,
+        } => {
             let topic = image
                 .topics
                 .get(*id)
@@ -104,16 +143,20 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             place_partition(&mut placed, *index, partition)?;
             image.topics.insert(Arc::new(placed));
         }
-        MetadataRecord::LeadersPinned { id, partitions, is_pinned } => {
-            let mut topic = TopicImage::clone(
-                image
-                    .topics
-                    .get(*id)
-                    .ok_or("the change sets the preferred leaders of a topic that does not exist")?,
-            );
+        MetadataRecord::LeadersPinned {
+            id,
+            partitions,
+            is_pinned,
+        } => {
+            let mut topic =
+                TopicImage::clone(image.topics.get(*id).ok_or(
+                    "the change sets the preferred leaders of a topic that does not exist",
+                )?);
             match is_pinned {
                 true => topic.pinned.extend(partitions),
-                false => topic.pinned.retain(|index| partitions.binary_search(index).is_err()),
+                false => topic
+                    .pinned
+                    .retain(|index| partitions.binary_search(index).is_err()),
             }
             image.topics.insert(Arc::new(topic));
         }
@@ -135,15 +178,28 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             }
             image.next_producer = *next;
         }
-        MetadataRecord::Schema { context, id, schema } => image.schemas.add(context, *id, schema)?,
-        MetadataRecord::SubjectVersion { subject, version, id, is_deleted } => {
+        MetadataRecord::Schema {
+            context,
+            id,
+            schema,
+        } => image.schemas.add(context, *id, schema)?,
+        MetadataRecord::SubjectVersion {
+            subject,
+            version,
+            id,
+            is_deleted,
+        } => {
             let (id, is_deleted) = (*id, *is_deleted);
-            image.schemas.set_version(subject, *version, SubjectVersion { id, is_deleted })?;
+            image
+                .schemas
+                .set_version(subject, *version, SubjectVersion { id, is_deleted })?;
         }
         MetadataRecord::SubjectVersionRemoved { subject, version } => {
             image.schemas.remove_version(subject, *version)?;
         }
-        MetadataRecord::SubjectConfigured { subject, configs } => image.schemas.configure(subject, configs),
+        MetadataRecord::SubjectConfigured { subject, configs } => {
+            image.schemas.configure(subject, configs)
+        }
         MetadataRecord::SchemaIds { .. } => {
             return Err("this type of change is valid only inside a metadata snapshot");
         }
@@ -156,9 +212,14 @@ fn change_partitions(
     image: &mut MetadataImage,
     change: impl Fn(&PartitionRecord) -> Option<PartitionRecord>,
 ) {
-    let topics: Vec<Arc<TopicImage>> =
-        image.topics.iter().filter_map(|topic| changed(topic, &change)).collect();
-    topics.into_iter().for_each(|topic| image.topics.insert(topic));
+    let topics: Vec<Arc<TopicImage>> = image
+        .topics
+        .iter()
+        .filter_map(|topic| changed(topic, &change))
+        .collect();
+    topics
+        .into_iter()
+        .for_each(|topic| image.topics.insert(topic));
 }
 
 /// Replaces the partition at `index` with its reassigned version.
@@ -167,7 +228,9 @@ pub(super) fn place_partition(
     index: PartitionIndex,
     partition: &PartitionRecord,
 ) -> Result<(), &'static str> {
-    let known = usize::try_from(index.0).ok().and_then(|index| topic.partitions.get_mut(index));
+    let known = usize::try_from(index.0)
+        .ok()
+        .and_then(|index| topic.partitions.get_mut(index));
     let known = known.filter(|known| known.group == partition.group);
     let known = known.ok_or("the partition to reassign does not exist")?;
     let wanted: Vec<NodeId> = partition.wanted().collect();
@@ -185,11 +248,17 @@ pub(super) fn place_partition(
 }
 
 fn has_repeats(nodes: &[NodeId]) -> bool {
-    nodes.iter().enumerate().any(|(nth, node)| nodes[..nth].contains(node))
+    nodes
+        .iter()
+        .enumerate()
+        .any(|(nth, node)| nodes[..nth].contains(node))
 }
 
 /// Validates new partitions. Also advances the counter for Raft group ids past the ids that those partitions use.
-fn take_groups(image: &mut MetadataImage, partitions: &[PartitionRecord]) -> Result<(), &'static str> {
+fn take_groups(
+    image: &mut MetadataImage,
+    partitions: &[PartitionRecord],
+) -> Result<(), &'static str> {
     let mut next = image.next_group;
     for partition in partitions {
         if partition.group < next || partition.group == GroupId::COORDINATOR {
@@ -246,7 +315,12 @@ mod tests {
 
     fn placed_topic(replicas: Vec<u32>) -> MetadataRecord {
         let (id, partitions) = (TopicId(2), placed(replicas));
-        MetadataRecord::TopicCreated { id, name: "b".into(), partitions, configs: BTreeMap::new() }
+        MetadataRecord::TopicCreated {
+            id,
+            name: "b".into(),
+            partitions,
+            configs: BTreeMap::new(),
+        }
     }
 
     fn broker(node: u32, incarnation: u64) -> MetadataRecord {
@@ -261,7 +335,11 @@ mod tests {
     }
 
     fn cluster(feature_level: u32) -> MetadataRecord {
-        MetadataRecord::Cluster { id: ClusterId(1), name: "c".into(), feature_level }
+        MetadataRecord::Cluster {
+            id: ClusterId(1),
+            name: "c".into(),
+            feature_level,
+        }
     }
 
     fn image() -> MetadataImage {
@@ -283,16 +361,30 @@ mod tests {
             topic(2, "b", &[4, 3]),
             topic(2, "b", &[0]),
             MetadataRecord::TopicDeleted { id: TopicId(9) },
-            MetadataRecord::TopicConfigured { id: TopicId(9), configs: BTreeMap::new() },
-            MetadataRecord::PartitionsAdded { id: TopicId(9), partitions: Vec::new() },
+            MetadataRecord::TopicConfigured {
+                id: TopicId(9),
+                configs: BTreeMap::new(),
+            },
+            MetadataRecord::PartitionsAdded {
+                id: TopicId(9),
+                partitions: Vec::new(),
+            },
             MetadataRecord::FeatureLevel { level: 1 },
-            MetadataRecord::Groups { next: GroupId(9), deleted: Vec::new() },
-            MetadataRecord::FeatureLevel { level: FEATURE_LEVEL_MAX + 1 },
+            MetadataRecord::Groups {
+                next: GroupId(9),
+                deleted: Vec::new(),
+            },
+            MetadataRecord::FeatureLevel {
+                level: FEATURE_LEVEL_MAX + 1,
+            },
             placed_topic(Vec::new()),
             placed_topic((1..=10).collect()),
             placed_topic((1..=16).collect()),
             placed_topic(vec![1, 2, 1]),
-            MetadataRecord::PartitionsAdded { id: TopicId(1), partitions: placed((1..=10).collect()) },
+            MetadataRecord::PartitionsAdded {
+                id: TopicId(1),
+                partitions: placed((1..=10).collect()),
+            },
         ];
         let before = image();
         for record in poison {
@@ -319,8 +411,22 @@ mod tests {
     #[test]
     fn the_next_producer_id_never_decreases() {
         let mut image = image();
-        apply(&mut image, &MetadataRecord::ProducerIds { next: ProducerId(5) }).expect("applies");
-        assert!(apply(&mut image, &MetadataRecord::ProducerIds { next: ProducerId(4) }).is_err());
+        apply(
+            &mut image,
+            &MetadataRecord::ProducerIds {
+                next: ProducerId(5),
+            },
+        )
+        .expect("applies");
+        assert!(
+            apply(
+                &mut image,
+                &MetadataRecord::ProducerIds {
+                    next: ProducerId(4)
+                }
+            )
+            .is_err()
+        );
         assert_eq!(image.next_producer, ProducerId(5));
     }
 
@@ -329,7 +435,9 @@ mod tests {
         let mut image = image();
         apply(&mut image, &MetadataRecord::TopicDeleted { id: TopicId(1) }).expect("applies");
         assert!(image.topics.is_empty() && image.topics.named("a").is_none());
-        assert!(image.deleted_groups.contains(GroupId(1)) && image.deleted_groups.contains(GroupId(2)));
+        assert!(
+            image.deleted_groups.contains(GroupId(1)) && image.deleted_groups.contains(GroupId(2))
+        );
         assert!(!image.deleted_groups.contains(GroupId(3)));
         assert_eq!(image.next_group, GroupId(3), "group ids are never reused");
     }

@@ -54,7 +54,10 @@ const fn throttle(name: &'static str) -> ConfigKey {
         name,
         kind: ConfigKind::Long,
         default: ConfigDefault::Value("9223372036854775807"),
-        values: ValidValues::Integer { min: 0, max: i64::MAX },
+        values: ValidValues::Integer {
+            min: 0,
+            max: i64::MAX,
+        },
         documentation: "Accepted but has no effect: Raftline throttles lagging replicas automatically, so \
             that they use only the capacity that producers do not need.",
     }
@@ -64,15 +67,22 @@ const fn throttle(name: &'static str) -> ConfigKey {
 /// lost are still rebuilt on it.
 #[must_use]
 pub fn is_cordoned(image: &MetadataImage, node: NodeId) -> bool {
-    let directories = image.broker_configs.get(&node).and_then(|configs| configs.get(CORDONED_LOG_DIRS.name));
+    let directories = image
+        .broker_configs
+        .get(&node)
+        .and_then(|configs| configs.get(CORDONED_LOG_DIRS.name));
     directories.is_some_and(|directories| !directories.trim().is_empty())
 }
 
 /// Returns the broker's value of [`LEADER_PRIORITY`].
 #[must_use]
 pub fn leader_priority(image: &MetadataImage, node: NodeId) -> u32 {
-    let set = image.broker_configs.get(&node).and_then(|configs| configs.get(LEADER_PRIORITY.name));
-    set.and_then(|priority| priority.trim().parse().ok()).unwrap_or(100)
+    let set = image
+        .broker_configs
+        .get(&node)
+        .and_then(|configs| configs.get(LEADER_PRIORITY.name));
+    set.and_then(|priority| priority.trim().parse().ok())
+        .unwrap_or(100)
 }
 
 /// Returns the partition's preferred leader: the first replica in its list among those whose brokers have the highest
@@ -94,7 +104,11 @@ pub(super) fn cordon(image: &MetadataImage, node: NodeId) -> Option<MetadataReco
 
 /// Plans a change of broker configs. Resetting a config that is not set always succeeds, because Kafka's tools reset
 /// throttle configs after each reassignment.
-pub(super) fn alter(image: &MetadataImage, node: NodeId, changes: &BTreeMap<String, Option<String>>) -> Plan {
+pub(super) fn alter(
+    image: &MetadataImage,
+    node: NodeId,
+    changes: &BTreeMap<String, Option<String>>,
+) -> Plan {
     if !image.brokers.contains_key(&node) {
         return Err(ControllerError::UnknownBroker { node });
     }
@@ -107,7 +121,11 @@ pub(super) fn alter(image: &MetadataImage, node: NodeId, changes: &BTreeMap<Stri
         };
         check_value_length(name, value, TEXT_BYTES_MAX)?;
         let is_dynamic = BROKER_CONFIG_KEYS.iter().any(|key| key.name == name);
-        let fault = if is_dynamic { ConfigFault::Value } else { ConfigFault::NotSettable };
+        let fault = if is_dynamic {
+            ConfigFault::Value
+        } else {
+            ConfigFault::NotSettable
+        };
         check(name, value, image.feature_level).map_err(|why| invalid(name, value, fault(why)))?;
         configs.insert(name.clone(), value.clone());
     }
@@ -116,7 +134,11 @@ pub(super) fn alter(image: &MetadataImage, node: NodeId, changes: &BTreeMap<Stri
 }
 
 fn check(name: &str, value: &str, feature_level: u32) -> Result<(), String> {
-    let needed = if name == LEADER_PRIORITY.name { RECOVERY_LEVEL } else { MOVES_LEVEL };
+    let needed = if name == LEADER_PRIORITY.name {
+        RECOVERY_LEVEL
+    } else {
+        MOVES_LEVEL
+    };
     if feature_level < needed {
         return Err(upgrade_hint(needed, feature_level));
     }

@@ -20,10 +20,22 @@ use raftline_proto::metadata::{BrokerRecord, MetadataRecord};
 pub(super) fn register(situation: Situation<'_>, broker: &BrokerRecord) -> Plan {
     let image = situation.image;
     // Older brokers cannot read a rack. The broker registers again once the upgrade is finalized.
-    let rack = broker.rack.clone().filter(|_| image.feature_level >= MOVES_LEVEL);
-    let broker = &BrokerRecord { rack, ..broker.clone() };
-    let listeners = broker.kafka.iter().flat_map(|(name, address)| [name, address]);
-    for text in core::iter::once(&broker.grpc_address).chain(listeners).chain(&broker.rack) {
+    let rack = broker
+        .rack
+        .clone()
+        .filter(|_| image.feature_level >= MOVES_LEVEL);
+    let broker = &BrokerRecord {
+        rack,
+        ..broker.clone()
+    };
+    let listeners = broker
+        .kafka
+        .iter()
+        .flat_map(|(name, address)| [name, address]);
+    for text in core::iter::once(&broker.grpc_address)
+        .chain(listeners)
+        .chain(&broker.rack)
+    {
         at_most(
             "length of a broker's address or rack in bytes",
             text.len(),
@@ -37,7 +49,9 @@ pub(super) fn register(situation: Situation<'_>, broker: &BrokerRecord) -> Plan 
         limits::KAFKA_LISTENERS_MAX,
         "Remove some --kafka listeners",
     )?;
-    let BrokerRecord { node, incarnation, .. } = *broker;
+    let BrokerRecord {
+        node, incarnation, ..
+    } = *broker;
     if image.removed.contains(&(node, incarnation)) {
         return Err(ControllerError::DiskRemoved { node, incarnation });
     }
@@ -70,7 +84,10 @@ pub(super) fn register(situation: Situation<'_>, broker: &BrokerRecord) -> Plan 
 pub(super) fn admit(situation: Situation<'_>, node: NodeId) -> Plan {
     check_left_metadata_group(situation, node)?;
     let Situation { image, quorum, .. } = situation;
-    let joined = image.was_removed(node).then_some(Joined { term: quorum.term, applied: image.applied });
+    let joined = image.was_removed(node).then_some(Joined {
+        term: quorum.term,
+        applied: image.applied,
+    });
     Ok((Vec::new(), ControllerReply::Admitted(joined)))
 }
 
@@ -95,7 +112,12 @@ pub(super) fn remove(
     removal: Removal,
 ) -> Plan {
     let is_lost = removal != Removal::Drained;
-    let Situation { image, alive, quorum, .. } = situation;
+    let Situation {
+        image,
+        alive,
+        quorum,
+        ..
+    } = situation;
     let refuse = |why: String| Err(ControllerError::InvalidRemoval { node, why });
     if image.feature_level < MOVES_LEVEL {
         return refuse(upgrade_hint(MOVES_LEVEL, image.feature_level));
@@ -113,7 +135,9 @@ pub(super) fn remove(
             ));
         }
         None => {
-            return refuse("there is no such broker. `raftline cluster nodes` lists the brokers".to_string());
+            return refuse(
+                "there is no such broker. `raftline cluster nodes` lists the brokers".to_string(),
+            );
         }
     }
     let held = image.topics.replicas_on(node);
@@ -134,7 +158,8 @@ pub(super) fn remove(
     let is_voter = voting.contains(&node);
     if is_voter && voting.len() == 1 && change.is_none() {
         return refuse(
-            "the broker has the only copy of the cluster's metadata. Add another broker first".to_string(),
+            "the broker has the only copy of the cluster's metadata. Add another broker first"
+                .to_string(),
         );
     }
     if is_lost {
@@ -153,8 +178,11 @@ pub(super) fn remove(
             Some(MetadataRecord::CoordinatorVoters { voters, .. }) => voters,
             _ => voting,
         };
-        let down: Vec<String> =
-            after.iter().filter(|node| !alive.contains(node)).map(NodeId::to_string).collect();
+        let down: Vec<String> = after
+            .iter()
+            .filter(|node| !alive.contains(node))
+            .map(NodeId::to_string)
+            .collect();
         if down.len() * 2 >= after.len() {
             return refuse(format!(
                 "without it, too few brokers would be up to form a majority for metadata changes. Brokers \
@@ -167,18 +195,27 @@ pub(super) fn remove(
         }
     }
     let removed = MetadataRecord::BrokerRemoved { node, incarnation };
-    Ok((change.into_iter().chain([removed]).collect(), ControllerReply::Done))
+    Ok((
+        change.into_iter().chain([removed]).collect(),
+        ControllerReply::Done,
+    ))
 }
 
 /// Returns the records to commit before a voter of the metadata group is removed from the cluster. They choose a
 /// replacement voter, and cordon the leaving broker so that it is not chosen again. They must commit first, because a
 /// removed broker is disconnected at once, and the change of voters may need its acknowledgement.
-pub(super) fn retire_voter(situation: Situation<'_>, disk: (NodeId, Incarnation)) -> Vec<MetadataRecord> {
+pub(super) fn retire_voter(
+    situation: Situation<'_>,
+    disk: (NodeId, Incarnation),
+) -> Vec<MetadataRecord> {
     if remove(situation, disk, Removal::Drained) != Err(ControllerError::Busy) {
         return Vec::new();
     }
     let (node, _) = disk;
-    cordon(situation.image, node).into_iter().chain(voters(situation, VoterChange::Remove(node))).collect()
+    cordon(situation.image, node)
+        .into_iter()
+        .chain(voters(situation, VoterChange::Remove(node)))
+        .collect()
 }
 
 /// Plans a change of the number of metadata voters.
@@ -196,30 +233,52 @@ pub(super) fn set_voter_count(situation: Situation<'_>, wanted: u32) -> Plan {
         };
         return Err(ControllerError::InvalidVoters { asked: wanted, why });
     }
-    Ok((voters(situation, VoterChange::Resize(wanted)).into_iter().collect(), ControllerReply::Done))
+    Ok((
+        voters(situation, VoterChange::Resize(wanted))
+            .into_iter()
+            .collect(),
+        ControllerReply::Done,
+    ))
 }
 
 /// Returns a record that chooses new voters for the metadata group, if any are needed. They are needed if there are too
 /// few, or if a broker that was chosen as a voter went down while it was still a learner.
 pub(super) fn more_voters(situation: Situation<'_>) -> Option<MetadataRecord> {
     let Situation { image, quorum, .. } = situation;
-    let now = image.metadata_voters.as_ref().map_or(quorum.founders.len(), |now| now.voters.len());
+    let now = image
+        .metadata_voters
+        .as_ref()
+        .map_or(quorum.founders.len(), |now| now.voters.len());
     let wanted = image.metadata_voters.as_ref().map_or(0, |now| now.wanted);
     let wanted_now = image.metadata_voters.iter().flat_map(|now| &now.voters);
     let has_too_few = now < voters_possible(quorum, wanted, image.brokers.len());
-    let is_due = has_too_few || wanted_now.copied().any(|node| is_down_before_promotion(situation, node));
-    if is_due { voters(situation, VoterChange::None) } else { None }
+    let is_due = has_too_few
+        || wanted_now
+            .copied()
+            .any(|node| is_down_before_promotion(situation, node));
+    if is_due {
+        voters(situation, VoterChange::None)
+    } else {
+        None
+    }
 }
 
 /// Returns the brokers that should be the metadata group's voters, once any membership change is complete.
 pub(super) fn target_voters(situation: Situation<'_>) -> &[NodeId] {
-    situation.image.metadata_voters.as_ref().map_or(situation.quorum.founders, |now| &now.voters)
+    situation
+        .image
+        .metadata_voters
+        .as_ref()
+        .map_or(situation.quorum.founders, |now| &now.voters)
 }
 
 /// Returns a record in which another broker replaces `node` as a voter of the metadata group. Returns `None` if no
 /// broker is available, or the last membership change is incomplete.
 pub(super) fn replace_voter(situation: Situation<'_>, node: NodeId) -> Option<MetadataRecord> {
-    let now = situation.quorum.settled.filter(|members| members.voters == target_voters(situation))?;
+    let now = situation
+        .quorum
+        .settled
+        .filter(|members| members.voters == target_voters(situation))?;
     let are_as_many = |record: &MetadataRecord| matches!(record, MetadataRecord::CoordinatorVoters { voters, .. } if voters.len() >= now.voters.len());
     voters(situation, VoterChange::Remove(node)).filter(are_as_many)
 }
@@ -227,7 +286,10 @@ pub(super) fn replace_voter(situation: Situation<'_>, node: NodeId) -> Option<Me
 /// Returns whether a broker chosen as a metadata voter went down while it was still a learner. The membership change
 /// cannot complete without it.
 fn is_down_before_promotion(Situation { alive, quorum, .. }: Situation<'_>, node: NodeId) -> bool {
-    !alive.contains(&node) && quorum.settled.is_some_and(|members| !members.is_voter(node))
+    !alive.contains(&node)
+        && quorum
+            .settled
+            .is_some_and(|members| !members.is_voter(node))
 }
 
 /// Returns the largest odd number of voters that exceeds neither `wanted` nor `brokers`. One more voter would slow
@@ -237,7 +299,10 @@ fn voters_possible(quorum: Quorum<'_>, wanted: u32, brokers: usize) -> usize {
         Ok(0) | Err(_) => quorum.founders.len().max(METADATA_VOTERS),
         Ok(wanted) => wanted,
     };
-    most.min(brokers).div_ceil(2).saturating_mul(2).saturating_sub(1)
+    most.min(brokers)
+        .div_ceil(2)
+        .saturating_mul(2)
+        .saturating_sub(1)
 }
 
 /// The reason for choosing the metadata group's voters again.
@@ -251,20 +316,35 @@ enum VoterChange {
 /// Returns a record with the metadata voters after `change`, or `None` if they are unchanged. Current voters stay
 /// unless they are leaving. Vacancies are filled with brokers that are up and not cordoned.
 fn voters(situation: Situation<'_>, change: VoterChange) -> Option<MetadataRecord> {
-    let Situation { image, alive, quorum, .. } = situation;
-    if image.feature_level < MOVES_LEVEL || (image.metadata_voters.is_none() && quorum.founders.is_empty()) {
+    let Situation {
+        image,
+        alive,
+        quorum,
+        ..
+    } = situation;
+    if image.feature_level < MOVES_LEVEL
+        || (image.metadata_voters.is_none() && quorum.founders.is_empty())
+    {
         return None;
     }
-    let founders = || MetadataVoters { voters: quorum.founders.to_vec(), wanted: 0 };
+    let founders = || MetadataVoters {
+        voters: quorum.founders.to_vec(),
+        wanted: 0,
+    };
     let before = image.metadata_voters.clone().unwrap_or_else(founders);
-    let wanted = if let VoterChange::Resize(wanted) = change { wanted } else { before.wanted };
+    let wanted = if let VoterChange::Resize(wanted) = change {
+        wanted
+    } else {
+        before.wanted
+    };
     let stays = |node: &NodeId| change != VoterChange::Remove(*node);
     let brokers: Vec<NodeId> = image.brokers.keys().copied().filter(stays).collect();
     let count = voters_possible(quorum, wanted, brokers.len().max(1));
     let votes_on = |node: &NodeId| stays(node) && !is_down_before_promotion(situation, *node);
     let mut voters: Vec<NodeId> = before.voters.iter().copied().filter(votes_on).collect();
-    let may_come =
-        |node: &NodeId| !voters.contains(node) && alive.contains(node) && !is_cordoned(image, *node);
+    let may_come = |node: &NodeId| {
+        !voters.contains(node) && alive.contains(node) && !is_cordoned(image, *node)
+    };
     let others = brokers.iter().copied().filter(may_come);
     let mut others: Vec<NodeId> = others.take(count.saturating_sub(voters.len())).collect();
     if (voters.len() + others.len()).is_multiple_of(2) {
@@ -277,6 +357,8 @@ fn voters(situation: Situation<'_>, change: VoterChange) -> Option<MetadataRecor
     }
     voters.sort_unstable();
     let after = MetadataVoters { voters, wanted };
-    (after != before && !after.voters.is_empty())
-        .then_some(MetadataRecord::CoordinatorVoters { voters: after.voters, wanted })
+    (after != before && !after.voters.is_empty()).then_some(MetadataRecord::CoordinatorVoters {
+        voters: after.voters,
+        wanted,
+    })
 }

@@ -38,7 +38,10 @@ impl Controller {
         if let ControllerCommand::RecoverMetadata { lost } = command
             && !context.leads()
         {
-            let refusal = self.recover_metadata(lost, context).err().unwrap_or(ControllerError::Busy);
+            let refusal = self
+                .recover_metadata(lost, context)
+                .err()
+                .unwrap_or(ControllerError::Busy);
             return context.effect(answer(request, Err(refusal)));
         }
         self.propose_first_records(context);
@@ -85,7 +88,9 @@ impl Controller {
         context: &mut Context<'_, '_, P>,
     ) {
         match context.confirm() {
-            Some(round) => self.unconfirmed.park(request, at_round(round), deadline, outcome),
+            Some(round) => self
+                .unconfirmed
+                .park(request, at_round(round), deadline, outcome),
             None => {
                 let leader = context.leader();
                 context.effect(answer(request, Err(ControllerError::NotLeader { leader })));
@@ -95,10 +100,13 @@ impl Controller {
 
     fn plan<P>(&self, command: &ControllerCommand, context: &Context<'_, '_, P>) -> Plan {
         let Some(image) = self.planned() else {
-            return Err(ControllerError::NotLeader { leader: context.leader() });
+            return Err(ControllerError::NotLeader {
+                leader: context.leader(),
+            });
         };
         let waiting = self.parked.len() + self.unconfirmed.len();
-        let is_full = waiting >= PARKED_COMMANDS_MAX || context.tail().pending().len() >= PENDING_ENTRIES_MAX;
+        let is_full =
+            waiting >= PARKED_COMMANDS_MAX || context.tail().pending().len() >= PENDING_ENTRIES_MAX;
         if is_full || self.unrecorded_recovery(context).is_some() {
             return Err(ControllerError::Busy);
         }
@@ -113,7 +121,12 @@ impl Controller {
                 let what = "number of metadata changes in the request".into();
                 (what, records.len() as u64, METADATA_RECORDS_MAX as u64)
             };
-            ControllerError::LimitExceeded { what, asked, max, advice: "Reduce it and try again" }
+            ControllerError::LimitExceeded {
+                what,
+                asked,
+                max,
+                advice: "Reduce it and try again",
+            }
         })?;
         Ok((records, reply))
     }
@@ -132,7 +145,9 @@ impl Controller {
         if is_alone && !status.is_joining() {
             return Ok(());
         }
-        if status.leader().is_some() || (!is_alone && status.is_majority(|node| alive.contains(&node))) {
+        if status.leader().is_some()
+            || (!is_alone && status.is_majority(|node| alive.contains(&node)))
+        {
             return Err(recovery::has_majority());
         }
         // Use the uncommitted records too: no majority is left to confirm that the feature level in the log is
@@ -140,13 +155,22 @@ impl Controller {
         let image = self.with_pending(context.tail());
         recovery::check_lost(situation(&self.image, context), &image, lost)?;
         let term = recovery::next_epoch(&image, status.term())?;
-        let members = recovery::recovered_membership(situation(&image, context), own, status.members());
+        let members =
+            recovery::recovered_membership(situation(&image, context), own, status.members());
         context.recover(term, members);
         Ok(())
     }
 
-    fn prepare_removal<P>(&mut self, command: &ControllerCommand, context: &mut Context<'_, '_, P>) {
-        let ControllerCommand::RemoveBroker { node, incarnation, removal: Removal::Drained } = *command
+    fn prepare_removal<P>(
+        &mut self,
+        command: &ControllerCommand,
+        context: &mut Context<'_, '_, P>,
+    ) {
+        let ControllerCommand::RemoveBroker {
+            node,
+            incarnation,
+            removal: Removal::Drained,
+        } = *command
         else {
             return;
         };
@@ -164,14 +188,22 @@ impl Controller {
         let Some(image) = &self.planned else { return };
         let (situation, now) = (situation(image, context), context.now().monotonic);
         if let Some(after) = context.config().timings.voter_replaced_after {
-            let down = target_voters(situation).iter().filter(|node| !situation.alive.contains(node));
+            let down = target_voters(situation)
+                .iter()
+                .filter(|node| !situation.alive.contains(node));
             let due = |node| {
-                self.down_voters.get(node).copied().unwrap_or(Some(now + after)).filter(|due| *due > now)
+                self.down_voters
+                    .get(node)
+                    .copied()
+                    .unwrap_or(Some(now + after))
+                    .filter(|due| *due > now)
             };
             self.down_voters = down.map(|node| (*node, due(node))).collect();
         }
         let overdue = self.down_voters.iter().find(|(_, due)| due.is_none());
-        if let Some(record) = more_voters(situation).or_else(|| replace_voter(situation, *overdue?.0)) {
+        if let Some(record) =
+            more_voters(situation).or_else(|| replace_voter(situation, *overdue?.0))
+        {
             // If the proposal fails as busy, it is retried at the end of the next turn.
             let _proposed = self.propose_records(vec![record], context);
         }
@@ -180,7 +212,10 @@ impl Controller {
     /// Periodically drops brokers that are down from the reassignments that are adding them, if they keep a lost or
     /// corrupt replica from being rebuilt. A broker must have been down at two consecutive checks.
     pub fn unblock_rebuilds<P>(&mut self, context: &mut Context<'_, '_, P>) {
-        let Some(image) = self.planned.as_ref().filter(|image| image.feature_level >= ADDING_REPLICAS_LEVEL)
+        let Some(image) = self
+            .planned
+            .as_ref()
+            .filter(|image| image.feature_level >= ADDING_REPLICAS_LEVEL)
         else {
             return;
         };
@@ -190,8 +225,12 @@ impl Controller {
             None if self.rebuild_check.is_some() => return,
             None => BTreeSet::new(),
         };
-        let down: BTreeSet<NodeId> =
-            image.brokers.keys().copied().filter(|node| !alive.contains(node)).collect();
+        let down: BTreeSet<NodeId> = image
+            .brokers
+            .keys()
+            .copied()
+            .filter(|node| !alive.contains(node))
+            .collect();
         long_down.retain(|node| down.contains(node));
         let records = if long_down.is_empty() {
             Vec::new()
@@ -199,18 +238,20 @@ impl Controller {
             rebuilds::remove_blocking_replicas(image, &long_down)
         };
         let next_look = now + context.config().timings.election_max * ADDING_REPLICA_WAIT_TIMEOUTS;
-        self.rebuild_check = if !records.is_empty() && self.propose_records(records, context).is_ok() {
-            // One entry holds a limited number of changes, so check again at once.
-            Some((now, long_down))
-        } else {
-            (!down.is_empty()).then_some((next_look, down))
-        };
+        self.rebuild_check =
+            if !records.is_empty() && self.propose_records(records, context).is_ok() {
+                // One entry holds a limited number of changes, so check again at once.
+                Some((now, long_down))
+            } else {
+                (!down.is_empty()).then_some((next_look, down))
+            };
     }
 
     /// Spreads preferred leaders evenly over the brokers, a few partitions at a time. The balancing starts a while
     /// after the metadata changes.
     pub fn balance_leaders<P>(&mut self, context: &mut Context<'_, '_, P>) {
-        let (Some(image), Some(after)) = (&self.planned, context.config().timings.preferred_after) else {
+        let (Some(image), Some(after)) = (&self.planned, context.config().timings.preferred_after)
+        else {
             return;
         };
         let now = context.now().monotonic;
@@ -221,13 +262,16 @@ impl Controller {
             return;
         }
         let situation = situation(image, context);
-        let records = leader_balance::rebalance(image, |node| situation.fitness(node) == Fitness::Healthy);
+        let records =
+            leader_balance::rebalance(image, |node| situation.fitness(node) == Fitness::Healthy);
         if !records.is_empty() {
             self.balance_due = Some(now + after / PREFERRED_CHECKS_PER_WAIT);
             // If the proposal fails as busy, it is retried at the next check.
             let _proposed = self.propose_records(records, context);
-        } else if !leader_balance::rebalance(image, |node| situation.fitness(node) != Fitness::Cordoned)
-            .is_empty()
+        } else if !leader_balance::rebalance(image, |node| {
+            situation.fitness(node) != Fitness::Cordoned
+        })
+        .is_empty()
         {
             // An unhealthy broker should gain partitions once it recovers.
             self.balance_due = Some(now + after);
@@ -244,10 +288,19 @@ impl Controller {
         }
         if self.planned().is_some_and(|image| image.cluster.is_none()) {
             let config = context.config();
-            let (id, name) = (ClusterId(config.cluster_id_seed), config.cluster_name.clone());
-            let feature_level =
-                feature_levels::initial_level(context.peers().alive(), context.peers().conditions());
-            let record = MetadataRecord::Cluster { id, name, feature_level };
+            let (id, name) = (
+                ClusterId(config.cluster_id_seed),
+                config.cluster_name.clone(),
+            );
+            let feature_level = feature_levels::initial_level(
+                context.peers().alive(),
+                context.peers().conditions(),
+            );
+            let record = MetadataRecord::Cluster {
+                id,
+                name,
+                feature_level,
+            };
             // If the proposal fails as busy, the next command retries it.
             let _proposed = self.propose_records(vec![record], context);
         }
@@ -283,9 +336,9 @@ impl Controller {
         let proposed = context.propose(EntryBody::Metadata(records.clone()), None);
         let entry = proposed.map_err(|error| match error {
             ProposeError::NotLeader { leader } => ControllerError::NotLeader { leader },
-            ProposeError::Transferring { to: _ } | ProposeError::Busy | ProposeError::ChangeUnderWay => {
-                ControllerError::Busy
-            }
+            ProposeError::Transferring { to: _ }
+            | ProposeError::Busy
+            | ProposeError::ChangeUnderWay => ControllerError::Busy,
         })?;
         self.proposed(entry, &records);
         Ok(entry)

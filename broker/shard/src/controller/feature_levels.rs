@@ -17,24 +17,41 @@ use raftline_proto::metadata::MetadataRecord;
 /// Returns a new cluster's feature level: the highest that all live brokers support.
 #[must_use]
 pub fn initial_level(alive: &BTreeSet<NodeId>, conditions: &BTreeMap<NodeId, Condition>) -> u32 {
-    let known = alive.iter().filter_map(|node| conditions.get(node)).map(level_of);
-    known.min().unwrap_or(FEATURE_LEVEL_MAX).min(FEATURE_LEVEL_MAX)
+    let known = alive
+        .iter()
+        .filter_map(|node| conditions.get(node))
+        .map(level_of);
+    known
+        .min()
+        .unwrap_or(FEATURE_LEVEL_MAX)
+        .min(FEATURE_LEVEL_MAX)
 }
 
 /// Checks that the feature level allows metadata snapshots. On success, the returned plan has no records.
 pub(super) fn allows_snapshots(situation: Situation<'_>) -> Plan {
     match situation.image.feature_level {
         SNAPSHOT_LEVEL.. => Ok((Vec::new(), ControllerReply::Done)),
-        level => Err(ControllerError::InvalidFeatureLevel { why: upgrade_hint(SNAPSHOT_LEVEL, level) }),
+        level => Err(ControllerError::InvalidFeatureLevel {
+            why: upgrade_hint(SNAPSHOT_LEVEL, level),
+        }),
     }
 }
 
 /// Plans raising the cluster's feature level to `asked`. Zero means the highest level that all brokers support.
 pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
-    let Situation { image, alive, conditions, .. } = situation;
+    let Situation {
+        image,
+        alive,
+        conditions,
+        ..
+    } = situation;
     let is_heard = |node: &NodeId| alive.contains(node) && conditions.contains_key(node);
-    let silent: Vec<String> =
-        image.brokers.keys().filter(|node| !is_heard(node)).map(|node| format!("{node}")).collect();
+    let silent: Vec<String> = image
+        .brokers
+        .keys()
+        .filter(|node| !is_heard(node))
+        .map(|node| format!("{node}"))
+        .collect();
     let now = image.feature_level;
     if asked == now && asked != 0 {
         return Ok((Vec::new(), ControllerReply::FeatureLevel(now)));
@@ -47,7 +64,13 @@ pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
         return Err(cannot_change(&why));
     }
     let known = |node: &NodeId| conditions.get(node).map_or(1, level_of);
-    let newest = image.brokers.keys().map(known).min().unwrap_or(FEATURE_LEVEL_MAX).min(FEATURE_LEVEL_MAX);
+    let newest = image
+        .brokers
+        .keys()
+        .map(known)
+        .min()
+        .unwrap_or(FEATURE_LEVEL_MAX)
+        .min(FEATURE_LEVEL_MAX);
     let level = if asked == 0 { newest.max(now) } else { asked };
     if level < now {
         let why = format!(
@@ -59,15 +82,22 @@ pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
     if level > newest {
         let behind = image.brokers.keys().filter(|node| known(node) < level);
         let behind: Vec<String> = behind.map(|node| format!("{node}")).collect();
-        let who =
-            if behind.is_empty() { "the controller".into() } else { format!("broker {}", behind.join(", ")) };
+        let who = if behind.is_empty() {
+            "the controller".into()
+        } else {
+            format!("broker {}", behind.join(", "))
+        };
         let why = format!(
             "the highest feature level supported by {who} is {newest}. Upgrade raftlined there, then try \
              again"
         );
         return Err(cannot_change(&why));
     }
-    let records = if level == now { Vec::new() } else { vec![MetadataRecord::FeatureLevel { level }] };
+    let records = if level == now {
+        Vec::new()
+    } else {
+        vec![MetadataRecord::FeatureLevel { level }]
+    };
     Ok((records, ControllerReply::FeatureLevel(level)))
 }
 
@@ -95,7 +125,11 @@ mod tests {
     /// level, or `None` for a broker that is down.
     fn asked(now: u32, known: &[Option<u32>], level: u32) -> Result<(bool, u32), String> {
         let mut image = MetadataImage::default();
-        let cluster = MetadataRecord::Cluster { id: ClusterId(1), name: "c".into(), feature_level: now };
+        let cluster = MetadataRecord::Cluster {
+            id: ClusterId(1),
+            name: "c".into(),
+            feature_level: now,
+        };
         apply(&mut image, &cluster).expect("applies");
         let (mut alive, mut conditions) = (BTreeSet::new(), BTreeMap::new());
         for (node, known) in (1..).map(NodeId).zip(known) {
@@ -109,12 +143,24 @@ mod tests {
             apply(&mut image, &MetadataRecord::Broker(broker)).expect("applies");
             if let Some(feature_level_max) = *known {
                 alive.insert(node);
-                conditions.insert(node, Condition { feature_level_max, ..Condition::default() });
+                conditions.insert(
+                    node,
+                    Condition {
+                        feature_level_max,
+                        ..Condition::default()
+                    },
+                );
             }
         }
         let defaults = TopicDefaults::default();
         let quorum = Quorum::default();
-        let situation = Situation { image: &image, alive: &alive, conditions: &conditions, defaults, quorum };
+        let situation = Situation {
+            image: &image,
+            alive: &alive,
+            conditions: &conditions,
+            defaults,
+            quorum,
+        };
         match raise(situation, level) {
             Ok((records, ControllerReply::FeatureLevel(level))) => {
                 for record in &records {
@@ -132,7 +178,10 @@ mod tests {
     fn the_level_is_raised_only_if_all_brokers_support_it() {
         for level in [0, 2] {
             assert_eq!(asked(1, &[Some(2), Some(2), Some(3)], level), Ok((true, 2)));
-            assert_eq!(asked(2, &[Some(2), Some(2), Some(3)], level), Ok((false, 2)));
+            assert_eq!(
+                asked(2, &[Some(2), Some(2), Some(3)], level),
+                Ok((false, 2))
+            );
         }
         assert_eq!(
             asked(1, &[Some(2), Some(0), Some(2)], 0),
@@ -140,7 +189,10 @@ mod tests {
             "an older broker reports no level"
         );
         let refused = asked(1, &[Some(2), Some(0), Some(1)], 2).unwrap_err();
-        assert!(refused.contains("supported by broker 2, 3 is 1"), "{refused}");
+        assert!(
+            refused.contains("supported by broker 2, 3 is 1"),
+            "{refused}"
+        );
         let refused = asked(1, &[Some(2), None], 0).unwrap_err();
         assert!(
             refused.contains("broker 2 does not answer, so its supported feature level is unknown"),
@@ -149,19 +201,36 @@ mod tests {
         let refused = asked(1, &[Some(FEATURE_LEVEL_MAX + 1)], FEATURE_LEVEL_MAX + 1).unwrap_err();
         let newest = format!("supported by the controller is {FEATURE_LEVEL_MAX}");
         assert!(refused.contains(&newest), "{refused}");
-        assert!(asked(2, &[Some(2)], 1).unwrap_err().contains("the cluster is at feature level 2"));
+        assert!(
+            asked(2, &[Some(2)], 1)
+                .unwrap_err()
+                .contains("the cluster is at feature level 2")
+        );
     }
 
     #[test]
     fn a_new_cluster_starts_at_the_highest_level_that_all_live_brokers_support() {
         let level = |known: &[(u32, u32)]| {
             let of = |(node, feature_level_max): &(u32, u32)| {
-                (NodeId(*node), Condition { feature_level_max: *feature_level_max, ..Condition::default() })
+                (
+                    NodeId(*node),
+                    Condition {
+                        feature_level_max: *feature_level_max,
+                        ..Condition::default()
+                    },
+                )
             };
-            initial_level(&BTreeSet::from([NodeId(1), NodeId(2)]), &known.iter().map(of).collect())
+            initial_level(
+                &BTreeSet::from([NodeId(1), NodeId(2)]),
+                &known.iter().map(of).collect(),
+            )
         };
         assert_eq!(level(&[]), FEATURE_LEVEL_MAX);
-        assert_eq!(level(&[(1, 2), (2, 9), (3, 0)]), 2, "a broker that is down is ignored");
+        assert_eq!(
+            level(&[(1, 2), (2, 9), (3, 0)]),
+            2,
+            "a broker that is down is ignored"
+        );
         assert_eq!(level(&[(1, 2), (2, 0)]), 1);
     }
 }

@@ -4,7 +4,9 @@ use super::feature_levels::upgrade_hint;
 use super::situation::{Plan, at_most, check_value_length};
 use super::topic_names::check_topic_name;
 use crate::image::{MetadataImage, TopicImage};
-use crate::limits::{CONFIGURED_GROUPS_MAX, SHARE_GROUP_ID_BYTES_MAX, SHARES_LEVEL, UNFINISHED_RECORDS_MAX};
+use crate::limits::{
+    CONFIGURED_GROUPS_MAX, SHARE_GROUP_ID_BYTES_MAX, SHARES_LEVEL, UNFINISHED_RECORDS_MAX,
+};
 use crate::topic_configs::table::DEAD_LETTERS_ENABLE;
 use crate::topic_configs::{Cleanup, ConfigDefault, ConfigKey, ConfigKind, ValidValues, invalid};
 use crate::types::{ConfigFault, ControllerReply};
@@ -57,8 +59,13 @@ impl ShareSettings {
     #[must_use]
     pub fn of(configs: &BTreeMap<String, String>) -> Self {
         let millis = |key: &ConfigKey| key.parsed(configs).map(Duration::from_millis);
-        let text = |key: &ConfigKey| key.parsed::<String>(configs).filter(|text| !text.is_empty());
-        let is = |key: &ConfigKey, word: &str| text(key).is_some_and(|text| text.eq_ignore_ascii_case(word));
+        let text = |key: &ConfigKey| {
+            key.parsed::<String>(configs)
+                .filter(|text| !text.is_empty())
+        };
+        let is = |key: &ConfigKey, word: &str| {
+            text(key).is_some_and(|text| text.eq_ignore_ascii_case(word))
+        };
         Self {
             session_timeout: millis(&SESSION_TIMEOUT).unwrap_or_default(),
             heartbeat_interval: millis(&HEARTBEAT_INTERVAL).unwrap_or_default(),
@@ -86,7 +93,10 @@ impl ShareSettings {
     #[must_use]
     pub fn backoff_after(&self, deliveries: u16) -> Duration {
         let factor = 1 << deliveries.saturating_sub(1).min(31);
-        self.backoff.saturating_mul(factor).min(self.backoff_max).max(self.backoff)
+        self.backoff
+            .saturating_mul(factor)
+            .min(self.backoff_max)
+            .max(self.backoff)
     }
 }
 
@@ -96,8 +106,14 @@ impl ShareSettings {
 /// Returns the cause and the next step.
 pub fn check_dead_letter_topic(topic: &TopicImage) -> Result<(), String> {
     let (name, key) = (&topic.name, DEAD_LETTERS_ENABLE.name);
-    if !topic.configs.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
-        Err(format!("the topic {name} does not accept dead-letter records: set its config {key} to true"))
+    if !topic
+        .configs
+        .get(key)
+        .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    {
+        Err(format!(
+            "the topic {name} does not accept dead-letter records: set its config {key} to true"
+        ))
     } else if Cleanup::of(&topic.configs).compacts() {
         Err(format!(
             "the topic {name} is compacted, which would lose dead-letter records: set its cleanup.policy to \
@@ -109,7 +125,11 @@ pub fn check_dead_letter_topic(topic: &TopicImage) -> Result<(), String> {
 }
 
 /// Plans a change of a group's configs.
-pub(super) fn alter(image: &MetadataImage, group: &str, changes: &BTreeMap<String, Option<String>>) -> Plan {
+pub(super) fn alter(
+    image: &MetadataImage,
+    group: &str,
+    changes: &BTreeMap<String, Option<String>>,
+) -> Plan {
     at_most(
         "length of a share group's id in bytes",
         group.len(),
@@ -128,25 +148,37 @@ pub(super) fn alter(image: &MetadataImage, group: &str, changes: &BTreeMap<Strin
             let names = GROUP_CONFIG_KEYS.map(|key| key.name).join(", ");
             return Err(invalid(name, value, ConfigFault::UnknownForGroup { names }));
         };
-        let fault = if group.is_empty() { ConfigFault::NotSettable } else { ConfigFault::Value };
+        let fault = if group.is_empty() {
+            ConfigFault::NotSettable
+        } else {
+            ConfigFault::Value
+        };
         check(image, group, key, value.trim()).map_err(|why| invalid(name, value, fault(why)))?;
         configs.insert(name.clone(), value.clone());
     }
     let settings = ShareSettings::of(&configs);
     if settings.heartbeat_interval >= settings.session_timeout {
-        let (interval, timeout) =
-            (settings.heartbeat_interval.as_millis(), settings.session_timeout.as_millis());
+        let (interval, timeout) = (
+            settings.heartbeat_interval.as_millis(),
+            settings.session_timeout.as_millis(),
+        );
         let (name, value, why) = if changes.contains_key(SESSION_TIMEOUT.name) {
             (
                 SESSION_TIMEOUT.name,
                 timeout,
-                format!("it must exceed {}, which is {interval}", HEARTBEAT_INTERVAL.name),
+                format!(
+                    "it must exceed {}, which is {interval}",
+                    HEARTBEAT_INTERVAL.name
+                ),
             )
         } else {
             (
                 HEARTBEAT_INTERVAL.name,
                 interval,
-                format!("it must be below {}, which is {timeout}", SESSION_TIMEOUT.name),
+                format!(
+                    "it must be below {}, which is {timeout}",
+                    SESSION_TIMEOUT.name
+                ),
             )
         };
         return Err(invalid(name, &format!("{value}"), ConfigFault::Value(why)));
@@ -159,8 +191,10 @@ pub(super) fn alter(image: &MetadataImage, group: &str, changes: &BTreeMap<Strin
             "Reset the configs of unused groups first",
         )?;
     }
-    let record =
-        (configs != before).then(|| MetadataRecord::GroupConfigured { group: group.into(), configs });
+    let record = (configs != before).then(|| MetadataRecord::GroupConfigured {
+        group: group.into(),
+        configs,
+    });
     Ok((record.into_iter().collect(), ControllerReply::Done))
 }
 
@@ -178,9 +212,14 @@ fn check(image: &MetadataImage, group: &str, key: &ConfigKey, value: &str) -> Re
     if *key == DEAD_LETTER_TOPIC && !value.is_empty() {
         check_topic_name(value)?;
         if !value.starts_with(DEAD_LETTER_PREFIX) {
-            return Err(format!("the name of a dead-letter topic must start with `{DEAD_LETTER_PREFIX}`"));
+            return Err(format!(
+                "the name of a dead-letter topic must start with `{DEAD_LETTER_PREFIX}`"
+            ));
         }
-        image.topics.named(value).map_or(Ok(()), |topic| check_dead_letter_topic(topic))?;
+        image
+            .topics
+            .named(value)
+            .map_or(Ok(()), |topic| check_dead_letter_topic(topic))?;
     }
     Ok(())
 }
@@ -189,18 +228,22 @@ fn start_position(text: &str) -> Option<StartPosition> {
     match text {
         "earliest" => Some(StartPosition::Earliest),
         "latest" => Some(StartPosition::Latest),
-        _ => iso_duration(&text.strip_prefix("by_duration:")?.to_ascii_uppercase()).map(StartPosition::Ago),
+        _ => iso_duration(&text.strip_prefix("by_duration:")?.to_ascii_uppercase())
+            .map(StartPosition::Ago),
     }
 }
 
 /// Parses a duration in the form `PnDTnHnMn.nS` (ISO 8601), in which each part is optional.
 fn iso_duration(text: &str) -> Option<Duration> {
-    let parts = text.strip_prefix('P').filter(|parts| parts.ends_with(['D', 'H', 'M', 'S']))?;
+    let parts = text
+        .strip_prefix('P')
+        .filter(|parts| parts.ends_with(['D', 'H', 'M', 'S']))?;
     let (days, time) = parts.split_once('T').unwrap_or((parts, ""));
     let mut seconds = 0.0;
-    for (mut rest, units) in
-        [(days, &[('D', 86_400.0)][..]), (time, &[('H', 3600.0), ('M', 60.0), ('S', 1.0)])]
-    {
+    for (mut rest, units) in [
+        (days, &[('D', 86_400.0)][..]),
+        (time, &[('H', 3600.0), ('M', 60.0), ('S', 1.0)]),
+    ] {
         for (letter, unit) in units {
             if let Some((number, after)) = rest.split_once(*letter) {
                 seconds += number.parse::<f64>().ok().filter(|number| *number >= 0.0)? * unit;
@@ -218,12 +261,22 @@ const fn key(
     default: &'static str,
     documentation: &'static str,
 ) -> ConfigKey {
-    ConfigKey { name, kind, default: ConfigDefault::Value(default), values, documentation }
+    ConfigKey {
+        name,
+        kind,
+        default: ConfigDefault::Value(default),
+        values,
+        documentation,
+    }
 }
 
 const fn int(min: i64, max: i64) -> (ConfigKind, ValidValues) {
     (
-        if max > i32::MAX as i64 { ConfigKind::Long } else { ConfigKind::Int },
+        if max > i32::MAX as i64 {
+            ConfigKind::Long
+        } else {
+            ConfigKind::Int
+        },
         ValidValues::Integer { min, max },
     )
 }
@@ -232,7 +285,8 @@ const fn text(description: &'static str) -> (ConfigKind, ValidValues) {
     (ConfigKind::Text, ValidValues::Free(description))
 }
 
-const SWITCH: (ConfigKind, ValidValues) = (ConfigKind::Boolean, ValidValues::Words(&["true", "false"]));
+const SWITCH: (ConfigKind, ValidValues) =
+    (ConfigKind::Boolean, ValidValues::Words(&["true", "false"]));
 const DAY_MS: i64 = 86_400_000;
 const VALUE_BYTES_MAX: usize = 255;
 
@@ -285,7 +339,9 @@ const BACKOFF: ConfigKey = key(
 );
 const OFFSET_RESET: ConfigKey = key(
     "share.auto.offset.reset",
-    text("earliest, latest or by_duration:DURATION, where DURATION is in ISO 8601 format, such as PT2H"),
+    text(
+        "earliest, latest or by_duration:DURATION, where DURATION is in ISO 8601 format, such as PT2H",
+    ),
     "latest",
     "Where the group starts to read a topic that it has not read before: at the earliest record, at the \
      latest, or a given time ago (by_duration:PT2H for two hours).",
@@ -304,7 +360,10 @@ const HEARTBEAT_INTERVAL: ConfigKey = key(
 );
 const ISOLATION: ConfigKey = key(
     "share.isolation.level",
-    (ConfigKind::Text, ValidValues::Words(&["read_uncommitted", "read_committed"])),
+    (
+        ConfigKind::Text,
+        ValidValues::Words(&["read_uncommitted", "read_committed"]),
+    ),
     "read_uncommitted",
     "With read_committed, the group receives no records of open or aborted transactions.",
 );
@@ -378,7 +437,10 @@ mod tests {
     #[test]
     fn back_off_is_fixed_or_doubles_up_to_its_limit() {
         let delays = |max: &str| {
-            let configs = [(BACKOFF.name.into(), "100".into()), (BACKOFF_MAX.name.into(), max.into())];
+            let configs = [
+                (BACKOFF.name.into(), "100".into()),
+                (BACKOFF_MAX.name.into(), max.into()),
+            ];
             let settings = ShareSettings::of(&configs.into());
             [1, 2, 3, 4, 1000].map(|deliveries| settings.backoff_after(deliveries).as_millis())
         };

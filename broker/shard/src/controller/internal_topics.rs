@@ -116,11 +116,16 @@ impl InternalTopic {
 
     /// Returns the name and required value of the first required config that `configs` violates.
     fn first_difference(&self, configs: &BTreeMap<String, String>) -> Option<(String, String)> {
-        self.configs().into_iter().find(|(name, needed)| configs.get(name) != Some(needed))
+        self.configs()
+            .into_iter()
+            .find(|(name, needed)| configs.get(name) != Some(needed))
     }
 
     fn refusal(&self, reason: &'static str) -> ControllerError {
-        ControllerError::InternalTopic { name: self.name.to_owned(), reason }
+        ControllerError::InternalTopic {
+            name: self.name.to_owned(),
+            reason,
+        }
     }
 }
 
@@ -135,7 +140,10 @@ pub fn is_internal(name: &str) -> bool {
 ///
 /// # Errors
 /// Fails if the topic is internal and lacks a required config.
-pub fn check_created(name: &str, configs: &BTreeMap<String, String>) -> Result<(), ControllerError> {
+pub fn check_created(
+    name: &str,
+    configs: &BTreeMap<String, String>,
+) -> Result<(), ControllerError> {
     match InternalTopic::named(name) {
         Some(topic) if topic.first_difference(configs).is_some() || is_table(configs) => {
             Err(topic.refusal(topic.creation_error))
@@ -148,13 +156,26 @@ pub fn check_created(name: &str, configs: &BTreeMap<String, String>) -> Result<(
 ///
 /// # Errors
 /// Fails if the topic is internal and a required config would change, which could lose data.
-pub fn check_altered(name: &str, configs: &BTreeMap<String, String>) -> Result<(), ControllerError> {
-    let Some(topic) = InternalTopic::named(name) else { return Ok(()) };
-    let Some((key, needed)) = topic.first_difference(configs) else { return Ok(()) };
-    let why =
-        format!("the topic {name} stores {}, so this config must have the value {needed}", topic.contents);
+pub fn check_altered(
+    name: &str,
+    configs: &BTreeMap<String, String>,
+) -> Result<(), ControllerError> {
+    let Some(topic) = InternalTopic::named(name) else {
+        return Ok(());
+    };
+    let Some((key, needed)) = topic.first_difference(configs) else {
+        return Ok(());
+    };
+    let why = format!(
+        "the topic {name} stores {}, so this config must have the value {needed}",
+        topic.contents
+    );
     let value = configs.get(&key).cloned().unwrap_or_default();
-    Err(ControllerError::InvalidConfig { name: key, value, fault: ConfigFault::Value(why) })
+    Err(ControllerError::InvalidConfig {
+        name: key,
+        value,
+        fault: ConfigFault::Value(why),
+    })
 }
 
 /// Checks that a topic may be deleted.
@@ -162,9 +183,13 @@ pub fn check_altered(name: &str, configs: &BTreeMap<String, String>) -> Result<(
 /// # Errors
 /// Fails if the topic is internal, unless it is an ordinary topic that blocks the name of [`TRANSACTIONS`]
 /// or [`SHARES`].
-pub fn check_deleted(name: &str, configs: &BTreeMap<String, String>) -> Result<(), ControllerError> {
-    let internal = InternalTopic::named(name)
-        .filter(|it| ![TRANSACTIONS.name, SHARES.name].contains(&it.name) || it.has_configs(configs));
+pub fn check_deleted(
+    name: &str,
+    configs: &BTreeMap<String, String>,
+) -> Result<(), ControllerError> {
+    let internal = InternalTopic::named(name).filter(|it| {
+        ![TRANSACTIONS.name, SHARES.name].contains(&it.name) || it.has_configs(configs)
+    });
     internal.map_or(Ok(()), |topic| Err(topic.refusal(topic.deletion_error)))
 }
 

@@ -23,15 +23,22 @@ pub fn rebalance(image: &MetadataImage, can_lead: impl Fn(NodeId) -> bool) -> Ve
     if image.feature_level < BALANCING_LEVEL {
         return records;
     }
-    let mut of_all = LeaderCounts::count(image, image.topics.iter().flat_map(|topic| &topic.partitions));
+    let mut of_all = LeaderCounts::count(
+        image,
+        image.topics.iter().flat_map(|topic| &topic.partitions),
+    );
     for topic in image.topics.iter() {
         let mut of_topic = LeaderCounts::count(image, &topic.partitions);
         for (index, partition) in balanceable(topic) {
-            let Some(from) = preferred_leader(image, partition) else { continue };
+            let Some(from) = preferred_leader(image, partition) else {
+                continue;
+            };
             let load = |node: NodeId| of_all.on(node) + of_topic.on(node);
             let others = alternatives(image, partition, from).filter(|node| can_lead(*node));
             // A move lowers the source's load by 2 and raises the target's by 2, so a smaller difference gains nothing.
-            let Some(to) = others.min_by_key(|node| load(*node)).filter(|to| load(from) > load(*to) + 2)
+            let Some(to) = others
+                .min_by_key(|node| load(*node))
+                .filter(|to| load(from) > load(*to) + 2)
             else {
                 continue;
             };
@@ -66,19 +73,30 @@ pub(super) fn pin(
         Pinning::Unchanged => return None,
     };
     let topic = image.topics.get(id);
-    let is_news =
-        |index: &PartitionIndex| topic.is_some_and(|topic| topic.pinned.contains(index)) != is_pinned;
+    let is_news = |index: &PartitionIndex| {
+        topic.is_some_and(|topic| topic.pinned.contains(index)) != is_pinned
+    };
     let partitions: Vec<PartitionIndex> = partitions.filter(is_news).collect();
-    (image.feature_level >= BALANCING_LEVEL && !partitions.is_empty())
-        .then_some(MetadataRecord::LeadersPinned { id, partitions, is_pinned })
+    (image.feature_level >= BALANCING_LEVEL && !partitions.is_empty()).then_some(
+        MetadataRecord::LeadersPinned {
+            id,
+            partitions,
+            is_pinned,
+        },
+    )
 }
 
 /// Returns the partitions whose preferred leader the controller may change. It skips a partition if an operator chose
 /// its preferred leader, if it is being reassigned, or if it is waiting for a replica to return.
 fn balanceable(topic: &TopicImage) -> impl Iterator<Item = (PartitionIndex, &PartitionRecord)> {
-    (0..).map(PartitionIndex).zip(&topic.partitions).filter(|(index, partition)| {
-        !topic.pinned.contains(index) && !partition.is_moving() && partition.awaited().next().is_none()
-    })
+    (0..)
+        .map(PartitionIndex)
+        .zip(&topic.partitions)
+        .filter(|(index, partition)| {
+            !topic.pinned.contains(index)
+                && !partition.is_moving()
+                && partition.awaited().next().is_none()
+        })
 }
 
 /// Returns the replicas that could become the preferred leader by being moved to the front of the replica list.
@@ -98,9 +116,14 @@ fn alternatives<'a>(
 struct LeaderCounts(BTreeMap<NodeId, usize>);
 
 impl LeaderCounts {
-    fn count<'a>(image: &MetadataImage, partitions: impl IntoIterator<Item = &'a PartitionRecord>) -> Self {
+    fn count<'a>(
+        image: &MetadataImage,
+        partitions: impl IntoIterator<Item = &'a PartitionRecord>,
+    ) -> Self {
         let mut counts = BTreeMap::new();
-        let replicated = partitions.into_iter().filter(|partition| partition.replicas.len() > 1);
+        let replicated = partitions
+            .into_iter()
+            .filter(|partition| partition.replicas.len() > 1);
         for node in replicated.filter_map(|partition| preferred_leader(image, partition)) {
             *counts.entry(node).or_default() += 1;
         }

@@ -50,17 +50,40 @@ pub(crate) fn place(
     count: u32,
     replication: usize,
 ) -> Vec<PartitionRecord> {
-    let of = |wanted| image.brokers.keys().copied().filter(|node| fitness(*node) == wanted).collect();
-    let ranks: [Vec<NodeId>; 4] =
-        [Fitness::Healthy, Fitness::Unhealthy, Fitness::Down, Fitness::Cordoned].map(of);
+    let of = |wanted| {
+        image
+            .brokers
+            .keys()
+            .copied()
+            .filter(|node| fitness(*node) == wanted)
+            .collect()
+    };
+    let ranks: [Vec<NodeId>; 4] = [
+        Fitness::Healthy,
+        Fitness::Unhealthy,
+        Fitness::Down,
+        Fitness::Cordoned,
+    ]
+    .map(of);
     let ranks = ranks.map(|brokers| across_racks(image, brokers));
     let [takers @ .., cordoned] = &ranks;
     (0..u64::from(count))
         .map(|ordinal| {
             let group = GroupId(image.next_group.get().max(1) + ordinal);
-            let takers = across_racks(image, takers.iter().flat_map(|brokers| rotated(brokers, group)));
-            let replicas = takers.into_iter().chain(rotated(cordoned, group)).take(replication).collect();
-            PartitionRecord { group, replicas, changes: None }
+            let takers = across_racks(
+                image,
+                takers.iter().flat_map(|brokers| rotated(brokers, group)),
+            );
+            let replicas = takers
+                .into_iter()
+                .chain(rotated(cordoned, group))
+                .take(replication)
+                .collect();
+            PartitionRecord {
+                group,
+                replicas,
+                changes: None,
+            }
         })
         .collect()
 }
@@ -73,7 +96,8 @@ pub(crate) fn assign(
     image: &MetadataImage,
     assignment: &[Vec<NodeId>],
 ) -> Result<Vec<PartitionRecord>, ControllerError> {
-    check_registered(assignment, |node| image.brokers.contains_key(&node)).map_err(invalid_assignment)?;
+    check_registered(assignment, |node| image.brokers.contains_key(&node))
+        .map_err(invalid_assignment)?;
     let next = image.next_group.get().max(1);
     let record = |(replicas, ordinal): (&Vec<NodeId>, u64)| PartitionRecord {
         group: GroupId(next + ordinal),
@@ -87,7 +111,10 @@ pub(crate) fn assign(
 ///
 /// # Errors
 /// Returns a message that describes the first problem.
-pub fn check_assignment(assignment: &[Vec<NodeId>], is_there: impl Fn(NodeId) -> bool) -> Result<(), String> {
+pub fn check_assignment(
+    assignment: &[Vec<NodeId>],
+    is_there: impl Fn(NodeId) -> bool,
+) -> Result<(), String> {
     check_replicas(assignment, is_there, "is down")
 }
 
@@ -100,7 +127,9 @@ pub(super) fn check_registered(
 }
 
 pub(super) fn invalid_assignment(why: String) -> ControllerError {
-    ControllerError::InvalidAssignment { why: format!("invalid replica assignment: {why}") }
+    ControllerError::InvalidAssignment {
+        why: format!("invalid replica assignment: {why}"),
+    }
 }
 
 fn check_replicas(
@@ -116,7 +145,9 @@ fn check_replicas(
         }
         if replicas.len() > VOTERS_MAX {
             let count = replicas.len();
-            return Err(format!("a partition has {count} replicas, but the limit is {VOTERS_MAX}"));
+            return Err(format!(
+                "a partition has {count} replicas, but the limit is {VOTERS_MAX}"
+            ));
         }
         if distinct.len() < replicas.len() {
             return Err("a partition has two replicas on one broker".to_owned());
@@ -154,7 +185,12 @@ fn rotated(brokers: &[NodeId], group: GroupId) -> impl Iterator<Item = NodeId> +
         0 => 0,
         len => usize::try_from(group.get() % len as u64).unwrap_or(0),
     };
-    brokers.iter().cycle().skip(begin).take(brokers.len()).copied()
+    brokers
+        .iter()
+        .cycle()
+        .skip(begin)
+        .take(brokers.len())
+        .copied()
 }
 
 /// Checks that the brokers in `more` can take their additional replicas: none may be cordoned (excluded by an operator)
@@ -163,25 +199,42 @@ pub(super) fn check_capacity(
     situation: Situation<'_>,
     more: &[PartitionRecord],
 ) -> Result<(), ControllerError> {
-    let Situation { image, conditions, .. } = situation;
+    let Situation {
+        image, conditions, ..
+    } = situation;
     let mut asked: BTreeMap<NodeId, u64> = BTreeMap::new();
     for node in more.iter().flat_map(|partition| &partition.replicas) {
         *asked.entry(*node).or_default() += 1;
     }
     if let Some(node) = asked.keys().find(|node| is_cordoned(image, **node)) {
-        let why =
-            format!("broker {node} is cordoned: choose another, or run `raftline cluster uncordon {node}`");
+        let why = format!(
+            "broker {node} is cordoned: choose another, or run `raftline cluster uncordon {node}`"
+        );
         return Err(ControllerError::InvalidAssignment { why });
     }
-    let max_of = |node: NodeId| conditions.get(&node).map_or(0, |condition| condition.replicas_max);
+    let max_of = |node: NodeId| {
+        conditions
+            .get(&node)
+            .map_or(0, |condition| condition.replicas_max)
+    };
     asked.retain(|node, _| max_of(*node) > 0);
-    let missing =
-        [&internal_topics::GROUPS].into_iter().filter(|topic| image.topics.named(topic.name).is_none());
+    let missing = [&internal_topics::GROUPS]
+        .into_iter()
+        .filter(|topic| image.topics.named(topic.name).is_none());
     for (node, asked) in asked {
         let (held, max) = (image.topics.replicas_on(node), u64::from(max_of(node)));
-        let kept = missing.clone().map(|topic| u64::from(topic.partitions)).sum();
+        let kept = missing
+            .clone()
+            .map(|topic| u64::from(topic.partitions))
+            .sum();
         if held + asked + kept > max {
-            return Err(ControllerError::BrokerFull { node, held, asked, kept, max });
+            return Err(ControllerError::BrokerFull {
+                node,
+                held,
+                asked,
+                kept,
+                max,
+            });
         }
     }
     Ok(())
@@ -201,8 +254,14 @@ mod tests {
             rack: None,
             kafka: BTreeMap::new(),
         };
-        let brokers: BTreeMap<_, _> = (1..=brokers).map(|node| (NodeId(node), record(node))).collect();
-        MetadataImage { brokers: brokers.into(), next_group: GroupId(1), ..MetadataImage::default() }
+        let brokers: BTreeMap<_, _> = (1..=brokers)
+            .map(|node| (NodeId(node), record(node)))
+            .collect();
+        MetadataImage {
+            brokers: brokers.into(),
+            next_group: GroupId(1),
+            ..MetadataImage::default()
+        }
     }
 
     #[test]
@@ -220,7 +279,10 @@ mod tests {
         }
         assert!(leaders.values().all(|count| *count == 2), "{leaders:?}");
         assert!(copies.values().all(|count| *count == 6), "{copies:?}");
-        let groups: Vec<u64> = partitions.iter().map(|partition| partition.group.get()).collect();
+        let groups: Vec<u64> = partitions
+            .iter()
+            .map(|partition| partition.group.get())
+            .collect();
         assert_eq!(groups, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
 
@@ -228,19 +290,36 @@ mod tests {
     fn no_rack_has_two_replicas_while_another_has_none() {
         for racks in ["aabbcc", "aaaabc", "abcabd"] {
             let mut image = image(6);
-            for (broker, rack) in
-                alloc::sync::Arc::make_mut(&mut image.brokers).values_mut().zip(racks.chars())
+            for (broker, rack) in alloc::sync::Arc::make_mut(&mut image.brokers)
+                .values_mut()
+                .zip(racks.chars())
             {
                 broker.rack = Some(rack.into());
             }
             let partitions = place(&image, |_| Fitness::Healthy, 6, 3);
-            let leaders: BTreeSet<NodeId> =
-                partitions.iter().map(|partition| partition.replicas[0]).collect();
+            let leaders: BTreeSet<NodeId> = partitions
+                .iter()
+                .map(|partition| partition.replicas[0])
+                .collect();
             assert_eq!(leaders.len(), 6, "{racks}");
-            let with_one_down =
-                place(&image, |node| if node.0 == 6 { Fitness::Down } else { Fitness::Healthy }, 6, 3);
+            let with_one_down = place(
+                &image,
+                |node| {
+                    if node.0 == 6 {
+                        Fitness::Down
+                    } else {
+                        Fitness::Healthy
+                    }
+                },
+                6,
+                3,
+            );
             for partition in partitions.iter().chain(&with_one_down) {
-                let used: BTreeSet<_> = partition.replicas.iter().map(|node| image.rack(*node)).collect();
+                let used: BTreeSet<_> = partition
+                    .replicas
+                    .iter()
+                    .map(|node| image.rack(*node))
+                    .collect();
                 assert_eq!(used.len(), 3, "{racks}: {partition:?}");
             }
         }
@@ -249,12 +328,21 @@ mod tests {
     #[test]
     fn an_explicit_assignment_is_used_if_it_is_valid() {
         let wanted = |partitions: &[&[u32]]| -> Vec<Vec<NodeId>> {
-            partitions.iter().map(|nodes| nodes.iter().copied().map(NodeId).collect()).collect()
+            partitions
+                .iter()
+                .map(|nodes| nodes.iter().copied().map(NodeId).collect())
+                .collect()
         };
         let image = image(3);
         let placed = assign(&image, &wanted(&[&[3, 1], &[2, 3]])).expect("the assignment is valid");
-        let groups: Vec<u64> = placed.iter().map(|partition| partition.group.get()).collect();
-        assert_eq!((groups, &placed[0].replicas), (alloc::vec![1, 2], &wanted(&[&[3, 1]])[0]));
+        let groups: Vec<u64> = placed
+            .iter()
+            .map(|partition| partition.group.get())
+            .collect();
+        assert_eq!(
+            (groups, &placed[0].replicas),
+            (alloc::vec![1, 2], &wanted(&[&[3, 1]])[0])
+        );
         for wrong in [&[&[1, 1][..]][..], &[&[1, 4]], &[&[]], &[&[1, 2], &[3]]] {
             assert!(assign(&image, &wanted(wrong)).is_err(), "{wrong:?}");
         }
@@ -271,7 +359,10 @@ mod tests {
             assert_eq!(partition.replicas[2..], [NodeId(2), NodeId(1)]);
         }
         for partition in place(&image(4), fitness, 6, 2) {
-            assert!(!partition.replicas.contains(&NodeId(1)) && !partition.replicas.contains(&NodeId(2)));
+            assert!(
+                !partition.replicas.contains(&NodeId(1))
+                    && !partition.replicas.contains(&NodeId(2))
+            );
         }
     }
 }

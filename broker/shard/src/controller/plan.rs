@@ -7,13 +7,15 @@ pub use super::situation::{Plan, Situation};
 use super::situation::{at_most, find_topic};
 use super::topic_names::check_topic_name;
 use super::{
-    access, brokers, feature_levels, group_configs, internal_topics, leader_balance, reassignment, rebuilds,
-    recovery, schemas, splits,
+    access, brokers, feature_levels, group_configs, internal_topics, leader_balance, reassignment,
+    rebuilds, recovery, schemas, splits,
 };
 use crate::image::MetadataImage;
 use crate::limits::{CLUSTER_PARTITIONS_MAX, PRODUCER_IDS_BLOCK};
 use crate::topic_configs::tables;
-use crate::topic_configs::{check_config, check_config_combination, check_config_level, check_config_name};
+use crate::topic_configs::{
+    check_config, check_config_combination, check_config_level, check_config_name,
+};
 use crate::types::{ControllerCommand, ControllerError, ControllerReply, Pinning};
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;
@@ -34,13 +36,26 @@ pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
     match command {
         ControllerCommand::RegisterBroker(broker) => brokers::register(situation, broker),
         ControllerCommand::AdmitBroker { node } => brokers::admit(situation, *node),
-        ControllerCommand::RemoveBroker { node, incarnation, removal } => {
-            brokers::remove(situation, (*node, *incarnation), *removal)
+        ControllerCommand::RemoveBroker {
+            node,
+            incarnation,
+            removal,
+        } => brokers::remove(situation, (*node, *incarnation), *removal),
+        ControllerCommand::AlterGroup { group, configs } => {
+            group_configs::alter(image, group, configs)
         }
-        ControllerCommand::AlterGroup { group, configs } => group_configs::alter(image, group, configs),
-        ControllerCommand::AlterBroker { node, configs } => broker_configs::alter(image, *node, configs),
+        ControllerCommand::AlterBroker { node, configs } => {
+            broker_configs::alter(image, *node, configs)
+        }
         ControllerCommand::SetVoterCount { wanted } => brokers::set_voter_count(situation, *wanted),
-        ControllerCommand::CreateTopic { id, name, partitions, replication, configs, assignment } => {
+        ControllerCommand::CreateTopic {
+            id,
+            name,
+            partitions,
+            replication,
+            configs,
+            assignment,
+        } => {
             let counts = (*partitions, *replication);
             create_topic(situation, *id, name, (counts, assignment), configs)
         }
@@ -50,25 +65,47 @@ pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
                 return Err(ControllerError::UnknownTopic { name: name.clone() });
             }
             internal_topics::check_deleted(name, &topic.configs)?;
-            Ok((vec![MetadataRecord::TopicDeleted { id: topic.id }], ControllerReply::Done))
+            Ok((
+                vec![MetadataRecord::TopicDeleted { id: topic.id }],
+                ControllerReply::Done,
+            ))
         }
         ControllerCommand::AlterTopic { name, configs } => alter_topic(image, name, configs),
-        ControllerCommand::AddPartitions { name, total, assignment } => {
-            add_partitions(situation, name, *total, assignment)
-        }
-        ControllerCommand::SplitRegion { name, id, slot, phase } => {
-            let topic =
-                image.topics.get(*id).ok_or_else(|| ControllerError::UnknownTopic { name: name.clone() })?;
+        ControllerCommand::AddPartitions {
+            name,
+            total,
+            assignment,
+        } => add_partitions(situation, name, *total, assignment),
+        ControllerCommand::SplitRegion {
+            name,
+            id,
+            slot,
+            phase,
+        } => {
+            let topic = image
+                .topics
+                .get(*id)
+                .ok_or_else(|| ControllerError::UnknownTopic { name: name.clone() })?;
             splits::plan(topic, (*slot, *phase), || {
                 check_total(image, 1)?;
-                let replication =
-                    check_replication(image, name, u32::try_from(topic.replication()).unwrap_or(u32::MAX))?;
+                let replication = check_replication(
+                    image,
+                    name,
+                    u32::try_from(topic.replication()).unwrap_or(u32::MAX),
+                )?;
                 let partitions = place(image, |node| situation.fitness(node), 1, replication);
                 check_capacity(situation, &partitions).map(|()| partitions)
             })
         }
-        ControllerCommand::PlacePartition { name, index, replicas, witness, pinning } => {
-            let (mut records, reply) = reassignment::place(situation, name, *index, replicas, *witness)?;
+        ControllerCommand::PlacePartition {
+            name,
+            index,
+            replicas,
+            witness,
+            pinning,
+        } => {
+            let (mut records, reply) =
+                reassignment::place(situation, name, *index, replicas, *witness)?;
             // Cancelling a reassignment does not choose a preferred leader, so it pins nothing.
             let chosen = (!replicas.is_empty()).then_some(*index);
             records.extend(leader_balance::pin(
@@ -80,27 +117,41 @@ pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
             Ok((records, reply))
         }
         ControllerCommand::ReportReplica(report) => rebuilds::rebuild(situation, *report),
-        ControllerCommand::SettlePartition { id, index, voters, term, assignment_epoch: wish } => {
-            reassignment::settle(situation, (*id, *index), voters, *term, *wish)
-        }
-        ControllerCommand::RecoverPartition { name, index, survivor, term, assignment_epoch: wish } => {
-            recovery::recover_partition(situation, (name, *index), (*survivor, *term), *wish)
-        }
+        ControllerCommand::SettlePartition {
+            id,
+            index,
+            voters,
+            term,
+            assignment_epoch: wish,
+        } => reassignment::settle(situation, (*id, *index), voters, *term, *wish),
+        ControllerCommand::RecoverPartition {
+            name,
+            index,
+            survivor,
+            term,
+            assignment_epoch: wish,
+        } => recovery::recover_partition(situation, (name, *index), (*survivor, *term), *wish),
         ControllerCommand::RecoverMetadata { lost } => {
             recovery::confirm_metadata_recovery(situation.image, lost)
         }
         ControllerCommand::AllocateProducerIds => {
             let id = image.next_producer;
             let next = ProducerId(id.get() + PRODUCER_IDS_BLOCK);
-            Ok((vec![MetadataRecord::ProducerIds { next }], ControllerReply::ProducerId(id)))
+            Ok((
+                vec![MetadataRecord::ProducerIds { next }],
+                ControllerReply::ProducerId(id),
+            ))
         }
         ControllerCommand::SnapshotMetadata => feature_levels::allows_snapshots(situation),
         ControllerCommand::RaiseFeatureLevel { level } => feature_levels::raise(situation, *level),
-        ControllerCommand::ChangeSchemas { expected_subjects: judged, change } => {
-            schemas::plan(image, judged, change)
-        }
+        ControllerCommand::ChangeSchemas {
+            expected_subjects: judged,
+            change,
+        } => schemas::plan(image, judged, change),
         ControllerCommand::ChangeAccess(changes) => access::plan(image, changes),
-        ControllerCommand::ConfirmMetadata => Ok((Vec::new(), ControllerReply::Through(image.applied))),
+        ControllerCommand::ConfirmMetadata => {
+            Ok((Vec::new(), ControllerReply::Through(image.applied)))
+        }
     }
 }
 
@@ -114,27 +165,46 @@ fn create_topic(
     ((partitions, replication), assignment): (Counts, &[Vec<NodeId>]),
     configs: &BTreeMap<String, String>,
 ) -> Plan {
-    let Situation { image, defaults, .. } = situation;
-    check_topic_name(name)
-        .map_err(|reason| ControllerError::InvalidTopicName { name: name.to_owned(), reason })?;
+    let Situation {
+        image, defaults, ..
+    } = situation;
+    check_topic_name(name).map_err(|reason| ControllerError::InvalidTopicName {
+        name: name.to_owned(),
+        reason,
+    })?;
     if let Some(topic) = image.topics.named(name) {
         if topic.id == id {
             // This is a retry of the request that created the topic, whose reply was lost.
             return Ok((Vec::new(), created(id, topic.partitions.len())));
         }
-        return Err(ControllerError::TopicExists { name: name.to_owned() });
+        return Err(ControllerError::TopicExists {
+            name: name.to_owned(),
+        });
     }
     if image.topics.get(id).is_some() {
-        return Err(ControllerError::TopicExists { name: name.to_owned() });
+        return Err(ControllerError::TopicExists {
+            name: name.to_owned(),
+        });
     }
     let assigned = assign(image, assignment)?;
     let (partitions, replication) = match assigned.first() {
-        Some(first) => (u32::try_from(assigned.len()).ok(), u32::try_from(first.replicas.len()).ok()),
+        Some(first) => (
+            u32::try_from(assigned.len()).ok(),
+            u32::try_from(first.replicas.len()).ok(),
+        ),
         None => (partitions, replication),
     };
-    let count = partitions.unwrap_or(if tables::is_table(configs) { 1 } else { defaults.partitions });
+    let count = partitions.unwrap_or(if tables::is_table(configs) {
+        1
+    } else {
+        defaults.partitions
+    });
     if count == 0 || count > limits::PARTITIONS_MAX {
-        return Err(ControllerError::InvalidPartitions { asked: count, min: 1, max: limits::PARTITIONS_MAX });
+        return Err(ControllerError::InvalidPartitions {
+            asked: count,
+            min: 1,
+            max: limits::PARTITIONS_MAX,
+        });
     }
     check_total(image, count)?;
     let replication = check_replication(image, name, replication.unwrap_or(defaults.replication))?;
@@ -154,16 +224,32 @@ fn create_topic(
     if !internal_topics::is_internal(name) {
         check_capacity(situation, &partitions)?;
     }
-    let record = MetadataRecord::TopicCreated { id, name: name.to_owned(), partitions, configs };
-    let pinned =
-        leader_balance::pin(image, id, (0..).map(PartitionIndex).take(assignment.len()), Pinning::Pinned);
+    let record = MetadataRecord::TopicCreated {
+        id,
+        name: name.to_owned(),
+        partitions,
+        configs,
+    };
+    let pinned = leader_balance::pin(
+        image,
+        id,
+        (0..).map(PartitionIndex).take(assignment.len()),
+        Pinning::Pinned,
+    );
     Ok((
         [record].into_iter().chain(pinned).collect(),
-        ControllerReply::TopicCreated { id, partitions: count },
+        ControllerReply::TopicCreated {
+            id,
+            partitions: count,
+        },
     ))
 }
 
-fn alter_topic(image: &MetadataImage, name: &str, changes: &BTreeMap<String, Option<String>>) -> Plan {
+fn alter_topic(
+    image: &MetadataImage,
+    name: &str,
+    changes: &BTreeMap<String, Option<String>>,
+) -> Plan {
     let topic = find_topic(image, name)?;
     let mut configs = topic.configs.clone();
     for (name, value) in changes {
@@ -190,10 +276,21 @@ fn alter_topic(image: &MetadataImage, name: &str, changes: &BTreeMap<String, Opt
     if configs == topic.configs {
         return Ok((Vec::new(), ControllerReply::Done));
     }
-    Ok((vec![MetadataRecord::TopicConfigured { id: topic.id, configs }], ControllerReply::Done))
+    Ok((
+        vec![MetadataRecord::TopicConfigured {
+            id: topic.id,
+            configs,
+        }],
+        ControllerReply::Done,
+    ))
 }
 
-fn add_partitions(situation: Situation<'_>, name: &str, total: u32, assignment: &[Vec<NodeId>]) -> Plan {
+fn add_partitions(
+    situation: Situation<'_>,
+    name: &str,
+    total: u32,
+    assignment: &[Vec<NodeId>],
+) -> Plan {
     let Situation { image, .. } = situation;
     let topic = find_topic(image, name)?;
     let now = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
@@ -202,33 +299,59 @@ fn add_partitions(situation: Situation<'_>, name: &str, total: u32, assignment: 
     }
     if total < now || total > limits::PARTITIONS_MAX {
         let (min, max) = (now, limits::PARTITIONS_MAX);
-        return Err(ControllerError::InvalidPartitions { asked: total, min, max });
+        return Err(ControllerError::InvalidPartitions {
+            asked: total,
+            min,
+            max,
+        });
     }
     internal_topics::check_partitions_added(name)?;
     tables::check_partitions(&topic.configs, total)?;
     check_total(image, total - now)?;
-    let replication = check_replication(image, name, u32::try_from(topic.replication()).unwrap_or(u32::MAX))?;
+    let replication = check_replication(
+        image,
+        name,
+        u32::try_from(topic.replication()).unwrap_or(u32::MAX),
+    )?;
     let assigned = assign(image, assignment)?;
     let partitions = match assigned.first() {
-        None => place(image, |node| situation.fitness(node), total - now, replication),
+        None => place(
+            image,
+            |node| situation.fitness(node),
+            total - now,
+            replication,
+        ),
         Some(first) if first.replicas.len() != replication => {
-            let why = format!("each new partition must have the topic's replication factor, {replication}");
+            let why = format!(
+                "each new partition must have the topic's replication factor, {replication}"
+            );
             return Err(ControllerError::InvalidAssignment { why });
         }
         Some(_) if u32::try_from(assigned.len()) != Ok(total - now) => {
-            let why = "the assignment must have exactly one replica list for each new partition".to_owned();
+            let why = "the assignment must have exactly one replica list for each new partition"
+                .to_owned();
             return Err(ControllerError::InvalidAssignment { why });
         }
         Some(_) => assigned,
     };
     check_capacity(situation, &partitions)?;
-    let added = MetadataRecord::PartitionsAdded { id: topic.id, partitions };
+    let added = MetadataRecord::PartitionsAdded {
+        id: topic.id,
+        partitions,
+    };
     let chosen = (now..).map(PartitionIndex).take(assignment.len());
     let pinned = leader_balance::pin(image, topic.id, chosen, Pinning::Pinned);
-    Ok(([added].into_iter().chain(pinned).collect(), ControllerReply::Done))
+    Ok((
+        [added].into_iter().chain(pinned).collect(),
+        ControllerReply::Done,
+    ))
 }
 
-fn check_replication(image: &MetadataImage, topic: &str, asked: u32) -> Result<usize, ControllerError> {
+fn check_replication(
+    image: &MetadataImage,
+    topic: &str,
+    asked: u32,
+) -> Result<usize, ControllerError> {
     let replication = usize::try_from(asked).unwrap_or(usize::MAX);
     // Every replica votes, and Raft panics if there are more than `VOTERS_MAX` voters.
     at_most(
@@ -248,7 +371,10 @@ fn check_replication(image: &MetadataImage, topic: &str, asked: u32) -> Result<u
 }
 
 fn check_total(image: &MetadataImage, more: u32) -> Result<(), ControllerError> {
-    let total = image.topics.partition_count().saturating_add(usize::try_from(more).unwrap_or(usize::MAX));
+    let total = image
+        .topics
+        .partition_count()
+        .saturating_add(usize::try_from(more).unwrap_or(usize::MAX));
     at_most(
         "number of partitions in the cluster",
         total,
@@ -258,5 +384,8 @@ fn check_total(image: &MetadataImage, more: u32) -> Result<(), ControllerError> 
 }
 
 fn created(id: TopicId, partitions: usize) -> ControllerReply {
-    ControllerReply::TopicCreated { id, partitions: u32::try_from(partitions).unwrap_or(u32::MAX) }
+    ControllerReply::TopicCreated {
+        id,
+        partitions: u32::try_from(partitions).unwrap_or(u32::MAX),
+    }
 }

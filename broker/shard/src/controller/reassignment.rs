@@ -32,10 +32,17 @@ pub(super) fn place(
     let topic = find_topic(image, name)?;
     let partition = find_partition(topic, index)?;
     if image.feature_level < MOVES_LEVEL {
-        let why = format!("replicas cannot be moved yet: {}", upgrade_hint(MOVES_LEVEL, image.feature_level));
+        let why = format!(
+            "replicas cannot be moved yet: {}",
+            upgrade_hint(MOVES_LEVEL, image.feature_level)
+        );
         return Err(ControllerError::InvalidFeatureLevel { why });
     }
-    if let Some(UnsafeRecovery { survivor: Some(node), .. }) = partition.recovery() {
+    if let Some(UnsafeRecovery {
+        survivor: Some(node),
+        ..
+    }) = partition.recovery()
+    {
         let why = format!(
             "{name}/{index} cannot be moved yet, because `raftline partition recover` is still recovering \
              it from the copy on broker {node}. Try again once that broker leads the partition"
@@ -54,7 +61,12 @@ pub(super) fn place(
                 return Err(ControllerError::InvalidAssignment { why });
             }
             Some(changes) if partition.is_moving() => changes.before.clone(),
-            _ => return Err(ControllerError::NoReassignment { name: name.to_owned(), index }),
+            _ => {
+                return Err(ControllerError::NoReassignment {
+                    name: name.to_owned(),
+                    index,
+                });
+            }
         },
         wanted => wanted.to_vec(),
     };
@@ -72,7 +84,8 @@ pub(super) fn place(
     let mut placed = with_target_replicas(partition, &wanted);
     if let Some(changes) = &mut placed.changes {
         changes.returning.clear();
-        changes.witnesses = witnesses(partition, &wanted, witness, image.feature_level).map_err(refused)?;
+        changes.witnesses =
+            witnesses(partition, &wanted, witness, image.feature_level).map_err(refused)?;
     }
     if placed != *partition
         && let Some(changes) = &mut placed.changes
@@ -80,9 +93,15 @@ pub(super) fn place(
         changes.wish += 1;
     }
     let more = |node: &&NodeId| !partition.replicas.contains(node);
-    let more = PartitionRecord { replicas: wanted.iter().filter(more).copied().collect(), ..placed.clone() };
+    let more = PartitionRecord {
+        replicas: wanted.iter().filter(more).copied().collect(),
+        ..placed.clone()
+    };
     check_capacity(situation, &[more])?;
-    Ok((placement_records(topic, index, placed), ControllerReply::Done))
+    Ok((
+        placement_records(topic, index, placed),
+        ControllerReply::Done,
+    ))
 }
 
 /// Returns whether a reassignment is paused because brokers that it adds are missing. Until they return, the partition
@@ -101,7 +120,11 @@ fn witnesses(
     new: Option<NodeId>,
     feature_level: u32,
 ) -> Result<Vec<NodeId>, String> {
-    let ReplicaChanges { mut witnesses, former, .. } = changes_of(partition);
+    let ReplicaChanges {
+        mut witnesses,
+        former,
+        ..
+    } = changes_of(partition);
     if let Some(node) = new.filter(|node| !witnesses.contains(node)) {
         if feature_level < RECOVERY_LEVEL {
             return Err(upgrade_hint(RECOVERY_LEVEL, feature_level));
@@ -133,7 +156,10 @@ fn witnesses(
              as a witness again"
         ));
     }
-    let of_wanted: Vec<&NodeId> = wanted.iter().filter(|node| witnesses.contains(node)).collect();
+    let of_wanted: Vec<&NodeId> = wanted
+        .iter()
+        .filter(|node| witnesses.contains(node))
+        .collect();
     match of_wanted[..] {
         [] => Ok(witnesses),
         [node] if wanted.len() >= 3 && wanted.first() != Some(node) => Ok(witnesses),
@@ -164,13 +190,21 @@ pub(super) fn settle(
     wish: u64,
 ) -> Plan {
     let done = |records| Ok((records, ControllerReply::Done));
-    let Some(topic) = situation.image.topics.get(id) else { return done(Vec::new()) };
-    let partition = find_partition(topic, index)?;
-    let wanted: BTreeSet<NodeId> = partition.wanted().collect();
-    let Some(changes) = partition.changes.as_deref().filter(|_| partition.is_moving()) else {
+    let Some(topic) = situation.image.topics.get(id) else {
         return done(Vec::new());
     };
-    let is_of_old_epoch = changes.recovery.is_some_and(|recovery| term < recovery.term);
+    let partition = find_partition(topic, index)?;
+    let wanted: BTreeSet<NodeId> = partition.wanted().collect();
+    let Some(changes) = partition
+        .changes
+        .as_deref()
+        .filter(|_| partition.is_moving())
+    else {
+        return done(Vec::new());
+    };
+    let is_of_old_epoch = changes
+        .recovery
+        .is_some_and(|recovery| term < recovery.term);
     if is_of_old_epoch {
         return done(Vec::new());
     }
@@ -178,7 +212,11 @@ pub(super) fn settle(
         return done(Vec::new());
     }
     let is_whole = changes.returning.iter().all(|node| wanted.contains(node));
-    let former = changes.former.iter().chain(&changes.leaving).chain(&changes.lost);
+    let former = changes
+        .former
+        .iter()
+        .chain(&changes.leaving)
+        .chain(&changes.lost);
     let former: BTreeSet<NodeId> = former.copied().collect();
     let changes = ReplicaChanges {
         first: changes.first.clone(),
@@ -186,14 +224,25 @@ pub(super) fn settle(
         before: Vec::new(),
         leaving: Vec::new(),
         lost: Vec::new(),
-        returning: if is_whole { Vec::new() } else { changes.returning.clone() },
+        returning: if is_whole {
+            Vec::new()
+        } else {
+            changes.returning.clone()
+        },
         former: former.into_iter().collect(),
         settled: changes.settled.max(term),
-        recovery: changes.recovery.map(|recovery| UnsafeRecovery { survivor: None, ..recovery }),
+        recovery: changes.recovery.map(|recovery| UnsafeRecovery {
+            survivor: None,
+            ..recovery
+        }),
         wish,
     };
     let replicas = partition.wanted().collect();
-    let settled = PartitionRecord { group: partition.group, replicas, changes: Some(Box::new(changes)) };
+    let settled = PartitionRecord {
+        group: partition.group,
+        replicas,
+        changes: Some(Box::new(changes)),
+    };
     done(placement_records(topic, index, settled))
 }
 
@@ -201,7 +250,9 @@ pub(super) fn find_partition(
     topic: &TopicImage,
     index: PartitionIndex,
 ) -> Result<&PartitionRecord, ControllerError> {
-    let found = usize::try_from(index.0).ok().and_then(|index| topic.partitions.get(index));
+    let found = usize::try_from(index.0)
+        .ok()
+        .and_then(|index| topic.partitions.get(index));
     found.ok_or_else(|| ControllerError::UnknownPartition {
         name: topic.name.clone(),
         index,
@@ -218,26 +269,48 @@ pub(super) fn placement_records(
     if find_partition(topic, index).is_ok_and(|known| *known == partition) {
         return Vec::new();
     }
-    vec![MetadataRecord::PartitionPlaced { id: topic.id, index, partition }]
+    vec![MetadataRecord::PartitionPlaced {
+        id: topic.id,
+        index,
+        partition,
+    }]
 }
 
 /// Returns the partition with `wanted` as its desired replicas. The other replicas stay listed, marked as leaving,
 /// until the Raft membership change is complete.
-pub(super) fn with_target_replicas(partition: &PartitionRecord, wanted: &[NodeId]) -> PartitionRecord {
+pub(super) fn with_target_replicas(
+    partition: &PartitionRecord,
+    wanted: &[NodeId],
+) -> PartitionRecord {
     let held = &partition.replicas;
     let mut changes = changes_of(partition);
-    changes.leaving = held.iter().copied().filter(|node| !wanted.contains(node)).collect();
+    changes.leaving = held
+        .iter()
+        .copied()
+        .filter(|node| !wanted.contains(node))
+        .collect();
     let only_another_order = changes.leaving.is_empty() && wanted.len() == held.len();
     if !partition.is_moving() && !only_another_order {
         changes.before = held.clone();
     }
-    let replicas = wanted.iter().copied().chain(changes.leaving.iter().copied()).collect();
-    PartitionRecord { group: partition.group, replicas, changes: Some(Box::new(changes)) }
+    let replicas = wanted
+        .iter()
+        .copied()
+        .chain(changes.leaving.iter().copied())
+        .collect();
+    PartitionRecord {
+        group: partition.group,
+        replicas,
+        changes: Some(Box::new(changes)),
+    }
 }
 
 /// Returns the partition's reassignment state, or the initial state if it was never reassigned.
 pub(super) fn changes_of(partition: &PartitionRecord) -> ReplicaChanges {
-    let none = || ReplicaChanges { first: partition.replicas.clone(), ..ReplicaChanges::default() };
+    let none = || ReplicaChanges {
+        first: partition.replicas.clone(),
+        ..ReplicaChanges::default()
+    };
     partition.changes.as_deref().cloned().unwrap_or_else(none)
 }
 
@@ -264,7 +337,11 @@ mod tests {
     /// Returns an image with five brokers, and one partition on the first three.
     fn image(feature_level: u32) -> MetadataImage {
         let mut image = MetadataImage::default();
-        let cluster = MetadataRecord::Cluster { id: ClusterId(1), name: "c".into(), feature_level };
+        let cluster = MetadataRecord::Cluster {
+            id: ClusterId(1),
+            name: "c".into(),
+            feature_level,
+        };
         let broker = |node| {
             MetadataRecord::Broker(BrokerRecord {
                 node: NodeId(node),
@@ -274,14 +351,22 @@ mod tests {
                 kafka: BTreeMap::new(),
             })
         };
-        let partition = PartitionRecord { group: GroupId(1), replicas: nodes(&[1, 2, 3]), changes: None };
+        let partition = PartitionRecord {
+            group: GroupId(1),
+            replicas: nodes(&[1, 2, 3]),
+            changes: None,
+        };
         let topic = MetadataRecord::TopicCreated {
             id: TOPIC,
             name: "t".into(),
             partitions: vec![partition],
             configs: BTreeMap::new(),
         };
-        for record in [cluster].into_iter().chain((1..=5).map(broker)).chain([topic]) {
+        for record in [cluster]
+            .into_iter()
+            .chain((1..=5).map(broker))
+            .chain([topic])
+        {
             apply(&mut image, &record).expect("applies");
         }
         image
@@ -294,26 +379,39 @@ mod tests {
         let (alive, conditions) = (BTreeSet::new(), BTreeMap::new());
         let defaults = TopicDefaults::default();
         let quorum = Quorum::default();
-        let planned = plan(Situation { image, alive: &alive, conditions: &conditions, defaults, quorum });
+        let planned = plan(Situation {
+            image,
+            alive: &alive,
+            conditions: &conditions,
+            defaults,
+            quorum,
+        });
         let (records, _) = planned?;
-        records.iter().for_each(|record| apply(image, record).expect("applies"));
+        records
+            .iter()
+            .for_each(|record| apply(image, record).expect("applies"));
         Ok(records.len())
     }
 
     fn wants(image: &mut MetadataImage, wanted: &[u32]) -> Result<usize, ControllerError> {
-        decide(image, |situation| place(situation, "t", FIRST, &nodes(wanted), None))
+        decide(image, |situation| {
+            place(situation, "t", FIRST, &nodes(wanted), None)
+        })
     }
 
     /// Reports that the Raft membership change is complete, for the partition's reassignment with the number `wish`
     /// (its assignment epoch).
     fn settles_by(image: &mut MetadataImage, wish: u64, voters: &[u32], term: u64) -> usize {
-        let report =
-            |situation: Situation<'_>| settle(situation, (TOPIC, FIRST), &nodes(voters), Term(term), wish);
+        let report = |situation: Situation<'_>| {
+            settle(situation, (TOPIC, FIRST), &nodes(voters), Term(term), wish)
+        };
         decide(image, report).expect("a report is never rejected")
     }
 
     fn settles(image: &mut MetadataImage, voters: &[u32], term: u64) -> usize {
-        let changes = image.topics.get(TOPIC).expect("there").partitions[0].changes.clone();
+        let changes = image.topics.get(TOPIC).expect("there").partitions[0]
+            .changes
+            .clone();
         settles_by(image, changes.unwrap_or_default().wish, voters, term)
     }
 
@@ -328,14 +426,20 @@ mod tests {
     fn a_leaving_replica_stays_until_the_group_has_settled() {
         let mut image = image(FEATURE_LEVEL_MAX);
         assert_eq!(wants(&mut image, &[4, 1, 2]), Ok(1));
-        assert_eq!(told(&image), [nodes(&[4, 1, 2, 3]), nodes(&[1, 2, 3]), nodes(&[3])]);
+        assert_eq!(
+            told(&image),
+            [nodes(&[4, 1, 2, 3]), nodes(&[1, 2, 3]), nodes(&[3])]
+        );
         assert_eq!(wants(&mut image, &[4, 1, 2]), Ok(0), "asked twice");
         assert_eq!(settles(&mut image, &[1, 2, 3], 7), 0, "an old report");
         assert_eq!(settles(&mut image, &[1, 2, 4], 7), 1);
         assert_eq!(told(&image), [nodes(&[4, 1, 2]), nodes(&[]), nodes(&[])]);
         let partition = image.topics.get(TOPIC).expect("there").partitions[0].clone();
         let changes = partition.changes.as_deref().expect("changed");
-        assert_eq!((&changes.first, &changes.former), (&nodes(&[1, 2, 3]), &nodes(&[3])));
+        assert_eq!(
+            (&changes.first, &changes.former),
+            (&nodes(&[1, 2, 3]), &nodes(&[3]))
+        );
         assert_eq!(changes.settled, Term(7));
     }
 
@@ -344,11 +448,25 @@ mod tests {
         let mut image = image(FEATURE_LEVEL_MAX);
         wants(&mut image, &[4, 5]).expect("possible");
         wants(&mut image, &[1, 5]).expect("possible");
-        assert_eq!(told(&image), [nodes(&[1, 5, 4, 2, 3]), nodes(&[1, 2, 3]), nodes(&[4, 2, 3])]);
+        assert_eq!(
+            told(&image),
+            [
+                nodes(&[1, 5, 4, 2, 3]),
+                nodes(&[1, 2, 3]),
+                nodes(&[4, 2, 3])
+            ]
+        );
         wants(&mut image, &[]).expect("back");
         let [replicas, _, leaving] = told(&image);
-        assert_eq!((replicas, leaving), (nodes(&[1, 2, 3, 5, 4]), nodes(&[5, 4])));
-        assert_eq!(settles_by(&mut image, 1, &[1, 2, 3], 9), 0, "a report for an earlier assignment epoch");
+        assert_eq!(
+            (replicas, leaving),
+            (nodes(&[1, 2, 3, 5, 4]), nodes(&[5, 4]))
+        );
+        assert_eq!(
+            settles_by(&mut image, 1, &[1, 2, 3], 9),
+            0,
+            "a report for an earlier assignment epoch"
+        );
         assert_eq!(settles(&mut image, &[1, 2, 3], 9), 1);
         assert_eq!(told(&image)[0], nodes(&[1, 2, 3]));
         let refused = wants(&mut image, &[]).expect_err("nothing moves");
@@ -363,7 +481,8 @@ mod tests {
         for wrong in [&[1, 1][..], &[1, 9], &[1, 2, 3, 4, 5, 6, 7, 8, 9, 10]] {
             assert!(wants(&mut image, wrong).is_err(), "{wrong:?}");
         }
-        let nowhere = |situation: Situation<'_>| place(situation, "t", PartitionIndex(1), &nodes(&[1]), None);
+        let nowhere =
+            |situation: Situation<'_>| place(situation, "t", PartitionIndex(1), &nodes(&[1]), None);
         assert!(decide(&mut image, nowhere).is_err());
         assert!(wants(&mut self::image(MOVES_LEVEL - 1), &[1, 2]).is_err());
         assert_eq!(told(&image)[0], nodes(&[1, 2, 3]));

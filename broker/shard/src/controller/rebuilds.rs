@@ -19,7 +19,13 @@ use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
 /// Plans the next step of replacing a lost or corrupt replica. Does nothing if the broker's request refers to outdated
 /// metadata, or if the Raft group needs the replica for its majority.
 pub(super) fn rebuild(Situation { image, alive, .. }: Situation<'_>, report: RebuildStep) -> Plan {
-    let RebuildStep { id, index, node, assignment_epoch: wish, fate } = report;
+    let RebuildStep {
+        id,
+        index,
+        node,
+        assignment_epoch: wish,
+        fate,
+    } = report;
     let records = image.topics.get(id).and_then(|topic| {
         let partition = find_partition(topic, index).ok()?;
         if changes_of(partition).wish != wish || !image.brokers.contains_key(&node) {
@@ -27,7 +33,10 @@ pub(super) fn rebuild(Situation { image, alive, .. }: Situation<'_>, report: Reb
         }
         let mut next = match fate {
             ReplicaFate::Damaged if does_move_block_rebuild(partition, node, alive) => {
-                with_replica_leaving(&with_target_replicas(partition, &changes_of(partition).before), node)?
+                with_replica_leaving(
+                    &with_target_replicas(partition, &changes_of(partition).before),
+                    node,
+                )?
             }
             ReplicaFate::Damaged if needs_for_majority(partition, node) => return None,
             // An outdated replica is still open, so it can help to commit its own removal.
@@ -44,11 +53,18 @@ pub(super) fn rebuild(Situation { image, alive, .. }: Situation<'_>, report: Reb
 /// Returns whether a reassignment must be cancelled so that the corrupt replica on `node` can be rebuilt. Cancelling
 /// helps only if the old replica set has a majority without `node`. It is necessary in two cases: the new replica set
 /// needs `node` for its majority, or `node` cannot be removed because a broker that is being added is down.
-fn does_move_block_rebuild(partition: &PartitionRecord, node: NodeId, alive: &BTreeSet<NodeId>) -> bool {
-    let Some(changes) = partition.changes.as_deref() else { return false };
+fn does_move_block_rebuild(
+    partition: &PartitionRecord,
+    node: NodeId,
+    alive: &BTreeSet<NodeId>,
+) -> bool {
+    let Some(changes) = partition.changes.as_deref() else {
+        return false;
+    };
     let is_plain_move = changes.returning.is_empty() && changes.lost.is_empty();
     let others_are_a_majority = changes.before.contains(&node) && changes.before.len() > 2;
-    let waits = changes.leaving.contains(&node) && partition.adding().any(|comes| !alive.contains(&comes));
+    let waits =
+        changes.leaving.contains(&node) && partition.adding().any(|comes| !alive.contains(&comes));
     is_plain_move && others_are_a_majority && (waits || needs_for_majority(partition, node))
 }
 
@@ -63,18 +79,25 @@ pub(super) fn remove_blocking_replicas(
         let changes = partition.changes.as_deref()?;
         let is_given_up = |node: &&NodeId| !partition.wanted().any(|wanted| wanted == **node);
         let waits = |node: &NodeId| changes.lost.contains(node) || !down.contains(node);
-        let is_recovered = changes.recovery.is_some_and(|recovery| recovery.survivor.is_some());
+        let is_recovered = changes
+            .recovery
+            .is_some_and(|recovery| recovery.survivor.is_some());
         if is_recovered || !changes.returning.iter().filter(is_given_up).any(waits) {
             return None;
         }
-        let mut next = with_replica_leaving(partition, partition.adding().find(|node| down.contains(node))?)?;
+        let mut next = with_replica_leaving(
+            partition,
+            partition.adding().find(|node| down.contains(node))?,
+        )?;
         next.changes.as_mut()?.wish += 1;
         Some(next)
     };
     let records = image.topics.iter().flat_map(|topic| {
         let partitions = (0..).map(PartitionIndex).zip(&topic.partitions);
         partitions
-            .filter_map(|(index, partition)| Some(placement_records(topic, index, next(partition)?)))
+            .filter_map(|(index, partition)| {
+                Some(placement_records(topic, index, next(partition)?))
+            })
             .flatten()
     });
     records.take(REMOVALS_PER_ENTRY_MAX).collect()
@@ -101,7 +124,10 @@ fn with_replica_leaving(partition: &PartitionRecord, node: NodeId) -> Option<Par
 /// `None` if no reassignment is adding `node`. Without the kept replica, the reassignment would end with one copy fewer
 /// than it began with.
 fn stand_in(partition: &PartitionRecord, node: NodeId) -> Option<NodeId> {
-    let changes = partition.changes.as_deref().filter(|_| partition.adding().any(|comes| comes == node))?;
+    let changes = partition
+        .changes
+        .as_deref()
+        .filter(|_| partition.adding().any(|comes| comes == node))?;
     let is_sound = |other: &NodeId| {
         changes.before.contains(other)
             && !changes.returning.contains(other)
@@ -116,7 +142,12 @@ pub(super) fn without_lost_replica(
     node: NodeId,
     feature_level: u32,
 ) -> Option<PartitionRecord> {
-    let replicas: Vec<NodeId> = partition.replicas.iter().copied().filter(|held| *held != node).collect();
+    let replicas: Vec<NodeId> = partition
+        .replicas
+        .iter()
+        .copied()
+        .filter(|held| *held != node)
+        .collect();
     if replicas.len() == partition.replicas.len() {
         return None;
     }
@@ -127,13 +158,18 @@ pub(super) fn without_lost_replica(
         if let Err(place) = changes.former.binary_search(&node) {
             changes.former.insert(place, node);
         }
-        return Some(PartitionRecord { changes: Some(Box::new(changes)), ..partition.clone() });
+        return Some(PartitionRecord {
+            changes: Some(Box::new(changes)),
+            ..partition.clone()
+        });
     }
     if changes.returning.is_empty() && partition.wanted().any(|wanted| wanted == node) {
         changes.returning = partition.wanted().collect();
     }
     let stays = stand_in(partition, node).filter(|_| feature_level >= ADDING_REPLICAS_LEVEL);
-    changes.leaving.retain(|leaves| *leaves != node && Some(*leaves) != stays);
+    changes
+        .leaving
+        .retain(|leaves| *leaves != node && Some(*leaves) != stays);
     if changes.leaving.len() == replicas.len() {
         // Only the leaving replicas remain, so they must stay.
         changes.leaving.clear();
@@ -144,7 +180,11 @@ pub(super) fn without_lost_replica(
     }
     changes.lost.push(node);
     changes.wish += 1;
-    Some(PartitionRecord { group: partition.group, replicas, changes: Some(Box::new(changes)) })
+    Some(PartitionRecord {
+        group: partition.group,
+        replicas,
+        changes: Some(Box::new(changes)),
+    })
 }
 
 /// Returns the partition with a new, empty replica on `node`, at the position in the replica list that its old replica
@@ -155,9 +195,18 @@ fn with_replica_restored(partition: &PartitionRecord, node: NodeId) -> Option<Pa
     }
     let returning = changes_of(partition).returning;
     let is_there = |other: &NodeId| *other == node || partition.replicas.contains(other);
-    let stand_ins = partition.replicas.iter().copied().filter(|other| !returning.contains(other));
-    let wanted: Vec<NodeId> =
-        returning.iter().copied().filter(is_there).chain(stand_ins).take(returning.len()).collect();
+    let stand_ins = partition
+        .replicas
+        .iter()
+        .copied()
+        .filter(|other| !returning.contains(other));
+    let wanted: Vec<NodeId> = returning
+        .iter()
+        .copied()
+        .filter(is_there)
+        .chain(stand_ins)
+        .take(returning.len())
+        .collect();
     Some(with_target_replicas(partition, &wanted))
 }
 
@@ -171,8 +220,13 @@ pub(super) fn changed(
         return None;
     }
     let both = changed.into_iter().zip(&topic.partitions);
-    let partitions = both.map(|(changed, before)| changed.unwrap_or_else(|| before.clone())).collect();
-    Some(Arc::new(TopicImage { partitions, ..topic.clone() }))
+    let partitions = both
+        .map(|(changed, before)| changed.unwrap_or_else(|| before.clone()))
+        .collect();
+    Some(Arc::new(TopicImage {
+        partitions,
+        ..topic.clone()
+    }))
 }
 
 /// Returns whether the partition's Raft group would lose its majority without the replica on `node`.
@@ -185,7 +239,10 @@ fn needs_for_majority(partition: &PartitionRecord, node: NodeId) -> bool {
     // During a reassignment, either set may be the current voters.
     partition.replicas.contains(&node)
         && [wanted, before].iter().any(|voters| {
-            let left = voters.iter().filter(|voter| **voter != node && !lost.contains(voter)).count();
+            let left = voters
+                .iter()
+                .filter(|voter| **voter != node && !lost.contains(voter))
+                .count();
             voters.contains(&node) && left * 2 <= voters.len()
         })
 }
@@ -231,8 +288,9 @@ pub fn why_irreplaceable(
     node: NodeId,
     is_led: impl Fn(&PartitionRecord) -> bool,
 ) -> Option<String> {
-    let unled =
-        partition_names(image, |it| it.replicas.len() > 1 && it.replicas.contains(&node) && !is_led(it));
+    let unled = partition_names(image, |it| {
+        it.replicas.len() > 1 && it.replicas.contains(&node) && !is_led(it)
+    });
     (!unled.is_empty()).then(|| {
         format!(
             "no other broker leads {unled}, so broker {node} may hold the only copy of their latest \
@@ -244,10 +302,20 @@ pub fn why_irreplaceable(
 
 /// Lists the names of the first few partitions that satisfy `is_so`.
 fn partition_names(image: &MetadataImage, is_so: impl Fn(&PartitionRecord) -> bool) -> String {
-    let partitions =
-        image.topics.iter().flat_map(|topic| topic.partitions.iter().enumerate().map(move |it| (topic, it)));
-    let found = partitions.filter(|(_, (_, partition))| is_so(partition)).take(NAMED_MAX);
-    found.map(|(topic, (index, _))| format!("{}/{index}", topic.name)).collect::<Vec<_>>().join(", ")
+    let partitions = image.topics.iter().flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .enumerate()
+            .map(move |it| (topic, it))
+    });
+    let found = partitions
+        .filter(|(_, (_, partition))| is_so(partition))
+        .take(NAMED_MAX);
+    found
+        .map(|(topic, (index, _))| format!("{}/{index}", topic.name))
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 /// The maximum number of partitions listed in an error message.

@@ -47,7 +47,9 @@ pub(super) fn recover_partition(
              another broker whose copy to keep"
         )));
     }
-    let (epoch, last) = before.recovery.map_or((0, Term::ZERO), |last| (last.epoch, last.term));
+    let (epoch, last) = before
+        .recovery
+        .map_or((0, Term::ZERO), |last| (last.epoch, last.term));
     let term = next_epoch(situation.image, term.max(last).max(before.settled))?;
     let mut next = with_target_replicas(partition, &[survivor]);
     let changes = next.changes.get_or_insert_default();
@@ -56,8 +58,10 @@ pub(super) fn recover_partition(
     }
     if !changes.returning.contains(&survivor) {
         // A broker that had no replica replaces one that had, preferably one that is down.
-        let with_records =
-            changes.returning.iter_mut().filter(|node| is_new && !changes.witnesses.contains(node));
+        let with_records = changes
+            .returning
+            .iter_mut()
+            .filter(|node| is_new && !changes.witnesses.contains(node));
         match with_records.min_by_key(|node| situation.alive.contains(node)) {
             Some(place) => *place = survivor,
             None => changes.returning.push(survivor),
@@ -70,7 +74,11 @@ pub(super) fn recover_partition(
         }
     }
     (changes.before, changes.wish) = (vec![survivor], wish + 1);
-    changes.recovery = Some(UnsafeRecovery { epoch: epoch + 1, term, survivor: Some(survivor) });
+    changes.recovery = Some(UnsafeRecovery {
+        epoch: epoch + 1,
+        term,
+        survivor: Some(survivor),
+    });
     Ok((placement_records(topic, index, next), ControllerReply::Done))
 }
 
@@ -103,8 +111,12 @@ pub(super) fn check_lost(
     lost: &[(NodeId, Incarnation)],
 ) -> Result<(), ControllerError> {
     for (node, disk) in lost {
-        let has_it =
-            |image: &MetadataImage| image.brokers.get(node).is_some_and(|it| it.incarnation == *disk);
+        let has_it = |image: &MetadataImage| {
+            image
+                .brokers
+                .get(node)
+                .is_some_and(|it| it.incarnation == *disk)
+        };
         if !has_it(situation.image) && !has_it(whole) {
             return Err(refused(format!(
                 "broker {node} was replaced or removed while this command ran. Check `raftline cluster \
@@ -131,12 +143,24 @@ pub(super) fn check_lost(
 /// restart must be able to finish the recovery from this membership alone. It therefore implies that every broker
 /// outside it must be removed, and its `wish` field holds the recovery's number. The metadata in `situation` must
 /// include the survivor's entire log.
-pub(super) fn recovered_membership(situation: Situation<'_>, own: NodeId, before: &Membership) -> Membership {
+pub(super) fn recovered_membership(
+    situation: Situation<'_>,
+    own: NodeId,
+    before: &Membership,
+) -> Membership {
     let Situation { image, alive, .. } = situation;
-    let learners =
-        image.brokers.keys().copied().filter(|node| *node != own && alive.contains(node)).collect();
+    let learners = image
+        .brokers
+        .keys()
+        .copied()
+        .filter(|node| *node != own && alive.contains(node))
+        .collect();
     let wish = image.recoveries.max(before.wish) + 1;
-    Membership { learners, wish, ..Membership::of_voters(vec![own]) }
+    Membership {
+        learners,
+        wish,
+        ..Membership::of_voters(vec![own])
+    }
 }
 
 /// Returns whether `members` was set by an unsafe recovery that is not yet recorded in the metadata.
@@ -145,15 +169,30 @@ pub(super) const fn is_under_way(image: &MetadataImage, members: &Membership) ->
 }
 
 /// Returns the metadata records that complete an unsafe recovery. The surviving broker writes them before any others.
-pub(super) fn completion_records(image: &MetadataImage, members: &Membership) -> Vec<MetadataRecord> {
-    let lost = image.brokers.values().filter(|broker| !members.contains(broker.node));
-    let removed = lost
-        .map(|broker| MetadataRecord::BrokerRemoved { node: broker.node, incarnation: broker.incarnation });
+pub(super) fn completion_records(
+    image: &MetadataImage,
+    members: &Membership,
+) -> Vec<MetadataRecord> {
+    let lost = image
+        .brokers
+        .values()
+        .filter(|broker| !members.contains(broker.node));
+    let removed = lost.map(|broker| MetadataRecord::BrokerRemoved {
+        node: broker.node,
+        incarnation: broker.incarnation,
+    });
     let wanted = image.metadata_voters.as_ref().map_or(0, |now| now.wanted);
     let rest = [
-        MetadataRecord::CoordinatorVoters { voters: members.voters.clone(), wanted },
-        MetadataRecord::ProducerIds { next: unused_producer_id(image) },
-        MetadataRecord::CoordinatorRecovered { epoch: members.wish },
+        MetadataRecord::CoordinatorVoters {
+            voters: members.voters.clone(),
+            wanted,
+        },
+        MetadataRecord::ProducerIds {
+            next: unused_producer_id(image),
+        },
+        MetadataRecord::CoordinatorRecovered {
+            epoch: members.wish,
+        },
     ];
     removed.chain(rest).collect()
 }
@@ -161,8 +200,15 @@ pub(super) fn completion_records(image: &MetadataImage, members: &Membership) ->
 /// Answers a command to recover the metadata group when this replica already leads that group. If the `lost` disks are
 /// no longer registered, an earlier attempt has completed the recovery, and the command succeeds. Otherwise it is
 /// rejected as unnecessary.
-pub(super) fn confirm_metadata_recovery(image: &MetadataImage, lost: &[(NodeId, Incarnation)]) -> Plan {
-    match image.brokers.values().any(|broker| lost.contains(&(broker.node, broker.incarnation))) {
+pub(super) fn confirm_metadata_recovery(
+    image: &MetadataImage,
+    lost: &[(NodeId, Incarnation)],
+) -> Plan {
+    match image
+        .brokers
+        .values()
+        .any(|broker| lost.contains(&(broker.node, broker.incarnation)))
+    {
         true => Err(has_majority()),
         false => Ok((Vec::new(), ControllerReply::Done)),
     }

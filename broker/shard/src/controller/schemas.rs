@@ -37,15 +37,21 @@ pub(super) fn plan(
     let schemas = &image.schemas;
     let nothing = SubjectImage::default();
     let is_same = |(subject, judged): (&String, &SubjectImage)| {
-        schemas.subject(subject).map_or(&nothing, |subject| &**subject) == judged
+        schemas
+            .subject(subject)
+            .map_or(&nothing, |subject| &**subject)
+            == judged
     };
     if !judged.iter().all(is_same) {
         return Err(ControllerError::SchemasChanged);
     }
     match change {
-        SchemaChange::Register { subject, version, id, schema } => {
-            register(schemas, (subject, *version), *id, schema)
-        }
+        SchemaChange::Register {
+            subject,
+            version,
+            id,
+            schema,
+        } => register(schemas, (subject, *version), *id, schema),
         SchemaChange::Delete { subject, versions } => {
             check_unreferenced(schemas, subject, versions, Referrers::Live)?;
             let versions = known(schemas, subject, versions)?;
@@ -55,25 +61,35 @@ pub(super) fn plan(
                 id,
                 is_deleted: true,
             };
-            Ok((versions.into_iter().map(record).collect(), ControllerReply::Done))
+            Ok((
+                versions.into_iter().map(record).collect(),
+                ControllerReply::Done,
+            ))
         }
         SchemaChange::Remove { subject, versions } => {
             check_unreferenced(schemas, subject, versions, Referrers::All)?;
             let gone = known(schemas, subject, versions)?;
             let records = gone.keys().map(|version| removed(subject, *version));
             let mut records: Vec<MetadataRecord> = records.collect();
-            let is_left = schemas.subject(subject).is_some_and(|subject| subject.versions.len() > gone.len());
+            let is_left = schemas
+                .subject(subject)
+                .is_some_and(|subject| subject.versions.len() > gone.len());
             if !is_left {
                 let configs = BTreeMap::new();
-                records.push(MetadataRecord::SubjectConfigured { subject: subject.clone(), configs });
+                records.push(MetadataRecord::SubjectConfigured {
+                    subject: subject.clone(),
+                    configs,
+                });
             }
             Ok((records, ControllerReply::Done))
         }
         SchemaChange::Configure { subject, configs } => {
             check_name(subject)?;
             check_settings(schemas, subject, configs)?;
-            let record =
-                MetadataRecord::SubjectConfigured { subject: subject.clone(), configs: configs.clone() };
+            let record = MetadataRecord::SubjectConfigured {
+                subject: subject.clone(),
+                configs: configs.clone(),
+            };
             Ok((Vec::from([record]), ControllerReply::Done))
         }
     }
@@ -89,12 +105,19 @@ fn register(
     let context = context_of(subject);
     for reference in &schema.references {
         let named = qualified(context, &reference.subject);
-        let found = schemas.subject(&named).and_then(|subject| subject.versions.get(&reference.version));
+        let found = schemas
+            .subject(&named)
+            .and_then(|subject| subject.versions.get(&reference.version));
         if found.is_none_or(|version| version.is_deleted) {
-            return Err(ControllerError::UnknownReference { subject: named, version: reference.version });
+            return Err(ControllerError::UnknownReference {
+                subject: named,
+                version: reference.version,
+            });
         }
     }
-    let id = wanted.or_else(|| schemas.id_of(context, &schema.digest)).unwrap_or(schemas.next_id(context));
+    let id = wanted
+        .or_else(|| schemas.id_of(context, &schema.digest))
+        .unwrap_or(schemas.next_id(context));
     let taken = schemas.schema(context, id);
     if taken.is_some_and(|taken| taken.digest != schema.digest) {
         return Err(ControllerError::SchemaIdTaken { id });
@@ -119,7 +142,11 @@ fn register(
     let mut records = Vec::new();
     if taken.is_none() {
         let (context, schema) = (context.to_owned(), Arc::clone(schema));
-        records.push(MetadataRecord::Schema { context, id, schema });
+        records.push(MetadataRecord::Schema {
+            context,
+            id,
+            schema,
+        });
     }
     let versions = schemas.subject(subject).map(|subject| &subject.versions);
     if versions.is_some_and(|versions| versions.get(&version).is_some_and(|known| known.id != id)) {
@@ -170,7 +197,10 @@ fn check_settings(
         configs.remove("mode");
         subject_bytes(subject, &configs)
     };
-    check_memory(schemas, counted(configs).saturating_sub(counted(&before.configs)))
+    check_memory(
+        schemas,
+        counted(configs).saturating_sub(counted(&before.configs)),
+    )
 }
 
 fn check_subject_count(schemas: &Schemas) -> Result<(), ControllerError> {
@@ -190,13 +220,21 @@ fn check_memory(schemas: &Schemas, added_bytes: u64) -> Result<(), ControllerErr
     if added_bytes > 0 && asked > SCHEMAS_BYTES_MAX {
         let what = "total size of the schema registry in bytes".into();
         let advice = "Permanently delete unused subjects or versions first";
-        return Err(ControllerError::LimitExceeded { what, asked, max: SCHEMAS_BYTES_MAX, advice });
+        return Err(ControllerError::LimitExceeded {
+            what,
+            asked,
+            max: SCHEMAS_BYTES_MAX,
+            advice,
+        });
     }
     Ok(())
 }
 
 fn removed(subject: &str, version: u32) -> MetadataRecord {
-    MetadataRecord::SubjectVersionRemoved { subject: subject.to_owned(), version }
+    MetadataRecord::SubjectVersionRemoved {
+        subject: subject.to_owned(),
+        version,
+    }
 }
 
 /// Maps each of `versions` to its schema id. Fails if a version does not exist.
@@ -206,8 +244,15 @@ fn known(
     versions: &[u32],
 ) -> Result<BTreeMap<u32, SchemaId>, ControllerError> {
     let found = schemas.subject(subject).map(|subject| &subject.versions);
-    let id = |version: &u32| found.and_then(|found| found.get(version)).map(|found| (*version, found.id));
-    versions.iter().map(|version| id(version).ok_or(ControllerError::SchemasChanged)).collect()
+    let id = |version: &u32| {
+        found
+            .and_then(|found| found.get(version))
+            .map(|found| (*version, found.id))
+    };
+    versions
+        .iter()
+        .map(|version| id(version).ok_or(ControllerError::SchemasChanged))
+        .collect()
 }
 
 /// Which referring schemas prevent the deletion of a subject version that they reference.
@@ -228,19 +273,29 @@ fn check_unreferenced(
 ) -> Result<(), ControllerError> {
     let going: BTreeSet<u32> = versions.iter().copied().collect();
     let stays = |(of, number): (&Arc<str>, u32)| {
-        let version = schemas.subject(of).and_then(|subject| subject.versions.get(&number));
+        let version = schemas
+            .subject(of)
+            .and_then(|subject| subject.versions.get(&number));
         let counts = which == Referrers::All || version.is_some_and(|version| !version.is_deleted);
         counts && !(**of == *subject && going.contains(&number))
     };
     for version in &going {
         let mut referrers = schemas.referrers(subject, *version);
         if referrers.any(|(context, id)| schemas.versions_of(context, id).any(stays)) {
-            return Err(ControllerError::SchemaReferenced { subject: subject.to_owned(), version: *version });
+            return Err(ControllerError::SchemaReferenced {
+                subject: subject.to_owned(),
+                version: *version,
+            });
         }
     }
     Ok(())
 }
 
 fn check_name(subject: &str) -> Result<(), ControllerError> {
-    at_most("length of a subject's name in bytes", subject.len(), TEXT_BYTES_MAX, "Use a shorter name")
+    at_most(
+        "length of a subject's name in bytes",
+        subject.len(),
+        TEXT_BYTES_MAX,
+        "Use a shorter name",
+    )
 }

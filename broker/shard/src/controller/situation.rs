@@ -42,7 +42,12 @@ pub(super) fn find_topic<'a>(
     image: &'a MetadataImage,
     name: &str,
 ) -> Result<&'a Arc<TopicImage>, ControllerError> {
-    image.topics.named(name).ok_or_else(|| ControllerError::UnknownTopic { name: name.to_owned() })
+    image
+        .topics
+        .named(name)
+        .ok_or_else(|| ControllerError::UnknownTopic {
+            name: name.to_owned(),
+        })
 }
 
 /// Checks a length or a count against its limit. `advice` is the user's next step.
@@ -54,13 +59,22 @@ pub(super) fn at_most(
 ) -> Result<(), ControllerError> {
     if asked > max {
         let what = what.into();
-        return Err(ControllerError::LimitExceeded { what, asked: asked as u64, max: max as u64, advice });
+        return Err(ControllerError::LimitExceeded {
+            what,
+            asked: asked as u64,
+            max: max as u64,
+            advice,
+        });
     }
     Ok(())
 }
 
 /// Checks the length of a config's value against `max` bytes.
-pub(super) fn check_value_length(name: &str, value: &str, max: usize) -> Result<(), ControllerError> {
+pub(super) fn check_value_length(
+    name: &str,
+    value: &str,
+    max: usize,
+) -> Result<(), ControllerError> {
     let what = alloc::format!("length of the value of {} in bytes", DisplayName(name));
     at_most(&what, value.len(), max, "Use a shorter value")
 }

@@ -85,7 +85,11 @@ pub(super) fn apply_entry(
                 } else {
                     match restored(image, &parts) {
                         Ok(whole) => {
-                            *image = MetadataImage { applied: entry.id.index, term: entry.id.term, ..whole }
+                            *image = MetadataImage {
+                                applied: entry.id.index,
+                                term: entry.id.term,
+                                ..whole
+                            }
                         }
                         Err(reason) => ignored(reason),
                     }
@@ -103,7 +107,8 @@ impl Controller {
     /// Writes a snapshot if so many changes have accumulated that replaying them would slow down startup.
     pub fn snapshot_if_due<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let Some(image) = self.planned() else { return };
-        let is_due = self.snapshots.changes >= context.config().snapshot_after.max(image_weight(image));
+        let is_due =
+            self.snapshots.changes >= context.config().snapshot_after.max(image_weight(image));
         if is_due && image.feature_level >= SNAPSHOT_LEVEL {
             self.snapshot(context);
         }
@@ -139,8 +144,16 @@ impl Controller {
         if let Some(up_to) = self.snapshots.kept.filter(|kept| *kept > start.next())
             && context.is_open()
         {
-            let trim = Trim { below: Offset::ZERO, reason: None, up_to, kept_from: None };
-            context.effect(Effect::Trim { group: context.id(), trim });
+            let trim = Trim {
+                below: Offset::ZERO,
+                reason: None,
+                up_to,
+                kept_from: None,
+            };
+            context.effect(Effect::Trim {
+                group: context.id(),
+                trim,
+            });
         }
     }
 }
@@ -190,40 +203,74 @@ fn image_weight(image: &MetadataImage) -> usize {
 /// Serialises the image into snapshot parts, one per entry. Returns no parts until the cluster has an id.
 #[must_use]
 pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
-    let Some((id, name)) = image.cluster.clone() else { return Vec::new() };
-    let cluster = MetadataRecord::Cluster { id, name, feature_level: image.feature_level };
-    let groups =
-        MetadataRecord::Groups { next: image.next_group, deleted: image.deleted_groups.iter().collect() };
-    let ids = MetadataRecord::ProducerIds { next: image.next_producer };
+    let Some((id, name)) = image.cluster.clone() else {
+        return Vec::new();
+    };
+    let cluster = MetadataRecord::Cluster {
+        id,
+        name,
+        feature_level: image.feature_level,
+    };
+    let groups = MetadataRecord::Groups {
+        next: image.next_group,
+        deleted: image.deleted_groups.iter().collect(),
+    };
+    let ids = MetadataRecord::ProducerIds {
+        next: image.next_producer,
+    };
     let removed = image.removed.iter();
-    let removed = removed
-        .map(|(node, incarnation)| MetadataRecord::BrokerRemoved { node: *node, incarnation: *incarnation });
+    let removed = removed.map(|(node, incarnation)| MetadataRecord::BrokerRemoved {
+        node: *node,
+        incarnation: *incarnation,
+    });
     let voters = image
         .metadata_voters
         .iter()
-        .map(|now| MetadataRecord::CoordinatorVoters { voters: now.voters.clone(), wanted: now.wanted });
-    let brokers = removed.chain(voters).chain(image.brokers.values().cloned().map(MetadataRecord::Broker));
-    let configured = image
-        .broker_configs
-        .iter()
-        .map(|(node, configs)| MetadataRecord::BrokerConfigured { node: *node, configs: configs.clone() });
-    let recovered =
-        (image.recoveries > 0).then_some(MetadataRecord::CoordinatorRecovered { epoch: image.recoveries });
+        .map(|now| MetadataRecord::CoordinatorVoters {
+            voters: now.voters.clone(),
+            wanted: now.wanted,
+        });
+    let brokers = removed
+        .chain(voters)
+        .chain(image.brokers.values().cloned().map(MetadataRecord::Broker));
+    let configured =
+        image
+            .broker_configs
+            .iter()
+            .map(|(node, configs)| MetadataRecord::BrokerConfigured {
+                node: *node,
+                configs: configs.clone(),
+            });
+    let recovered = (image.recoveries > 0).then_some(MetadataRecord::CoordinatorRecovered {
+        epoch: image.recoveries,
+    });
     let share_groups = image.group_configs.iter();
     let share_groups = share_groups.map(|(group, configs)| MetadataRecord::GroupConfigured {
         group: group.clone(),
         configs: configs.clone(),
     });
-    let brokers = brokers.chain(configured).chain(recovered).chain(share_groups);
+    let brokers = brokers
+        .chain(configured)
+        .chain(recovered)
+        .chain(share_groups);
     let topics = image.topics.iter().flat_map(|topic| topic_records(topic));
     let schemas = schema_records(&image.schemas);
     let access = image.access.records().map(MetadataRecord::Access);
     let (mut parts, mut records, mut bytes) = (Vec::new(), Vec::new(), 0);
     let mut close = |records: &mut Vec<MetadataRecord>, is_last| {
         let part = u32::try_from(parts.len()).unwrap_or(u32::MAX);
-        parts.push(SnapshotPart { part, is_last, records: core::mem::take(records).into() });
+        parts.push(SnapshotPart {
+            part,
+            is_last,
+            records: core::mem::take(records).into(),
+        });
     };
-    for record in [cluster, groups, ids].into_iter().chain(brokers).chain(topics).chain(schemas).chain(access)
+    for record in [cluster, groups, ids]
+        .into_iter()
+        .chain(brokers)
+        .chain(topics)
+        .chain(schemas)
+        .chain(access)
     {
         let record_bytes = record_bytes(&record);
         if bytes + record_bytes > SNAPSHOT_PART_BYTES || records.len() == METADATA_RECORDS_MAX {
@@ -251,8 +298,10 @@ fn topic_records(topic: &TopicImage) -> impl Iterator<Item = MetadataRecord> + '
         partitions: topic.partitions.iter().map(made).collect(),
         configs: topic.configs.clone(),
     };
-    let changed =
-        (0..).map(PartitionIndex).zip(&topic.partitions).filter(|(_, partition)| partition.changes.is_some());
+    let changed = (0..)
+        .map(PartitionIndex)
+        .zip(&topic.partitions)
+        .filter(|(_, partition)| partition.changes.is_some());
     let placed = changed.map(|(index, partition)| MetadataRecord::PartitionPlaced {
         id: topic.id,
         index,
@@ -298,9 +347,19 @@ fn schema_records(schemas: &Schemas) -> impl Iterator<Item = MetadataRecord> + '
 
 /// Estimates a record's encoded size. Record types that are both rare and small count as zero.
 fn record_bytes(record: &MetadataRecord) -> usize {
-    if let MetadataRecord::Schema { context, schema, .. } = record {
-        let references = schema.references.iter().map(|one| 8 + one.name.len() + one.subject.len());
-        return 64 + context.len() + schema.text.len() + schema.details.len() + references.sum::<usize>();
+    if let MetadataRecord::Schema {
+        context, schema, ..
+    } = record
+    {
+        let references = schema
+            .references
+            .iter()
+            .map(|one| 8 + one.name.len() + one.subject.len());
+        return 64
+            + context.len()
+            + schema.text.len()
+            + schema.details.len()
+            + references.sum::<usize>();
     }
     if let MetadataRecord::SubjectVersion { subject: name, .. }
     | MetadataRecord::SchemaIds { context: name, .. } = record
@@ -308,7 +367,9 @@ fn record_bytes(record: &MetadataRecord) -> usize {
         return 16 + name.len();
     }
     if let MetadataRecord::SubjectConfigured { subject, configs } = record {
-        let configs = configs.iter().map(|(name, value)| 4 + name.len() + value.len());
+        let configs = configs
+            .iter()
+            .map(|(name, value)| 4 + name.len() + value.len());
         return 16 + subject.len() + configs.sum::<usize>();
     }
     if let MetadataRecord::Access(_) = record {
@@ -318,9 +379,23 @@ fn record_bytes(record: &MetadataRecord) -> usize {
     if let MetadataRecord::LeadersPinned { partitions, .. } = record {
         return 32 + 4 * partitions.len();
     }
-    let MetadataRecord::TopicCreated { name, partitions, configs, .. } = record else { return 0 };
-    let replicas: usize = partitions.iter().map(|partition| 9 + 4 * partition.replicas.len()).sum();
-    let configs: usize = configs.iter().map(|(name, value)| 4 + name.len() + value.len()).sum();
+    let MetadataRecord::TopicCreated {
+        name,
+        partitions,
+        configs,
+        ..
+    } = record
+    else {
+        return 0;
+    };
+    let replicas: usize = partitions
+        .iter()
+        .map(|partition| 9 + 4 * partition.replicas.len())
+        .sum();
+    let configs: usize = configs
+        .iter()
+        .map(|(name, value)| 4 + name.len() + value.len())
+        .sum();
     32 + name.len() + replicas + configs
 }
 
@@ -329,13 +404,23 @@ fn record_bytes(record: &MetadataRecord) -> usize {
 ///
 /// # Errors
 /// Fails if the snapshot is from a newer version or is malformed.
-pub fn restored(before: &MetadataImage, parts: &[SnapshotPart]) -> Result<MetadataImage, &'static str> {
-    let mut image = MetadataImage { topics: before.topics.clone(), ..MetadataImage::default() };
+pub fn restored(
+    before: &MetadataImage,
+    parts: &[SnapshotPart],
+) -> Result<MetadataImage, &'static str> {
+    let mut image = MetadataImage {
+        topics: before.topics.clone(),
+        ..MetadataImage::default()
+    };
     (image.applied, image.term) = (before.applied, before.term);
     let mut topics = Vec::new();
     for record in parts.iter().flat_map(|part| part.records.iter()) {
         match record {
-            MetadataRecord::Cluster { id, name, feature_level } => {
+            MetadataRecord::Cluster {
+                id,
+                name,
+                feature_level,
+            } => {
                 if *feature_level > FEATURE_LEVEL_MAX {
                     return Err(crate::types::ShardAlarm::NEWER_FEATURE_LEVEL);
                 }
@@ -353,22 +438,44 @@ pub fn restored(before: &MetadataImage, parts: &[SnapshotPart]) -> Result<Metada
             | MetadataRecord::CoordinatorVoters { .. } => {
                 apply(&mut image, record)?;
             }
-            MetadataRecord::TopicCreated { id, name, partitions, configs } => {
-                topics.push(Arc::new(TopicImage::new(*id, name.clone(), partitions.clone(), configs.clone())))
-            }
-            MetadataRecord::PartitionPlaced { id, index, partition } => {
+            MetadataRecord::TopicCreated {
+                id,
+                name,
+                partitions,
+                configs,
+            } => topics.push(Arc::new(TopicImage::new(
+                *id,
+                name.clone(),
+                partitions.clone(),
+                configs.clone(),
+            ))),
+            MetadataRecord::PartitionPlaced {
+                id,
+                index,
+                partition,
+            } => {
                 // This record directly follows its topic's record.
                 let topic = topics.last_mut().filter(|topic| topic.id == *id);
                 place_partition(
-                    Arc::make_mut(topic.ok_or("a metadata snapshot lists replicas for an unknown topic")?),
+                    Arc::make_mut(
+                        topic.ok_or("a metadata snapshot lists replicas for an unknown topic")?,
+                    ),
                     *index,
                     partition,
                 )?;
             }
-            MetadataRecord::LeadersPinned { id, partitions, is_pinned } => {
-                let topic = topics.last_mut().filter(|topic| topic.id == *id && *is_pinned);
+            MetadataRecord::LeadersPinned {
+                id,
+                partitions,
+                is_pinned,
+            } => {
+                let topic = topics
+                    .last_mut()
+                    .filter(|topic| topic.id == *id && *is_pinned);
                 Arc::make_mut(
-                    topic.ok_or("a metadata snapshot lists preferred leaders for an unknown topic")?,
+                    topic.ok_or(
+                        "a metadata snapshot lists preferred leaders for an unknown topic",
+                    )?,
                 )
                 .pinned
                 .extend(partitions);
@@ -383,7 +490,9 @@ pub fn restored(before: &MetadataImage, parts: &[SnapshotPart]) -> Result<Metada
             | MetadataRecord::SubjectVersion { .. }
             | MetadataRecord::Access(_)
             | MetadataRecord::SubjectConfigured { .. } => apply(&mut image, record)?,
-            MetadataRecord::SchemaIds { context, next } => image.schemas.set_next_id(context, *next)?,
+            MetadataRecord::SchemaIds { context, next } => {
+                image.schemas.set_next_id(context, *next)?
+            }
             MetadataRecord::SubjectVersionRemoved { .. }
             | MetadataRecord::TopicDeleted { .. }
             | MetadataRecord::TopicConfigured { .. }
@@ -459,7 +568,11 @@ mod tests {
             changes: Some(changes.into()),
         };
         let mut records = vec![
-            MetadataRecord::Cluster { id: ClusterId(9), name: "c".into(), feature_level: 2 },
+            MetadataRecord::Cluster {
+                id: ClusterId(9),
+                name: "c".into(),
+                feature_level: 2,
+            },
             broker(1),
             broker(2),
         ];
@@ -467,22 +580,50 @@ mod tests {
         records.extend([
             MetadataRecord::TopicDeleted { id: id(1) },
             MetadataRecord::TopicDeleted { id: id(3) },
-            MetadataRecord::TopicConfigured { id: id(2), configs: BTreeMap::new() },
-            MetadataRecord::PartitionsAdded { id: id(2), partitions: added },
-            MetadataRecord::PartitionPlaced { id: id(2), index: PartitionIndex(0), partition: moving },
-            MetadataRecord::ProducerIds { next: ProducerId(5000) },
-            MetadataRecord::GroupConfigured { group: "g".into(), configs: [("a".into(), "b".into())].into() },
-            MetadataRecord::BrokerConfigured { node: NodeId(1), configs: [("a".into(), "b".into())].into() },
+            MetadataRecord::TopicConfigured {
+                id: id(2),
+                configs: BTreeMap::new(),
+            },
+            MetadataRecord::PartitionsAdded {
+                id: id(2),
+                partitions: added,
+            },
+            MetadataRecord::PartitionPlaced {
+                id: id(2),
+                index: PartitionIndex(0),
+                partition: moving,
+            },
+            MetadataRecord::ProducerIds {
+                next: ProducerId(5000),
+            },
+            MetadataRecord::GroupConfigured {
+                group: "g".into(),
+                configs: [("a".into(), "b".into())].into(),
+            },
+            MetadataRecord::BrokerConfigured {
+                node: NodeId(1),
+                configs: [("a".into(), "b".into())].into(),
+            },
             broker(3),
-            MetadataRecord::BrokerRemoved { node: NodeId(3), incarnation: Incarnation(7) },
-            MetadataRecord::CoordinatorVoters { voters: vec![NodeId(1)], wanted: 1 },
+            MetadataRecord::BrokerRemoved {
+                node: NodeId(3),
+                incarnation: Incarnation(7),
+            },
+            MetadataRecord::CoordinatorVoters {
+                voters: vec![NodeId(1)],
+                wanted: 1,
+            },
             MetadataRecord::FeatureLevel { level: 3 },
         ]);
         records
     }
 
     fn entry(term: u64, index: u64, body: TailBody) -> TailEntry {
-        TailEntry { id: EntryId::new(Term(term), Index(index)), base_offset: Offset::ZERO, body }
+        TailEntry {
+            id: EntryId::new(Term(term), Index(index)),
+            base_offset: Offset::ZERO,
+            body,
+        }
     }
 
     /// Applies `entries`, and panics if a record is ignored.
@@ -496,29 +637,52 @@ mod tests {
     fn restoring_a_snapshot_gives_the_same_image_as_replaying_the_log() {
         for topics in [4, 40_000] {
             let (mut image, mut snapshots) = (MetadataImage::default(), Snapshots::default());
-            folded(&mut image, &mut snapshots, &[entry(1, 1, TailBody::Metadata(history(topics)))]);
+            folded(
+                &mut image,
+                &mut snapshots,
+                &[entry(1, 1, TailBody::Metadata(history(topics)))],
+            );
             let parts = parts(&image);
             assert_eq!(parts.len() > 1, topics > 4, "{}", parts.len());
             for part in &parts {
-                assert_eq!(SnapshotPart::decode(&part.encode().expect("fits")).as_ref(), Ok(part));
+                assert_eq!(
+                    SnapshotPart::decode(&part.encode().expect("fits")).as_ref(),
+                    Ok(part)
+                );
             }
-            let mut entries: Vec<TailEntry> =
-                (2..).zip(&parts).map(|(at, part)| entry(1, at, TailBody::Snapshot(part.clone()))).collect();
+            let mut entries: Vec<TailEntry> = (2..)
+                .zip(&parts)
+                .map(|(at, part)| entry(1, at, TailBody::Snapshot(part.clone())))
+                .collect();
             let next = 2 + parts.len() as u64;
-            entries.push(entry(1, next, TailBody::Metadata(vec![topic(topics + 1, 2)])));
+            entries.push(entry(
+                1,
+                next,
+                TailBody::Metadata(vec![topic(topics + 1, 2)]),
+            ));
             folded(&mut image, &mut snapshots, &entries);
             let (mut late, mut its) = (MetadataImage::default(), Snapshots::default());
             folded(&mut late, &mut its, &entries);
-            assert_eq!((late.applied, late.topics.len() as u64), (Index(next), topics - 1));
+            assert_eq!(
+                (late.applied, late.topics.len() as u64),
+                (Index(next), topics - 1)
+            );
             assert!(late.deleted_groups.contains(GroupId(11)) && late == image);
-            assert_eq!((its.last, its.kept, its.reading.is_none()), (Some(Index(2)), None, true));
+            assert_eq!(
+                (its.last, its.kept, its.reading.is_none()),
+                (Some(Index(2)), None, true)
+            );
         }
     }
 
     #[test]
     fn an_incomplete_snapshot_is_ignored() {
         let mut image = MetadataImage::default();
-        folded(&mut image, &mut Snapshots::default(), &[entry(1, 1, TailBody::Metadata(history(5)))]);
+        folded(
+            &mut image,
+            &mut Snapshots::default(),
+            &[entry(1, 1, TailBody::Metadata(history(5)))],
+        );
         let record = |record: &MetadataRecord| [record.clone()].into();
         let whole = &parts(&image)[0].records;
         let count = whole.len();
@@ -540,13 +704,22 @@ mod tests {
         };
         let all: Vec<(u64, u64, usize)> = (0..count).map(|nth| (1, 50 + nth as u64, nth)).collect();
         let late = read(&all).expect("whole");
-        assert_eq!((late.topics, late.next_group), (image.topics, image.next_group));
+        assert_eq!(
+            (late.topics, late.next_group),
+            (image.topics, image.next_group)
+        );
         assert!(read(&all[1..]).is_none(), "without its beginning");
         assert!(read(&all[..count - 1]).is_none(), "without its end");
-        let lacks_one: Vec<_> = all.iter().copied().filter(|(_, _, nth)| *nth != 2).collect();
+        let lacks_one: Vec<_> = all
+            .iter()
+            .copied()
+            .filter(|(_, _, nth)| *nth != 2)
+            .collect();
         assert!(read(&lacks_one).is_none());
-        let two_leaders: Vec<_> =
-            all.iter().map(|&(_, index, nth)| (1 + u64::from(nth > 2), index, nth)).collect();
+        let two_leaders: Vec<_> = all
+            .iter()
+            .map(|&(_, index, nth)| (1 + u64::from(nth > 2), index, nth))
+            .collect();
         assert!(read(&two_leaders).is_none());
         let mut again = all[..3].to_vec();
         again.extend(all.iter().map(|&(_, index, nth)| (2, index + 3, nth)));

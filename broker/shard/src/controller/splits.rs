@@ -27,12 +27,19 @@ pub(super) fn plan(
     }
     let owner = map.owner(slot).clone();
     let mut records = Vec::new();
-    match (phase, map.split_of(owner.partition).map(|split| split.slots.start)) {
+    match (
+        phase,
+        map.split_of(owner.partition).map(|split| split.slots.start),
+    ) {
         (SplitPhase::Commit, Some(running)) if running == slot => map.commit_split(slot),
         (SplitPhase::Commit, _) => return Ok((records, ControllerReply::Done)),
-        (SplitPhase::Begin, Some(running)) if running == slot => return Ok((records, ControllerReply::Done)),
+        (SplitPhase::Begin, Some(running)) if running == slot => {
+            return Ok((records, ControllerReply::Done));
+        }
         (SplitPhase::Begin, _) if slot >= SLOTS => {
-            return refuse(format!("hash slot {slot} does not exist. Choose a hash slot below {SLOTS}"));
+            return refuse(format!(
+                "hash slot {slot} does not exist. Choose a hash slot below {SLOTS}"
+            ));
         }
         (SplitPhase::Begin, _) if slot == owner.slots.start => {
             return refuse(format!(
@@ -55,7 +62,10 @@ pub(super) fn plan(
                 "This table cannot be split further: put new keys in another table",
             )?;
             map.begin_split(slot);
-            records.push(MetadataRecord::PartitionsAdded { id, partitions: place()? });
+            records.push(MetadataRecord::PartitionsAdded {
+                id,
+                partitions: place()?,
+            });
         }
     }
     let mut configs = topic.configs.clone();

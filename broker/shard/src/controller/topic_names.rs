@@ -39,7 +39,20 @@ mod tests {
 
     #[test]
     fn illegal_names_are_rejected() {
-        for name in ["", ".", "..", "a/b", "/", "a b", "ä", "a\\b", "a\0", "a\n", "a:b", &"x".repeat(250)] {
+        for name in [
+            "",
+            ".",
+            "..",
+            "a/b",
+            "/",
+            "a b",
+            "ä",
+            "a\\b",
+            "a\0",
+            "a\n",
+            "a:b",
+            &"x".repeat(250),
+        ] {
             assert!(check_topic_name(name).is_err(), "{name:?}");
         }
     }

@@ -26,7 +26,10 @@ impl Group {
         let now = turn.now.monotonic;
         if let Stage::Open(raft) = &mut self.stage
             && self.leading.is_some()
-            && self.commit_notices.readers_at.is_none_or(|at| now >= at + READERS_REMEMBERED)
+            && self
+                .commit_notices
+                .readers_at
+                .is_none_or(|at| now >= at + READERS_REMEMBERED)
         {
             raft.hold_commit_notices(true);
             self.commit_notices.held_until = Some(now + turn.config.timings.resend / 2);
@@ -35,7 +38,11 @@ impl Group {
 
     /// Ends the delay in announcing commits if its time is up.
     pub fn tick_commit_notices(&mut self, now: Monotonic) {
-        if self.commit_notices.held_until.is_some_and(|until| until <= now) {
+        if self
+            .commit_notices
+            .held_until
+            .is_some_and(|until| until <= now)
+        {
             self.release_commit_notices();
         }
     }
@@ -51,10 +58,17 @@ impl Group {
         let now = turn.now.monotonic;
         if let Stage::Open(raft) = &self.stage
             && let Some(to) = raft.leader().filter(|leader| *leader != self.node)
-            && self.commit_notices.readers_at.is_none_or(|at| now >= at + READERS_ANNOUNCE_INTERVAL)
+            && self
+                .commit_notices
+                .readers_at
+                .is_none_or(|at| now >= at + READERS_ANNOUNCE_INTERVAL)
         {
             self.commit_notices.readers_at = Some(now);
-            turn.effects.push(Effect::SendSide { group: self.id, to, message: SideMessage::HasReaders });
+            turn.effects.push(Effect::SendSide {
+                group: self.id,
+                to,
+                message: SideMessage::HasReaders,
+            });
         }
     }
 
@@ -79,8 +93,16 @@ impl ProduceRate {
     pub fn count(&mut self, now: Monotonic) -> u32 {
         const SECOND: Duration = Duration::from_secs(1);
         if now >= self.second_began + SECOND {
-            let last_second = if now < self.second_began + SECOND * 2 { self.this_second } else { 0 };
-            *self = Self { second_began: now, this_second: 0, last_second };
+            let last_second = if now < self.second_began + SECOND * 2 {
+                self.this_second
+            } else {
+                0
+            };
+            *self = Self {
+                second_began: now,
+                this_second: 0,
+                last_second,
+            };
         }
         self.this_second = self.this_second.saturating_add(1);
         self.this_second.max(self.last_second)
@@ -93,8 +115,9 @@ mod tests {
 
     #[test]
     fn a_burst_counts_for_one_more_second() {
-        let (mut rate, at) =
-            (ProduceRate::default(), |millis| Monotonic::ZERO + Duration::from_millis(millis));
+        let (mut rate, at) = (ProduceRate::default(), |millis| {
+            Monotonic::ZERO + Duration::from_millis(millis)
+        });
         let counts = [0, 10, 20, 1000, 1900, 2000, 5000].map(|millis| rate.count(at(millis)));
         assert_eq!(counts, [1, 2, 3, 3, 3, 2, 1]);
     }

@@ -86,16 +86,24 @@ impl<'a, 't, P> Context<'a, 't, P> {
 
     /// Returns the Raft status, the end of the log and the effect list, which are needed to answer a read. Fails if
     /// this replica is not running, or is a witness and so stores no records.
-    pub fn read_access(&mut self) -> Result<(RaftStatus<'_>, &Tail, &mut Vec<Effect<P>>), FetchError> {
+    pub fn read_access(
+        &mut self,
+    ) -> Result<(RaftStatus<'_>, &Tail, &mut Vec<Effect<P>>), FetchError> {
         match &self.group.stage {
             Stage::Open(raft) if self.group.is_witness(self.group.node) => {
-                Err(FetchError::NotLeader { leader: raft.leader(), term: raft.term() })
+                Err(FetchError::NotLeader {
+                    leader: raft.leader(),
+                    term: raft.term(),
+                })
             }
             Stage::Open(raft) => {
                 let status = RaftStatus::of(raft, self.group.leading, self.group.node);
                 Ok((status, &self.group.tail, &mut *self.turn.effects))
             }
-            Stage::Opening(_) => Err(FetchError::NotLeader { leader: None, term: Term::ZERO }),
+            Stage::Opening(_) => Err(FetchError::NotLeader {
+                leader: None,
+                term: Term::ZERO,
+            }),
             Stage::Closed(closed) => Err(FetchError::Storage(closed.reason.clone())),
         }
     }
@@ -117,14 +125,20 @@ impl<'a, 't, P> Context<'a, 't, P> {
     }
 
     /// Proposes an entry. If this fails, the entry was not written anywhere.
-    pub fn propose(&mut self, body: EntryBody, payload: Option<P>) -> Result<EntryId, ProposeError> {
+    pub fn propose(
+        &mut self,
+        body: EntryBody,
+        payload: Option<P>,
+    ) -> Result<EntryId, ProposeError> {
         self.group.propose(body, payload, self.turn)
     }
 
     /// Starts a check that this replica still leads, and returns the check's number, which a majority must confirm.
     /// Returns `None` if this replica does not consider itself the leader.
     pub fn confirm(&mut self) -> Option<Round> {
-        let Stage::Open(raft) = &mut self.group.stage else { return None };
+        let Stage::Open(raft) = &mut self.group.stage else {
+            return None;
+        };
         raft.confirm(self.turn.outputs).ok()
     }
 

@@ -27,12 +27,19 @@ impl PendingCopyCheck {
     pub(super) fn of(partition: &PartitionRecord) -> Option<Box<Self>> {
         let changes = partition.changes.as_deref()?;
         let is_repair = !changes.returning.is_empty()
-            || changes.recovery.is_some_and(|recovery| recovery.survivor.is_some());
+            || changes
+                .recovery
+                .is_some_and(|recovery| recovery.survivor.is_some());
         let holds_records = |node: &NodeId| !changes.witnesses.contains(node);
         let remaining: Vec<NodeId> = partition.wanted().filter(holds_records).collect();
         let only_removes = remaining.iter().all(|node| changes.before.contains(node))
             && changes.before.iter().copied().filter(holds_records).count() > remaining.len();
-        (only_removes && !is_repair).then(|| Box::new(Self { remaining, requested_in: None }))
+        (only_removes && !is_repair).then(|| {
+            Box::new(Self {
+                remaining,
+                requested_in: None,
+            })
+        })
     }
 }
 

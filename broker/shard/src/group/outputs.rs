@@ -36,7 +36,10 @@ pub(crate) enum KindNotice {
     /// this is the confirmed request's number.
     Confirmed(Round),
     /// This replica gained or lost leadership, or leads in a new term.
-    Leadership { leader: Option<NodeId>, leads: Option<Term> },
+    Leadership {
+        leader: Option<NodeId>,
+        leads: Option<Term>,
+    },
     /// An invariant was broken, and the replica must be taken offline.
     Failed(ShardAlarm),
 }
@@ -45,7 +48,9 @@ impl Group {
     /// Feeds an input to Raft, which appends its outputs to `turn.outputs`. Returns false if the replica is not
     /// running.
     pub fn step<P>(&mut self, input: Input<'_>, turn: &mut Turn<'_, P>) -> bool {
-        let Stage::Open(raft) = &mut self.stage else { return false };
+        let Stage::Open(raft) = &mut self.stage else {
+            return false;
+        };
         raft.step(turn.now.monotonic, input, turn.outputs);
         true
     }
@@ -60,8 +65,12 @@ impl Group {
     /// Takes the next step of a membership change, if this replica leads. Once the desired membership is reached,
     /// returns the voters, the term and the assignment epoch (reassignment counter) to report to the controller. They
     /// are returned once per term, and only if the controller is waiting for them.
-    pub fn pursue_membership<P>(&mut self, turn: &mut Turn<'_, P>) -> Option<(Vec<NodeId>, Term, u64)> {
-        let (Some(wanted), Stage::Open(raft), Some(term)) = (&self.wanted, &mut self.stage, self.leading)
+    pub fn pursue_membership<P>(
+        &mut self,
+        turn: &mut Turn<'_, P>,
+    ) -> Option<(Vec<NodeId>, Term, u64)> {
+        let (Some(wanted), Stage::Open(raft), Some(term)) =
+            (&self.wanted, &mut self.stage, self.leading)
         else {
             return None;
         };
@@ -76,7 +85,11 @@ impl Group {
     /// Tells Raft which members of a new membership are up.
     fn sync_member_liveness<P>(&mut self, membership: &Membership, turn: &mut Turn<'_, P>) {
         let group = self.id;
-        for node in membership.all().filter(|node| *node != self.node).collect::<Vec<_>>() {
+        for node in membership
+            .all()
+            .filter(|node| *node != self.node)
+            .collect::<Vec<_>>()
+        {
             let is_up = self.counts_as_up(node);
             match (is_up, turn.peers.reaches(node, group)) {
                 (false, true) => drop(self.step(Input::PeerUp { node }, turn)),
@@ -101,11 +114,14 @@ impl Group {
         turn: &mut Turn<'_, P>,
     ) -> Result<EntryId, ProposeError> {
         let nobody = ProposeError::NotLeader { leader: None };
-        let Stage::Open(raft) = &mut self.stage else { return Err(nobody) };
+        let Stage::Open(raft) = &mut self.stage else {
+            return Err(nobody);
+        };
         if self.failure.is_some() {
             return Err(nobody);
         }
-        let entry_bytes = raftline_proto::entry::HEADER_BYTES as u64 + u64::from(body.payload_bytes());
+        let entry_bytes =
+            raftline_proto::entry::HEADER_BYTES as u64 + u64::from(body.payload_bytes());
         let id = raft.propose(turn.now.monotonic, entry_bytes, None, turn.outputs)?;
         // Raft's only output for an entry without a membership is the order to append it.
         let said = turn.outputs.pop();
@@ -125,9 +141,15 @@ impl Group {
     }
 
     /// Rejects entries that no correct leader would send, before Raft sees them.
-    pub fn check_entries(&self, entries: &[EntryInfo], has_payload: bool) -> Result<(), ShardAlarm> {
+    pub fn check_entries(
+        &self,
+        entries: &[EntryInfo],
+        has_payload: bool,
+    ) -> Result<(), ShardAlarm> {
         if !entries.is_empty() && !has_payload {
-            return Err(ShardAlarm::Unexpected("another broker sent log entries without their payload"));
+            return Err(ShardAlarm::Unexpected(
+                "another broker sent log entries without their payload",
+            ));
         }
         if entries.iter().any(|entry| entry.header.group != self.id) {
             return Err(ShardAlarm::Unexpected(
@@ -138,7 +160,11 @@ impl Group {
         for pair in entries.windows(2) {
             let (expected, found) = (pair[0].header.next_offset(), pair[1].header.base_offset);
             if expected != found {
-                return Err(ShardAlarm::OffsetGap { entry: pair[1].header.id, expected, found });
+                return Err(ShardAlarm::OffsetGap {
+                    entry: pair[1].header.id,
+                    expected,
+                    found,
+                });
             }
         }
         Ok(())
@@ -153,7 +179,14 @@ impl Group {
         turn: &mut Turn<'_, P>,
     ) -> bool {
         let entries: Vec<Entry> = entries.iter().map(plain_entry).collect();
-        self.step(Input::Message { from, message, entries: &entries }, turn)
+        self.step(
+            Input::Message {
+                from,
+                message,
+                entries: &entries,
+            },
+            turn,
+        )
     }
 
     /// Carries out one Raft output. `received` holds the entries of the message that caused it.
@@ -166,7 +199,8 @@ impl Group {
         let group = self.id;
         match output {
             Output::SaveHardState(hard_state) => {
-                turn.effects.push(Effect::SaveHardState { group, hard_state });
+                turn.effects
+                    .push(Effect::SaveHardState { group, hard_state });
             }
             Output::Append(entry) => return self.append_own(entry, turn),
             Output::Accept { skip } => return self.accept(skip, received.take(), turn),
@@ -175,8 +209,25 @@ impl Group {
                 return KindNotice::Dropped(self.tail.truncate(from));
             }
             Output::Reset { start, membership } => return KindNotice::Reset(start, membership),
-            Output::Replicate { to, term, previous, from, up_to, bytes_max, commit, ack, round, urgency } => {
-                let message = Message::Append { term, previous, commit, ack, round };
+            Output::Replicate {
+                to,
+                term,
+                previous,
+                from,
+                up_to,
+                bytes_max,
+                commit,
+                ack,
+                round,
+                urgency,
+            } => {
+                let message = Message::Append {
+                    term,
+                    previous,
+                    commit,
+                    ack,
+                    round,
+                };
                 turn.effects.push(Effect::Replicate {
                     group,
                     to,
@@ -188,15 +239,23 @@ impl Group {
                     urgency,
                 });
             }
-            Output::Send { to, message } => {
-                turn.effects.push(Effect::Send { group, to, message, urgency: Urgency::Now })
-            }
-            Output::SendUnhurried { to, message } => {
-                turn.effects.push(Effect::Send { group, to, message, urgency: Urgency::Unhurried })
-            }
+            Output::Send { to, message } => turn.effects.push(Effect::Send {
+                group,
+                to,
+                message,
+                urgency: Urgency::Now,
+            }),
+            Output::SendUnhurried { to, message } => turn.effects.push(Effect::Send {
+                group,
+                to,
+                message,
+                urgency: Urgency::Unhurried,
+            }),
             Output::Committed { through } => {
                 if let (Some(term), Stage::Open(raft)) = (self.leading, &self.stage)
-                    && raft.id_at(self.tail.applied()).is_some_and(|before| before.term < term)
+                    && raft
+                        .id_at(self.tail.applied())
+                        .is_some_and(|before| before.term < term)
                 {
                     turn.effects.push(Effect::FirstCommit { group, term });
                 }
@@ -205,7 +264,12 @@ impl Group {
             Output::Received { through } => return KindNotice::Received(through),
             Output::Confirmed { through } => return KindNotice::Confirmed(through),
             Output::RoleChanged { role, term, leader } => {
-                turn.effects.push(Effect::LeaderChanged { group, term, leader, role });
+                turn.effects.push(Effect::LeaderChanged {
+                    group,
+                    term,
+                    leader,
+                    role,
+                });
                 let leads = (role == Role::Leader).then_some(term);
                 if self.leading != leads {
                     return KindNotice::Leadership { leader, leads };
@@ -222,7 +286,10 @@ impl Group {
                 | Alarm::MatchPastEnd { .. }
                 | Alarm::MalformedAppend { .. }
                 | Alarm::NoTermLeft { .. } => {
-                    turn.effects.push(Effect::Alarm { group, alarm: ShardAlarm::Raft(alarm) });
+                    turn.effects.push(Effect::Alarm {
+                        group,
+                        alarm: ShardAlarm::Raft(alarm),
+                    });
                 }
             },
         }
@@ -231,10 +298,15 @@ impl Group {
 
     /// Appends an entry that Raft itself created: a no-op or a membership change.
     fn append_own<P>(&mut self, entry: Entry, turn: &mut Turn<'_, P>) -> KindNotice {
-        let body = entry.membership.map_or(EntryBody::NoOp, EntryBody::Membership);
+        let body = entry
+            .membership
+            .map_or(EntryBody::NoOp, EntryBody::Membership);
         let entry = EntryInfo::new(self.id, entry.id, self.tail.end_offset(), body);
         match self.tail.push(&entry) {
-            Ok(()) => turn.effects.push(Effect::Append { entry, payload: None }),
+            Ok(()) => turn.effects.push(Effect::Append {
+                entry,
+                payload: None,
+            }),
             Err(error) => return KindNotice::Failed(error.into()),
         }
         KindNotice::None
@@ -263,7 +335,12 @@ impl Group {
         if entries.iter().any(|entry| entry.kind == EntryKind::Data) && self.must_spare_disk(turn) {
             turn.effects.push(Effect::RefuseAppends { group: self.id });
         }
-        turn.effects.push(Effect::Accept { group: self.id, entries, skip_bytes, payload });
+        turn.effects.push(Effect::Accept {
+            group: self.id,
+            entries,
+            skip_bytes,
+            payload,
+        });
         KindNotice::None
     }
 
@@ -301,7 +378,11 @@ impl Group {
         let dropped = self.tail.truncate(self.tail.applied().next());
         self.tail.reset(start);
         let membership = membership.filter(|membership| **membership != self.bootstrap());
-        turn.effects.push(Effect::Reset { group: self.id, start, membership });
+        turn.effects.push(Effect::Reset {
+            group: self.id,
+            start,
+            membership,
+        });
         dropped
     }
 }
@@ -309,7 +390,15 @@ impl Group {
 impl From<TailError> for ShardAlarm {
     fn from(error: TailError) -> Self {
         match error {
-            TailError::Offset { entry, expected, found } => Self::OffsetGap { entry, expected, found },
+            TailError::Offset {
+                entry,
+                expected,
+                found,
+            } => Self::OffsetGap {
+                entry,
+                expected,
+                found,
+            },
             TailError::Index { .. } => Self::Unexpected(
                 "a log entry could not be appended, because it does not directly follow the replica's last \
                  entry",
@@ -328,5 +417,9 @@ fn plain_entry(entry: &EntryInfo) -> Entry {
         | EntryBody::Gap { .. }
         | EntryBody::Snapshot(_) => None,
     };
-    Entry { id: entry.header.id, entry_bytes: entry.header.entry_bytes(), membership }
+    Entry {
+        id: entry.header.id,
+        entry_bytes: entry.header.entry_bytes(),
+        membership,
+    }
 }

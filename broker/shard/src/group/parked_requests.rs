@@ -41,10 +41,21 @@ impl<T> Parking<T> {
     /// `deadline` passes.
     pub fn park(&mut self, request: RequestId, entry: EntryId, deadline: Monotonic, what: T) {
         let all = self.0.get_or_insert_with(|| {
-            Box::new(ParkedRequests { waiting: BTreeMap::new(), deadlines: BTreeSet::new() })
+            Box::new(ParkedRequests {
+                waiting: BTreeMap::new(),
+                deadlines: BTreeSet::new(),
+            })
         });
         all.deadlines.insert((deadline, entry.index, request));
-        all.waiting.insert((entry.index, request), Parked { request, entry, deadline, value: what });
+        all.waiting.insert(
+            (entry.index, request),
+            Parked {
+                request,
+                entry,
+                deadline,
+                value: what,
+            },
+        );
     }
 
     pub fn len(&self) -> usize {
@@ -53,7 +64,9 @@ impl<T> Parking<T> {
 
     /// Returns the total size of the internal collections, for leak checks.
     pub fn footprint(&self) -> usize {
-        self.0.as_ref().map_or(0, |all| all.waiting.len() + all.deadlines.len())
+        self.0
+            .as_ref()
+            .map_or(0, |all| all.waiting.len() + all.deadlines.len())
     }
 
     pub fn is_empty(&self) -> bool {
@@ -66,13 +79,21 @@ impl<T> Parking<T> {
     }
 
     pub fn first_deadline(&self) -> Option<Monotonic> {
-        self.0.as_ref()?.deadlines.first().map(|(deadline, _, _)| *deadline)
+        self.0
+            .as_ref()?
+            .deadlines
+            .first()
+            .map(|(deadline, _, _)| *deadline)
     }
 
     /// Takes the request with the lowest entry index, if that is at or below `through`.
     pub fn take_through(&mut self, through: Index) -> Option<Parked<T>> {
-        let (key, _) =
-            self.0.as_ref()?.waiting.first_key_value().filter(|((index, _), _)| *index <= through)?;
+        let (key, _) = self
+            .0
+            .as_ref()?
+            .waiting
+            .first_key_value()
+            .filter(|((index, _), _)| *index <= through)?;
         let key = *key;
         self.take(key)
     }

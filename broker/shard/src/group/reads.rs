@@ -41,24 +41,36 @@ enum Awaited {
 impl Group {
     /// Returns whether this replica holds a leader lease, and so may answer without contacting a majority.
     pub fn has_lease<P>(&self, turn: &Turn<'_, P>) -> bool {
-        let (Stage::Open(raft), Some(drift)) = (&self.stage, turn.config.timings.clock_drift_percent) else {
+        let (Stage::Open(raft), Some(drift)) =
+            (&self.stage, turn.config.timings.clock_drift_percent)
+        else {
             return false;
         };
         raft.has_lease(turn.now.monotonic, drift)
-            && raft.peers().all(|peer| turn.peers.supports_level(peer.node, RECOVERY_LEVEL))
+            && raft
+                .peers()
+                .all(|peer| turn.peers.supports_level(peer.node, RECOVERY_LEVEL))
     }
 
     /// Replies to `request` once this replica has applied every entry that is committed now.
     pub fn barrier<P>(&mut self, request: RequestId, assurance: Assurance, turn: &mut Turn<'_, P>) {
         let outcome = match &self.stage {
-            Stage::Opening(_) => Err(FetchError::NotLeader { leader: None, term: Term::ZERO }),
+            Stage::Opening(_) => Err(FetchError::NotLeader {
+                leader: None,
+                term: Term::ZERO,
+            }),
             Stage::Closed(closed) => Err(FetchError::Storage(closed.reason.clone())),
-            Stage::Open(_) if assurance == Assurance::Lease && self.has_lease(turn) => Ok(Assurance::Lease),
+            Stage::Open(_) if assurance == Assurance::Lease && self.has_lease(turn) => {
+                Ok(Assurance::Lease)
+            }
             Stage::Open(_) if self.barriers.len() >= PARKED_QUERIES_MAX => Err(FetchError::Busy),
             Stage::Open(_) => return self.wait(Reader::Client(request), turn),
         };
         let outcome = outcome.map(|assurance| (assurance, self.tail.high_watermark()));
-        turn.effects.push(Effect::Reply { request, reply: Reply::Assured(outcome) });
+        turn.effects.push(Effect::Reply {
+            request,
+            reply: Reply::Assured(outcome),
+        });
     }
 
     /// Handles, on the leader, a follower's request for the commit index (ReadIndex), which that follower needs for a
@@ -86,23 +98,38 @@ impl Group {
 
     fn wait<P>(&mut self, reader: Reader, turn: &Turn<'_, P>) {
         let deadline = turn.now.monotonic + turn.config.timings.election_max * 2;
-        self.barriers.push(Barrier { reader, awaits: Awaited::Leader, deadline });
+        self.barriers.push(Barrier {
+            reader,
+            awaits: Awaited::Leader,
+            deadline,
+        });
     }
 
     /// Asks a majority to confirm that this replica still leads, for the linearizable reads that are new or that last
     /// asked in an earlier term. Must run before Raft sends its queued messages.
     pub fn confirm_reads<P>(&mut self, turn: &mut Turn<'_, P>) {
-        let Stage::Open(raft) = &mut self.stage else { return };
+        let Stage::Open(raft) = &mut self.stage else {
+            return;
+        };
         let term = raft.term();
         let mut asked = None;
-        for barrier in self.barriers.iter_mut().filter(|barrier| barrier.is_unasked(term)) {
+        for barrier in self
+            .barriers
+            .iter_mut()
+            .filter(|barrier| barrier.is_unasked(term))
+        {
             if let Ok(round) = raft.confirm(turn.outputs) {
                 barrier.awaits = Awaited::Majority(term, round);
             } else if let (Some(leader), Reader::Client(request)) = (raft.leader(), barrier.reader)
                 && turn.peers.supports_level(leader, RECOVERY_LEVEL)
             {
                 // The ticket is unique, because each request is sent at most once per term.
-                let fresh = turn.config.boot.0.wrapping_add(request.0).wrapping_add(term.0.rotate_left(44));
+                let fresh = turn
+                    .config
+                    .boot
+                    .0
+                    .wrapping_add(request.0)
+                    .wrapping_add(term.0.rotate_left(44));
                 barrier.awaits = Awaited::Answer(term, asked.get_or_insert((leader, fresh)).1);
             }
         }
@@ -118,21 +145,35 @@ impl Group {
     /// Answers the linearizable reads for which this replica is now known to be up to date, and fails those that timed
     /// out.
     pub fn answer_reads<P>(&mut self, turn: &mut Turn<'_, P>) {
-        let Stage::Open(raft) = &self.stage else { return };
-        let (group, applied, high_watermark) = (self.id, self.tail.applied(), self.tail.high_watermark());
+        let Stage::Open(raft) = &self.stage else {
+            return;
+        };
+        let (group, applied, high_watermark) =
+            (self.id, self.tail.applied(), self.tail.high_watermark());
         self.barriers.retain(|barrier| {
             let outcome = match barrier.is_passed(raft, applied) {
                 true => Ok((Assurance::ReadIndex, high_watermark)),
                 false if turn.now.monotonic < barrier.deadline => return true,
-                false => Err(FetchError::NotLeader { leader: raft.leader(), term: raft.term() }),
+                false => Err(FetchError::NotLeader {
+                    leader: raft.leader(),
+                    term: raft.term(),
+                }),
             };
             match barrier.reader {
-                Reader::Client(request) => {
-                    turn.effects.push(Effect::Reply { request, reply: Reply::Assured(outcome) })
-                }
+                Reader::Client(request) => turn.effects.push(Effect::Reply {
+                    request,
+                    reply: Reply::Assured(outcome),
+                }),
                 Reader::Replica { node, ticket } => {
-                    let message = SideMessage::ReadIndexReply { ticket, commit: applied };
-                    turn.effects.extend(outcome.map(|_| Effect::SendSide { group, to: node, message }));
+                    let message = SideMessage::ReadIndexReply {
+                        ticket,
+                        commit: applied,
+                    };
+                    turn.effects.extend(outcome.map(|_| Effect::SendSide {
+                        group,
+                        to: node,
+                        message,
+                    }));
                 }
             }
             false
@@ -143,8 +184,10 @@ impl Group {
     pub fn refuse_reads<P>(&mut self, turn: &mut Turn<'_, P>) {
         for barrier in self.barriers.drain(..) {
             if let Reader::Client(request) = barrier.reader {
-                turn.effects
-                    .push(Effect::Reply { request, reply: Reply::Assured(Err(FetchError::UnknownGroup)) });
+                turn.effects.push(Effect::Reply {
+                    request,
+                    reply: Reply::Assured(Err(FetchError::UnknownGroup)),
+                });
             }
         }
     }

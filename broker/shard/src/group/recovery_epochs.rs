@@ -12,8 +12,17 @@ impl Group {
     /// Carries out an unsafe recovery that the metadata orders. If this replica was chosen as the survivor, it takes
     /// over the Raft group in a new term. Otherwise it steps down if it leads.
     pub fn follow_recovery<P>(&mut self, turn: &mut Turn<'_, P>) {
-        let Some(UnsafeRecovery { term, survivor: Some(survivor), .. }) = self.recovery else { return };
-        let (Stage::Open(raft), Some(wanted)) = (&mut self.stage, self.wanted.as_deref()) else { return };
+        let Some(UnsafeRecovery {
+            term,
+            survivor: Some(survivor),
+            ..
+        }) = self.recovery
+        else {
+            return;
+        };
+        let (Stage::Open(raft), Some(wanted)) = (&mut self.stage, self.wanted.as_deref()) else {
+            return;
+        };
         if survivor != self.node {
             raft.resign(turn.now.monotonic, turn.outputs);
         } else if raft.last().term < term || raft.hard_state().joining {
@@ -24,8 +33,14 @@ impl Group {
 
     /// Returns whether this replica missed an unsafe recovery of its group, and must be replaced by an empty replica.
     pub fn is_of_old_epoch(&self) -> bool {
-        let (Some(UnsafeRecovery { term, survivor: None, .. }), Stage::Open(raft)) =
-            (self.recovery, &self.stage)
+        let (
+            Some(UnsafeRecovery {
+                term,
+                survivor: None,
+                ..
+            }),
+            Stage::Open(raft),
+        ) = (self.recovery, &self.stage)
         else {
             return false;
         };
@@ -35,7 +50,9 @@ impl Group {
     /// Returns whether `term` began after an unsafe recovery that this replica missed. This works even before the
     /// metadata shows that recovery.
     pub fn is_from_later_epoch(&self, term: Term) -> bool {
-        let Stage::Open(raft) = &self.stage else { return false };
+        let Stage::Open(raft) = &self.stage else {
+            return false;
+        };
         // The metadata group is fenced differently: brokers that took no part in its recovery are removed.
         self.id != GroupId::COORDINATOR && term.0 >= raft.term().0 + RECOVERY_TERMS / 2
     }
@@ -45,7 +62,9 @@ impl Group {
     /// the new term from a rejection. Always false while this replica is joining the group, because it then passes
     /// through the recovery's membership only while it copies the log.
     pub fn was_recovered_without(&self, node: NodeId) -> bool {
-        let Stage::Open(raft) = &self.stage else { return false };
+        let Stage::Open(raft) = &self.stage else {
+            return false;
+        };
         let members = raft.membership();
         self.id == GroupId::COORDINATOR
             && members.wish > 0

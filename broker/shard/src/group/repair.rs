@@ -35,10 +35,19 @@ pub(super) struct RepairProgress {
 
 impl RepairProgress {
     pub(super) fn begin<P>(group: GroupId, turn: &mut Turn<'_, P>) -> Self {
-        turn.effects.push(Effect::Repair { group, order: RepairOrder::Locate });
+        turn.effects.push(Effect::Repair {
+            group,
+            order: RepairOrder::Locate,
+        });
         // The tickets of reads count up from the boot id, so count down to avoid them.
         let ticket = turn.config.boot.0.wrapping_sub(turn.now.monotonic.0);
-        Self { range: None, ticket, asked: 0, has_majority: false, due: None }
+        Self {
+            range: None,
+            ticket,
+            asked: 0,
+            has_majority: false,
+            due: None,
+        }
     }
 
     /// Returns whether this replica has failed so often to fetch its corrupt entries from other replicas that the whole
@@ -54,9 +63,16 @@ impl Group {
     }
 
     /// Handles the result of a repair step after which the log still cannot be reopened.
-    pub fn on_repair_outcome(&mut self, outcome: RepairOutcome, now: Monotonic, wait: core::time::Duration) {
+    pub fn on_repair_outcome(
+        &mut self,
+        outcome: RepairOutcome,
+        now: Monotonic,
+        wait: core::time::Duration,
+    ) {
         let may_discard = self.id == GroupId::COORDINATOR;
-        let Some(healing) = self.repair_progress() else { return };
+        let Some(healing) = self.repair_progress() else {
+            return;
+        };
         match outcome {
             RepairOutcome::Lacks(range) if healing.range != Some(range) => {
                 *healing = RepairProgress {
@@ -68,12 +84,19 @@ impl Group {
                 };
             }
             RepairOutcome::Lacks(_) => {
-                healing.due =
-                    Some(now + wait * healing.asked.saturating_sub(RANGE_REQUESTS_MAX).min(WAITS_MAX))
+                healing.due = Some(
+                    now + wait
+                        * healing
+                            .asked
+                            .saturating_sub(RANGE_REQUESTS_MAX)
+                            .min(WAITS_MAX),
+                )
             }
             RepairOutcome::Failed => {
-                (healing.asked, healing.due) =
-                    (RANGE_REQUESTS_MAX + 1, (may_discard || healing.range.is_some()).then_some(now + wait))
+                (healing.asked, healing.due) = (
+                    RANGE_REQUESTS_MAX + 1,
+                    (may_discard || healing.range.is_some()).then_some(now + wait),
+                )
             }
             RepairOutcome::Done => {}
         }
@@ -84,9 +107,10 @@ impl Group {
     pub fn on_range<P>(&mut self, range: EntryRange, entries: Option<P>, turn: &mut Turn<'_, P>) {
         if self.awaits(|healing| healing.range == Some(range)) {
             match entries {
-                Some(entries) => {
-                    turn.effects.push(Effect::Repair { group: self.id, order: RepairOrder::Patch(entries) })
-                }
+                Some(entries) => turn.effects.push(Effect::Repair {
+                    group: self.id,
+                    order: RepairOrder::Patch(entries),
+                }),
                 None => self.on_repair_outcome(
                     RepairOutcome::Lacks(range),
                     turn.now.monotonic,
@@ -100,21 +124,26 @@ impl Group {
     /// proves that the other replicas form a majority, so its log can be discarded.
     pub fn on_majority_confirmed<P>(&mut self, ticket: u64, turn: &mut Turn<'_, P>) {
         let group = self.id;
-        let Some(healing) =
-            self.repair_progress().filter(|it| group == GroupId::COORDINATOR && it.ticket == ticket)
+        let Some(healing) = self
+            .repair_progress()
+            .filter(|it| group == GroupId::COORDINATOR && it.ticket == ticket)
         else {
             return;
         };
         healing.has_majority = healing.due.take().is_none();
         if !healing.has_majority {
-            turn.effects.push(Effect::Repair { group, order: RepairOrder::Discard });
+            turn.effects.push(Effect::Repair {
+                group,
+                order: RepairOrder::Discard,
+            });
         }
     }
 
     /// Returns whether this corrupt replica's repair is waiting for the response that `has_asked` describes, and ends
     /// the wait if so.
     fn awaits(&mut self, has_asked: impl Fn(&RepairProgress) -> bool) -> bool {
-        self.repair_progress().is_some_and(|healing| has_asked(healing) && healing.due.take().is_some())
+        self.repair_progress()
+            .is_some_and(|healing| has_asked(healing) && healing.due.take().is_some())
     }
 
     /// Sends a corrupt replica's requests to the other replicas when they are due. After a completed repair, tells the
@@ -128,17 +157,30 @@ impl Group {
             self.reopened = Some(now + wait);
             send(self.id, &self.others_up(turn), SideMessage::Reopened, turn);
         }
-        if self.repair_progress().and_then(|healing| healing.due).is_none_or(|due| now < due) {
+        if self
+            .repair_progress()
+            .and_then(|healing| healing.due)
+            .is_none_or(|due| now < due)
+        {
             return;
         }
         let (group, others) = (self.id, self.others_up(turn));
-        let Some(healing) = self.repair_progress() else { return };
+        let Some(healing) = self.repair_progress() else {
+            return;
+        };
         if healing.has_majority {
             let ticket = healing.ticket;
             return self.on_majority_confirmed(ticket, turn);
         }
         if group == GroupId::COORDINATOR && healing.is_exhausted() {
-            send(group, &others, SideMessage::ReadIndex { ticket: healing.ticket }, turn);
+            send(
+                group,
+                &others,
+                SideMessage::ReadIndex {
+                    ticket: healing.ticket,
+                },
+                turn,
+            );
         }
         if let Some(range) = healing.range.filter(|_| !others.is_empty()) {
             send(
@@ -149,19 +191,37 @@ impl Group {
             );
             healing.asked += 1;
         }
-        healing.due = Some(now + wait * healing.asked.saturating_sub(RANGE_REQUESTS_MAX).clamp(1, WAITS_MAX));
+        healing.due = Some(
+            now + wait
+                * healing
+                    .asked
+                    .saturating_sub(RANGE_REQUESTS_MAX)
+                    .clamp(1, WAITS_MAX),
+        );
     }
 
     /// Returns the other live brokers that have a replica of this group.
     fn others_up<P>(&self, turn: &Turn<'_, P>) -> Vec<NodeId> {
-        let has_replica = |node: &NodeId| self.id == GroupId::COORDINATOR || self.replicas.contains(node);
-        turn.peers.alive().iter().copied().filter(|node| *node != self.node && has_replica(node)).collect()
+        let has_replica =
+            |node: &NodeId| self.id == GroupId::COORDINATOR || self.replicas.contains(node);
+        turn.peers
+            .alive()
+            .iter()
+            .copied()
+            .filter(|node| *node != self.node && has_replica(node))
+            .collect()
     }
 }
 
 fn send<P>(group: GroupId, nodes: &[NodeId], message: SideMessage, turn: &mut Turn<'_, P>) {
-    let understand = nodes.iter().filter(|node| turn.peers.supports_level(**node, RECOVERY_LEVEL));
-    turn.effects.extend(understand.map(|to| Effect::SendSide { group, to: *to, message }));
+    let understand = nodes
+        .iter()
+        .filter(|node| turn.peers.supports_level(**node, RECOVERY_LEVEL));
+    turn.effects.extend(understand.map(|to| Effect::SendSide {
+        group,
+        to: *to,
+        message,
+    }));
 }
 
 /// The number of requests for a damaged range of entries before the whole replica is rebuilt. With three replicas, each

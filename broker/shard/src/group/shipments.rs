@@ -81,7 +81,9 @@ impl Shipment {
             self.phase = ShipmentPhase::Listing;
             give(ShipOrder::List { committed });
         }
-        let (ShipmentPhase::Sending(range), all) = (&self.phase, &mut self.segments) else { return 0 };
+        let (ShipmentPhase::Sending(range), all) = (&self.phase, &mut self.segments) else {
+            return 0;
+        };
         let resend_at = now + turn.config.timings.election_max * (self.timeouts + 1);
         if self.resend_at.is_none() && all.iter().all(|it| it.stored == it.segment.bytes) {
             give(ShipOrder::Conclude {
@@ -92,7 +94,11 @@ impl Shipment {
             self.resend_at = Some(resend_at);
         }
         let mut sent = 0;
-        for progress in all.iter_mut().filter(|it| it.stored < it.segment.bytes).take(SHIPPED_AT_ONCE) {
+        for progress in all
+            .iter_mut()
+            .filter(|it| it.stored < it.segment.bytes)
+            .take(SHIPPED_AT_ONCE)
+        {
             progress.is_in_flight &= !is_overdue;
             if !progress.is_in_flight {
                 let bytes_max = turn
@@ -129,7 +135,9 @@ impl Group {
     /// Returns whether the follower is sent whole segment files, instead of single entries starting at index `from`.
     /// Starts copying the files if the follower qualifies.
     pub fn ships<P>(&mut self, to: NodeId, from: Index, turn: &Turn<'_, P>) -> bool {
-        let Stage::Open(raft) = &self.stage else { return false };
+        let Stage::Open(raft) = &self.stage else {
+            return false;
+        };
         let (term, previous) = (raft.term(), raft.start().previous.index);
         if from != previous.next()
             || raft.commit() <= from
@@ -163,7 +171,9 @@ impl Group {
     /// Sends, on the leader, the next chunks of all segment files that it is copying to followers. Followers in `paced`
     /// are subject to the rate limit for lagging replicas. Returns the bytes sent to each follower.
     pub fn ship<P>(&mut self, paced: &[NodeId], turn: &mut Turn<'_, P>) -> Vec<(NodeId, u64)> {
-        let Stage::Open(raft) = &self.stage else { return Vec::new() };
+        let Stage::Open(raft) = &self.stage else {
+            return Vec::new();
+        };
         let previous = raft.start().previous.index;
         self.shipments.retain_mut(|shipment| {
             if core::mem::replace(&mut shipment.previous, previous) != previous
@@ -178,17 +188,21 @@ impl Group {
                     .any(|peer| peer.node == shipment.to && peer.alive && peer.received <= previous)
         });
         self.shipments.shrink_to_fit();
-        let sent = self
-            .shipments
-            .iter_mut()
-            .map(|shipment| (shipment.to, shipment.advance((self.id, raft.commit()), paced, turn)));
+        let sent = self.shipments.iter_mut().map(|shipment| {
+            (
+                shipment.to,
+                shipment.advance((self.id, raft.commit()), paced, turn),
+            )
+        });
         sent.filter(|(_, bytes)| *bytes > 0).collect()
     }
 
     /// Handles the executor's list of the sealed segments to copy to a follower. `None` means that there are none to
     /// copy, or that they changed while being copied.
     pub fn on_sealed(&mut self, to: NodeId, found: Option<(EntryRange, Vec<SealedSegment>)>) {
-        let Some(shipment) = self.shipment(to) else { return };
+        let Some(shipment) = self.shipment(to) else {
+            return;
+        };
         shipment.resend_at = None;
         shipment.phase = match (&shipment.phase, found) {
             (ShipmentPhase::Listing, Some((range, segments))) => {
@@ -197,7 +211,11 @@ impl Group {
                     let known = before
                         .get(before.partition_point(|it| it.segment.first < segment.first))
                         .filter(|it| it.segment == segment);
-                    SegmentProgress { segment, stored: known.map_or(0, |it| it.stored), is_in_flight: false }
+                    SegmentProgress {
+                        segment,
+                        stored: known.map_or(0, |it| it.stored),
+                        is_in_flight: false,
+                    }
                 };
                 shipment.segments = segments.into_iter().map(progress).collect();
                 ShipmentPhase::Sending(range)
@@ -213,13 +231,17 @@ impl Group {
 
     /// Handles a follower's response to a chunk of a segment file that is being copied to it.
     pub fn on_stored(&mut self, from: NodeId, chunk: SegmentChunk, bytes: u64) {
-        let Some(shipment) = self.shipment(from).filter(|shipment| shipment.previous == chunk.previous)
+        let Some(shipment) = self
+            .shipment(from)
+            .filter(|shipment| shipment.previous == chunk.previous)
         else {
             return;
         };
 
-        let Some(progress) =
-            shipment.segments.iter_mut().find(|it| (it.segment, it.stored) == (chunk.segment, chunk.at))
+        let Some(progress) = shipment
+            .segments
+            .iter_mut()
+            .find(|it| (it.segment, it.stored) == (chunk.segment, chunk.at))
         else {
             return;
         };
@@ -230,9 +252,14 @@ impl Group {
 
     /// Returns how many bytes of copied segment files a follower has stored.
     pub(super) fn bytes_shipped(&self, to: NodeId) -> u64 {
-        let under_way =
-            self.shipments.iter().filter(|it| it.to == to && !matches!(it.phase, ShipmentPhase::GivenUp));
-        under_way.flat_map(|it| &it.segments).map(|progress| progress.stored).sum()
+        let under_way = self
+            .shipments
+            .iter()
+            .filter(|it| it.to == to && !matches!(it.phase, ShipmentPhase::GivenUp));
+        under_way
+            .flat_map(|it| &it.segments)
+            .map(|progress| progress.stored)
+            .sum()
     }
 
     fn shipment(&mut self, to: NodeId) -> Option<&mut Shipment> {
@@ -244,20 +271,40 @@ impl Group {
 impl Group {
     /// Stores a chunk of a segment file from the leader. Rejects the chunk if this replica's log is not empty or disk
     /// space is low.
-    pub fn on_chunk<P>(&self, from: NodeId, chunk: SegmentChunk, bytes: Option<P>, turn: &mut Turn<'_, P>) {
-        let (group, Stage::Open(raft)) = (self.id, &self.stage) else { return };
-        let is_wanted = raft.last().index <= chunk.previous && turn.admission.disk == DiskSpace::Enough;
+    pub fn on_chunk<P>(
+        &self,
+        from: NodeId,
+        chunk: SegmentChunk,
+        bytes: Option<P>,
+        turn: &mut Turn<'_, P>,
+    ) {
+        let (group, Stage::Open(raft)) = (self.id, &self.stage) else {
+            return;
+        };
+        let is_wanted =
+            raft.last().index <= chunk.previous && turn.admission.disk == DiskSpace::Enough;
         turn.effects.push(match bytes.filter(|_| is_wanted) {
-            Some(bytes) => Effect::Ship { group, peer: from, order: ShipOrder::Store { chunk, bytes } },
-            None => Effect::SendSide { group, to: from, message: SideMessage::Stored { chunk, bytes: 0 } },
+            Some(bytes) => Effect::Ship {
+                group,
+                peer: from,
+                order: ShipOrder::Store { chunk, bytes },
+            },
+            None => Effect::SendSide {
+                group,
+                to: from,
+                message: SideMessage::Stored { chunk, bytes: 0 },
+            },
         });
     }
 
     /// Returns whether segment files copied from the leader may replace the log. A late or duplicate install message
     /// must not remove entries that were acknowledged in the meantime.
     pub fn may_install(&self, from: NodeId, term: Term, range: EntryRange) -> bool {
-        let Stage::Open(raft) = &self.stage else { return false };
-        (raft.leader(), raft.term()) == (Some(from), term) && raft.last().index <= range.previous.index
+        let Stage::Open(raft) = &self.stage else {
+            return false;
+        };
+        (raft.leader(), raft.term()) == (Some(from), term)
+            && raft.last().index <= range.previous.index
     }
 
     /// Replaces the log with the segment files copied from the leader. The replica takes no part in Raft until it has
@@ -265,7 +312,10 @@ impl Group {
     pub fn install<P>(&mut self, range: EntryRange, manifest: P, turn: &mut Turn<'_, P>) {
         self.refuse_reads(turn);
         self.stage = Stage::Opening(Replayed::default());
-        turn.effects.push(Effect::Repair { group: self.id, order: RepairOrder::Install { range, manifest } });
+        turn.effects.push(Effect::Repair {
+            group: self.id,
+            order: RepairOrder::Install { range, manifest },
+        });
     }
 }
 

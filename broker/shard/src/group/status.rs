@@ -19,7 +19,13 @@ pub(crate) struct RaftStatus<'a> {
 
 impl<'a> RaftStatus<'a> {
     pub(super) fn of(raft: &'a Raft, leading: Option<Term>, node: NodeId) -> Self {
-        Self { raft, node, leading, commit: raft.commit(), durable: raft.durable() }
+        Self {
+            raft,
+            node,
+            leading,
+            commit: raft.commit(),
+            durable: raft.durable(),
+        }
     }
 
     pub fn leads(&self) -> bool {
@@ -48,17 +54,27 @@ impl<'a> RaftStatus<'a> {
     }
 
     pub fn not_leader_fetch(&self) -> FetchError {
-        FetchError::NotLeader { leader: self.leader(), term: self.term() }
+        FetchError::NotLeader {
+            leader: self.leader(),
+            term: self.term(),
+        }
     }
 
     pub fn not_leader_produce(&self) -> ProduceError {
-        ProduceError::NotLeader { leader: self.leader(), term: self.term() }
+        ProduceError::NotLeader {
+            leader: self.leader(),
+            term: self.term(),
+        }
     }
 
     /// Returns the replicas known to have fsynced `index`. Exact only on the leader.
     pub fn durable_on(&self, index: Index) -> Vec<NodeId> {
         let own = (self.durable >= index).then_some(self.node);
-        let peers = self.raft.peers().filter(|peer| peer.matched >= index).map(|peer| peer.node);
+        let peers = self
+            .raft
+            .peers()
+            .filter(|peer| peer.matched >= index)
+            .map(|peer| peer.node);
         let mut nodes: Vec<NodeId> = peers.chain(own).collect();
         nodes.sort_unstable();
         nodes
@@ -67,7 +83,10 @@ impl<'a> RaftStatus<'a> {
     /// Returns the last entry that every replica is known to have fsynced, or `None` if a follower is down or has not
     /// confirmed its log since it returned. Exact only on the leader.
     pub fn held_by_all(&self) -> Option<Index> {
-        let mut held = self.raft.peers().map(|peer| (peer.alive && peer.streaming).then_some(peer.matched));
+        let mut held = self
+            .raft
+            .peers()
+            .map(|peer| (peer.alive && peer.streaming).then_some(peer.matched));
         held.try_fold(self.durable, |least, held| Some(least.min(held?)))
     }
 
@@ -114,7 +133,10 @@ impl<'a> RaftStatus<'a> {
 
     /// Returns the voters in sorted order, and whether all members other than this replica are up.
     pub fn voters(&self) -> (&[NodeId], bool) {
-        (&self.raft.membership().voters, self.raft.peers().all(|peer| peer.alive))
+        (
+            &self.raft.membership().voters,
+            self.raft.peers().all(|peer| peer.alive),
+        )
     }
 
     /// Returns the current membership, which may be uncommitted.

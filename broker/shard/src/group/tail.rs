@@ -53,7 +53,11 @@ pub(crate) enum TailError {
     /// The entry's index is not the log's next index.
     Index { expected: Index, found: Index },
     /// The entry's base offset is not the offset at which the log ends.
-    Offset { entry: EntryId, expected: Offset, found: Offset },
+    Offset {
+        entry: EntryId,
+        expected: Offset,
+        found: Offset,
+    },
 }
 
 impl Tail {
@@ -92,7 +96,10 @@ impl Tail {
         let header = &entry.header;
         let expected = self.last.index.next();
         if header.id.index != expected {
-            return Err(TailError::Index { expected, found: header.id.index });
+            return Err(TailError::Index {
+                expected,
+                found: header.id.index,
+            });
         }
         if header.base_offset != self.end_offset {
             return Err(TailError::Offset {
@@ -114,7 +121,11 @@ impl Tail {
             EntryBody::Command(command) => TailBody::Command(command.clone()),
             EntryBody::Snapshot(part) => TailBody::Snapshot(part.clone()),
         };
-        self.pending.push_back(TailEntry { id: header.id, base_offset: header.base_offset, body });
+        self.pending.push_back(TailEntry {
+            id: header.id,
+            base_offset: header.base_offset,
+            body,
+        });
         self.unseen += 1;
         Ok(())
     }
@@ -126,7 +137,10 @@ impl Tail {
 
     /// Returns the pending entries that were appended since the last call.
     pub fn take_unseen(&mut self) -> impl Iterator<Item = &TailEntry> {
-        let told = self.pending.len().saturating_sub(core::mem::take(&mut self.unseen));
+        let told = self
+            .pending
+            .len()
+            .saturating_sub(core::mem::take(&mut self.unseen));
         self.pending.range(told..)
     }
 
@@ -148,7 +162,11 @@ impl Tail {
     /// Removes the entries at `from` and later, and returns them last first.
     pub fn truncate(&mut self, from: Index) -> Vec<TailEntry> {
         let mut dropped = Vec::new();
-        while self.pending.back().is_some_and(|entry| entry.id.index >= from) {
+        while self
+            .pending
+            .back()
+            .is_some_and(|entry| entry.id.index >= from)
+        {
             if let Some(entry) = self.pending.pop_back() {
                 self.end_offset = entry.base_offset;
                 dropped.push(entry);
@@ -211,7 +229,9 @@ impl Tail {
 
     /// Returns the offset after the last committed record.
     pub fn high_watermark(&self) -> Offset {
-        self.pending.front().map_or(self.end_offset, |entry| entry.base_offset)
+        self.pending
+            .front()
+            .map_or(self.end_offset, |entry| entry.base_offset)
     }
 
     /// Returns the uncommitted entries, in order.
@@ -261,11 +281,23 @@ mod tests {
     #[test]
     fn the_high_watermark_follows_the_commit_index() {
         let mut tail = three();
-        assert_eq!((tail.high_watermark(), tail.end_offset()), (Offset(0), Offset(5)));
-        assert_eq!(tail.pop_committed(Index(2)).map(|entry| entry.id.index), Some(Index(1)));
-        assert_eq!(tail.pop_committed(Index(2)).map(|entry| entry.id.index), Some(Index(2)));
+        assert_eq!(
+            (tail.high_watermark(), tail.end_offset()),
+            (Offset(0), Offset(5))
+        );
+        assert_eq!(
+            tail.pop_committed(Index(2)).map(|entry| entry.id.index),
+            Some(Index(1))
+        );
+        assert_eq!(
+            tail.pop_committed(Index(2)).map(|entry| entry.id.index),
+            Some(Index(2))
+        );
         assert_eq!(tail.pop_committed(Index(2)), None);
-        assert_eq!((tail.high_watermark(), tail.applied()), (Offset(3), Index(2)));
+        assert_eq!(
+            (tail.high_watermark(), tail.applied()),
+            (Offset(3), Index(2))
+        );
         tail.pop_committed(Index(3));
         assert_eq!(tail.high_watermark(), Offset(5));
     }
@@ -273,25 +305,50 @@ mod tests {
     #[test]
     fn an_entry_with_the_wrong_index_or_offset_is_rejected() {
         let mut tail = three();
-        let found = EntryHeader { base_offset: Offset(6), ..data(1, 4, 5, 1).header };
-        let gap = EntryInfo { header: found, ..data(1, 4, 5, 1) };
+        let found = EntryHeader {
+            base_offset: Offset(6),
+            ..data(1, 4, 5, 1).header
+        };
+        let gap = EntryInfo {
+            header: found,
+            ..data(1, 4, 5, 1)
+        };
         assert_eq!(
             tail.push(&gap),
-            Err(TailError::Offset { entry: gap.header.id, expected: Offset(5), found: Offset(6) })
+            Err(TailError::Offset {
+                entry: gap.header.id,
+                expected: Offset(5),
+                found: Offset(6)
+            })
         );
-        let skipped = TailError::Index { expected: Index(4), found: Index(5) };
+        let skipped = TailError::Index {
+            expected: Index(4),
+            found: Index(5),
+        };
         assert_eq!(tail.push(&data(1, 5, 5, 1)), Err(skipped));
-        assert_eq!(tail.end_offset(), Offset(5), "a rejected entry changes nothing");
+        assert_eq!(
+            tail.end_offset(),
+            Offset(5),
+            "a rejected entry changes nothing"
+        );
     }
 
     #[test]
     fn truncation_rewinds_the_end_offset() {
         let mut tail = three();
         tail.pop_committed(Index(1));
-        let dropped: Vec<Index> = tail.truncate(Index(2)).iter().map(|entry| entry.id.index).collect();
+        let dropped: Vec<Index> = tail
+            .truncate(Index(2))
+            .iter()
+            .map(|entry| entry.id.index)
+            .collect();
         assert_eq!(dropped, [Index(3), Index(2)], "the last first");
-        assert_eq!((tail.last_index(), tail.end_offset()), (Index(1), Offset(0)));
-        tail.push(&data(2, 2, 0, 9)).expect("another entry in its place");
+        assert_eq!(
+            (tail.last_index(), tail.end_offset()),
+            (Index(1), Offset(0))
+        );
+        tail.push(&data(2, 2, 0, 9))
+            .expect("another entry in its place");
         assert_eq!(tail.end_offset(), Offset(9));
     }
 
@@ -304,7 +361,10 @@ mod tests {
         assert_eq!((tail.end_offset(), tail.applied()), (Offset(3), Index(3)));
         tail.take_unseen().for_each(drop);
         tail.push(&data(1, 3, 3, 2)).expect("follows");
-        assert_eq!((tail.end_offset(), tail.take_unseen().count()), (Offset(5), 0));
+        assert_eq!(
+            (tail.end_offset(), tail.take_unseen().count()),
+            (Offset(5), 0)
+        );
         tail.push(&data(1, 4, 5, 1)).expect("follows");
         assert_eq!(tail.take_unseen().count(), 1);
     }
@@ -312,7 +372,10 @@ mod tests {
     #[test]
     fn a_reset_restarts_the_tail_and_ignores_earlier_trims() {
         let mut tail = three();
-        let start = LogStart { previous: EntryId::new(Term(3), Index(90)), offset: Offset(700) };
+        let start = LogStart {
+            previous: EntryId::new(Term(3), Index(90)),
+            offset: Offset(700),
+        };
         tail.reset(start);
         assert_eq!(
             (tail.applied(), tail.high_watermark(), tail.end_offset()),
@@ -320,7 +383,11 @@ mod tests {
         );
         tail.push(&data(3, 91, 700, 1)).expect("follows");
         tail.trimmed(LogStart::default());
-        assert_eq!(tail.start(), start, "a late report of an earlier trim is ignored");
+        assert_eq!(
+            tail.start(),
+            start,
+            "a late report of an earlier trim is ignored"
+        );
     }
 
     #[test]
@@ -328,10 +395,19 @@ mod tests {
         let mut tail = three();
         tail.trim_to(Offset(3));
         tail.trim_to(Offset(2));
-        assert_eq!((tail.start_offset(), tail.start().offset), (Offset(3), Offset(0)));
-        tail.reset(LogStart { previous: EntryId::new(Term(3), Index(9)), offset: Offset(2) });
+        assert_eq!(
+            (tail.start_offset(), tail.start().offset),
+            (Offset(3), Offset(0))
+        );
+        tail.reset(LogStart {
+            previous: EntryId::new(Term(3), Index(9)),
+            offset: Offset(2),
+        });
         assert_eq!(tail.start_offset(), Offset(3));
-        tail.trimmed(LogStart { previous: EntryId::new(Term(3), Index(10)), offset: Offset(4) });
+        tail.trimmed(LogStart {
+            previous: EntryId::new(Term(3), Index(10)),
+            offset: Offset(4),
+        });
         assert_eq!(tail.start_offset(), Offset(4));
     }
 }

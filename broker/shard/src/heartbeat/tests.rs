@@ -8,7 +8,12 @@ const PEER: NodeId = NodeId(2);
 /// The empty list of stuck shards.
 const NONE: [u32; 0] = [];
 
-const IDLE: ShardVitals = ShardVitals { turns: 0, turn: None, sync: None, has_work: false };
+const IDLE: ShardVitals = ShardVitals {
+    turns: 0,
+    turn: None,
+    sync: None,
+    has_work: false,
+};
 
 const WELL: Vitals<'_> = Vitals {
     shards: &[IDLE, IDLE],
@@ -24,12 +29,22 @@ fn at(ms: u64) -> Monotonic {
 }
 
 fn now(ms: u64) -> Now {
-    Now { monotonic: at(ms), wall: Timestamp(i64::try_from(ms).unwrap()) }
+    Now {
+        monotonic: at(ms),
+        wall: Timestamp(i64::try_from(ms).unwrap()),
+    }
 }
 
 fn sign(stuck: &[u32]) -> HeartbeatPayload {
-    let condition = Condition { shards: 4, stuck: stuck.to_vec(), ..Condition::default() };
-    HeartbeatPayload { condition, ..HeartbeatPayload::default() }
+    let condition = Condition {
+        shards: 4,
+        stuck: stuck.to_vec(),
+        ..Condition::default()
+    };
+    HeartbeatPayload {
+        condition,
+        ..HeartbeatPayload::default()
+    }
 }
 
 struct Tested {
@@ -39,25 +54,36 @@ struct Tested {
 
 impl Tested {
     fn new() -> Self {
-        let pulse = HeartbeatMonitor::new(NodeId(1), 2, Timings::default(), [NodeId(1), PEER], now(0));
-        Self { pulse, beats: Vec::new() }
+        let pulse =
+            HeartbeatMonitor::new(NodeId(1), 2, Timings::default(), [NodeId(1), PEER], now(0));
+        Self {
+            pulse,
+            beats: Vec::new(),
+        }
     }
 
     /// Takes the reported liveness changes of the peer, omitting health updates.
     fn told(&mut self) -> Vec<LivenessChange> {
         let told = |beat| match beat {
-            HeartbeatAction::Notify { change: LivenessChange::Condition(_), .. } => None,
+            HeartbeatAction::Notify {
+                change: LivenessChange::Condition(_),
+                ..
+            } => None,
             HeartbeatAction::Notify { peer, change } => {
                 assert_eq!(peer, PEER);
                 Some(change)
             }
             HeartbeatAction::Send { .. } | HeartbeatAction::RoundTrip { .. } => None,
         };
-        core::mem::take(&mut self.beats).into_iter().filter_map(told).collect()
+        core::mem::take(&mut self.beats)
+            .into_iter()
+            .filter_map(told)
+            .collect()
     }
 
     fn alive(&mut self, boot: u64, ms: u64) -> Vec<LivenessChange> {
-        self.pulse.heard(PEER, BootId(boot), sign(&[]), now(ms), &mut self.beats);
+        self.pulse
+            .heard(PEER, BootId(boot), sign(&[]), now(ms), &mut self.beats);
         self.told()
     }
 
@@ -127,15 +153,23 @@ fn a_clock_that_jumps_before_the_first_heartbeat_is_distrusted() {
     let mut tested = Tested::new();
     assert_eq!(tested.pulse.clock_doubt(), None);
     let ahead = 8 * 24 * 3_600_000;
-    let jumped = Now { wall: Timestamp(ahead + 1000), ..now(1000) };
+    let jumped = Now {
+        wall: Timestamp(ahead + 1000),
+        ..now(1000)
+    };
     tested.pulse.tick(jumped, WELL, &mut tested.beats);
-    assert_eq!(tested.pulse.clock_doubt(), Some(ClockDoubt { ahead: Some(ahead) }));
+    assert_eq!(
+        tested.pulse.clock_doubt(),
+        Some(ClockDoubt { ahead: Some(ahead) })
+    );
 }
 
 #[test]
 fn unknown_peers_are_ignored() {
     let mut tested = Tested::new();
-    tested.pulse.heard(NodeId(9), BootId(1), sign(&[]), now(0), &mut tested.beats);
+    tested
+        .pulse
+        .heard(NodeId(9), BootId(1), sign(&[]), now(0), &mut tested.beats);
     tested.pulse.connected(NodeId(9), at(0), &mut tested.beats);
     assert_eq!(tested.beats, []);
     tested.pulse.add_peers([NodeId(9), NodeId(1)]);
@@ -149,7 +183,11 @@ fn a_local_pause_does_not_count_toward_a_peers_timeout() {
     tested.ticks_until(400);
     // The process is stopped for a minute.
     assert_eq!(tested.tick(60_000), []);
-    assert_eq!(tested.ticks_until(60_499), [], "it was silent for 0.5 s before");
+    assert_eq!(
+        tested.ticks_until(60_499),
+        [],
+        "it was silent for 0.5 s before"
+    );
     assert_eq!(tested.ticks_until(60_500), [LivenessChange::Down]);
 }
 
@@ -157,12 +195,27 @@ fn a_local_pause_does_not_count_toward_a_peers_timeout() {
 fn a_shard_whose_turn_hangs_is_reported_as_stuck() {
     let mut tested = Tested::new();
     let mut said = |ms, turns: &[Option<Monotonic>]| {
-        let shards: Vec<_> = turns.iter().map(|turn| ShardVitals { turn: *turn, ..IDLE }).collect();
-        let vitals = Vitals { shards: &shards, full: true, metadata_closed: true, ..WELL };
+        let shards: Vec<_> = turns
+            .iter()
+            .map(|turn| ShardVitals {
+                turn: *turn,
+                ..IDLE
+            })
+            .collect();
+        let vitals = Vitals {
+            shards: &shards,
+            full: true,
+            metadata_closed: true,
+            ..WELL
+        };
         tested.pulse.tick(now(ms), vitals, &mut tested.beats);
         let last = tested.beats.pop();
         let own = core::mem::take(&mut tested.beats).pop();
-        let Some(HeartbeatAction::Send { to: PEER, sign: HeartbeatPayload { condition, .. } }) = last else {
+        let Some(HeartbeatAction::Send {
+            to: PEER,
+            sign: HeartbeatPayload { condition, .. },
+        }) = last
+        else {
             panic!("{last:?}")
         };
         assert_eq!((condition.shards, condition.full), (2, true));
@@ -170,7 +223,10 @@ fn a_shard_whose_turn_hangs_is_reported_as_stuck() {
             let change = LivenessChange::Condition(condition.clone());
             assert_eq!(
                 own,
-                HeartbeatAction::Notify { peer: NodeId(1), change },
+                HeartbeatAction::Notify {
+                    peer: NodeId(1),
+                    change
+                },
                 "the local shards are notified"
             );
         }
@@ -186,7 +242,11 @@ fn a_shard_whose_turn_hangs_is_reported_as_stuck() {
     for ms in (62_200..64_100).step_by(100) {
         assert_eq!(said(ms, &[Some(at(2050)), None]), NONE);
     }
-    assert_eq!(said(64_100, &[Some(at(2050)), None]), [0], "the turn has now hung");
+    assert_eq!(
+        said(64_100, &[Some(at(2050)), None]),
+        [0],
+        "the turn has now hung"
+    );
 }
 
 /// Returns the shards that are reported as stuck after ten seconds of ticks with these vitals.
@@ -195,28 +255,90 @@ fn stuck_after(vitals: impl Fn(u64) -> ([ShardVitals; 2], Option<u64>, Option<u6
     for ms in (0..10_000).step_by(100) {
         let (shards, synced, probe) = vitals(ms);
         let (synced, probe) = (synced.map(at), probe.map(at));
-        tested.pulse.tick(now(ms), Vitals { shards: &shards, synced, probe, ..WELL }, &mut tested.beats);
+        tested.pulse.tick(
+            now(ms),
+            Vitals {
+                shards: &shards,
+                synced,
+                probe,
+                ..WELL
+            },
+            &mut tested.beats,
+        );
     }
     tested.pulse.condition.stuck.clone()
 }
 
 #[test]
 fn a_shard_that_has_work_but_starts_no_turn_is_stuck() {
-    let has_work = ShardVitals { has_work: true, ..IDLE };
+    let has_work = ShardVitals {
+        has_work: true,
+        ..IDLE
+    };
     assert_eq!(stuck_after(|_| ([IDLE, has_work], None, None)), [1]);
-    assert_eq!(stuck_after(|ms| ([IDLE, ShardVitals { turns: ms / 1500, ..has_work }], None, None)), NONE);
-    assert_eq!(stuck_after(|ms| ([ShardVitals { has_work: ms % 1000 > 0, ..IDLE }; 2], None, None)), NONE);
+    assert_eq!(
+        stuck_after(|ms| (
+            [
+                IDLE,
+                ShardVitals {
+                    turns: ms / 1500,
+                    ..has_work
+                }
+            ],
+            None,
+            None
+        )),
+        NONE
+    );
+    assert_eq!(
+        stuck_after(|ms| (
+            [ShardVitals {
+                has_work: ms % 1000 > 0,
+                ..IDLE
+            }; 2],
+            None,
+            None
+        )),
+        NONE
+    );
 }
 
 /// A disk that completes no fsync blocks all shards, including those with no pending write.
 #[test]
 fn a_hung_disk_makes_all_shards_stuck() {
-    let syncing = ShardVitals { sync: Some(at(3000)), ..IDLE };
+    let syncing = ShardVitals {
+        sync: Some(at(3000)),
+        ..IDLE
+    };
     assert_eq!(stuck_after(|_| ([syncing, IDLE], None, None)), [0, 1]);
-    assert_eq!(stuck_after(|_| ([IDLE, IDLE], Some(2900), Some(3000))), [0, 1], "only the probe is pending");
-    assert_eq!(stuck_after(|ms| ([syncing, IDLE], Some(ms), None)), [0], "other fsyncs complete");
-    assert_eq!(stuck_after(|_| ([syncing, IDLE], Some(5000), None)), [0, 1], "no fsync has completed since");
-    let short = |ms| ([ShardVitals { sync: Some(at(ms / 1500 * 1500)), ..IDLE }, IDLE], None, None);
+    assert_eq!(
+        stuck_after(|_| ([IDLE, IDLE], Some(2900), Some(3000))),
+        [0, 1],
+        "only the probe is pending"
+    );
+    assert_eq!(
+        stuck_after(|ms| ([syncing, IDLE], Some(ms), None)),
+        [0],
+        "other fsyncs complete"
+    );
+    assert_eq!(
+        stuck_after(|_| ([syncing, IDLE], Some(5000), None)),
+        [0, 1],
+        "no fsync has completed since"
+    );
+    let short = |ms| {
+        (
+            [
+                ShardVitals {
+                    sync: Some(at(ms / 1500 * 1500)),
+                    ..IDLE
+                },
+                IDLE,
+            ],
+            None,
+            None,
+        )
+    };
     assert_eq!(stuck_after(short), NONE, "slow, but making progress");
 }
 
@@ -227,11 +349,17 @@ fn a_peer_that_does_not_hear_this_node_is_down() {
     let deaf = |deaf| HeartbeatPayload { deaf, ..sign(&[]) };
     let mut tested = Tested::new();
     assert_eq!(tested.alive(1, 0), [LivenessChange::Up]);
-    tested.pulse.heard(PEER, BootId(1), deaf(true), now(10), &mut tested.beats);
+    tested
+        .pulse
+        .heard(PEER, BootId(1), deaf(true), now(10), &mut tested.beats);
     assert_eq!(tested.told(), [LivenessChange::Down]);
-    tested.pulse.heard(PEER, BootId(2), deaf(true), now(20), &mut tested.beats);
+    tested
+        .pulse
+        .heard(PEER, BootId(2), deaf(true), now(20), &mut tested.beats);
     assert_eq!(tested.told(), []);
-    tested.pulse.heard(PEER, BootId(2), deaf(false), now(30), &mut tested.beats);
+    tested
+        .pulse
+        .heard(PEER, BootId(2), deaf(false), now(30), &mut tested.beats);
     assert_eq!(tested.told(), [LivenessChange::Up]);
 }
 
@@ -253,7 +381,10 @@ fn an_unheard_peer_is_notified_only_after_a_full_timeout() {
     tested.alive(1, 1050);
     let mut is_told = |ms| {
         tested.pulse.tick(now(ms), WELL, &mut tested.beats);
-        tested.beats.drain(..).any(|beat| matches!(beat, HeartbeatAction::Send { sign, .. } if sign.deaf))
+        tested
+            .beats
+            .drain(..)
+            .any(|beat| matches!(beat, HeartbeatAction::Send { sign, .. } if sign.deaf))
     };
     for ms in (1100..2050).step_by(100) {
         assert!(!is_told(ms), "at {ms}");
@@ -264,16 +395,28 @@ fn an_unheard_peer_is_notified_only_after_a_full_timeout() {
 #[test]
 fn health_is_reported_on_change_and_before_the_peer_is_up() {
     let mut tested = Tested::new();
-    tested.pulse.heard(PEER, BootId(1), sign(&[3]), now(0), &mut tested.beats);
+    tested
+        .pulse
+        .heard(PEER, BootId(1), sign(&[3]), now(0), &mut tested.beats);
     let stuck = LivenessChange::Condition(sign(&[3]).condition);
     let told = vec![
-        HeartbeatAction::Notify { peer: PEER, change: stuck },
-        HeartbeatAction::Notify { peer: PEER, change: LivenessChange::Up },
+        HeartbeatAction::Notify {
+            peer: PEER,
+            change: stuck,
+        },
+        HeartbeatAction::Notify {
+            peer: PEER,
+            change: LivenessChange::Up,
+        },
     ];
     assert_eq!(core::mem::take(&mut tested.beats), told);
-    tested.pulse.heard(PEER, BootId(1), sign(&[3]), now(1), &mut tested.beats);
+    tested
+        .pulse
+        .heard(PEER, BootId(1), sign(&[3]), now(1), &mut tested.beats);
     assert_eq!(tested.beats, []);
-    tested.pulse.heard(PEER, BootId(1), sign(&[]), now(2), &mut tested.beats);
+    tested
+        .pulse
+        .heard(PEER, BootId(1), sign(&[]), now(2), &mut tested.beats);
     assert_eq!(tested.beats.len(), 1);
 }
 
@@ -282,8 +425,14 @@ fn the_round_trip_time_excludes_the_time_that_the_peer_held_the_echo() {
     let mut tested = Tested::new();
     let ms = Duration::from_millis;
     let comes = |tested: &mut Tested, sent, echo, at_ms| {
-        let sign = HeartbeatPayload { sent: at(sent), echo, ..sign(&[]) };
-        tested.pulse.heard(PEER, BootId(1), sign, now(at_ms), &mut tested.beats);
+        let sign = HeartbeatPayload {
+            sent: at(sent),
+            echo,
+            ..sign(&[])
+        };
+        tested
+            .pulse
+            .heard(PEER, BootId(1), sign, now(at_ms), &mut tested.beats);
         let took = tested.beats.drain(..).filter_map(|beat| match beat {
             HeartbeatAction::RoundTrip { took, .. } => Some(took),
             HeartbeatAction::Send { .. } | HeartbeatAction::Notify { .. } => None,
@@ -299,19 +448,55 @@ fn the_round_trip_time_excludes_the_time_that_the_peer_held_the_echo() {
         signs.collect::<Vec<_>>()
     };
     assert_eq!(goes(&mut tested, 100), [(at(100), None)]);
-    assert_eq!(comes(&mut tested, 7000, Some(Echo { sent: at(100), held: ms(40) }), 143), [ms(3)]);
-    assert_eq!(goes(&mut tested, 200), [(at(200), Some(Echo { sent: at(7000), held: ms(57) }))]);
-    assert_eq!(goes(&mut tested, 300), [(at(300), None)], "the echo is sent only once");
-    let from_before = Some(Echo { sent: at(9000), held: ms(1) });
-    assert_eq!(comes(&mut tested, 7100, from_before, 310), [], "the echo belongs to an earlier process");
+    assert_eq!(
+        comes(
+            &mut tested,
+            7000,
+            Some(Echo {
+                sent: at(100),
+                held: ms(40)
+            }),
+            143
+        ),
+        [ms(3)]
+    );
+    assert_eq!(
+        goes(&mut tested, 200),
+        [(
+            at(200),
+            Some(Echo {
+                sent: at(7000),
+                held: ms(57)
+            })
+        )]
+    );
+    assert_eq!(
+        goes(&mut tested, 300),
+        [(at(300), None)],
+        "the echo is sent only once"
+    );
+    let from_before = Some(Echo {
+        sent: at(9000),
+        held: ms(1),
+    });
+    assert_eq!(
+        comes(&mut tested, 7100, from_before, 310),
+        [],
+        "the echo belongs to an earlier process"
+    );
 }
 
 #[test]
 fn a_group_is_stuck_with_its_shard() {
     let condition = sign(&[1, 3]).condition;
-    let stuck: Vec<u64> = (0..8).filter(|group| condition.is_stuck(GroupId(*group))).collect();
+    let stuck: Vec<u64> = (0..8)
+        .filter(|group| condition.is_stuck(GroupId(*group)))
+        .collect();
     assert_eq!(stuck, [1, 3, 5, 7]);
-    assert!(!Condition::default().is_stuck(GroupId(1)), "nothing was reported yet");
+    assert!(
+        !Condition::default().is_stuck(GroupId(1)),
+        "nothing was reported yet"
+    );
 }
 
 #[test]
@@ -319,17 +504,36 @@ fn a_disk_becomes_slow_after_seconds_of_overdue_fsyncs_and_recovers_as_slowly() 
     let mut tested = Tested::new();
     let is_slow = |ms: &u64| {
         // Each fsync takes a second, for twenty seconds.
-        let shards = [ShardVitals { sync: (*ms < 20_000).then(|| at(ms / 1000 * 1000)), ..IDLE }, IDLE];
-        tested.pulse.tick(now(*ms), Vitals { shards: &shards, ..WELL }, &mut tested.beats);
+        let shards = [
+            ShardVitals {
+                sync: (*ms < 20_000).then(|| at(ms / 1000 * 1000)),
+                ..IDLE
+            },
+            IDLE,
+        ];
+        tested.pulse.tick(
+            now(*ms),
+            Vitals {
+                shards: &shards,
+                ..WELL
+            },
+            &mut tested.beats,
+        );
         tested.pulse.condition.slow
     };
     let slow: Vec<u64> = (0..30_000).step_by(100).filter(is_slow).collect();
-    assert!(slow.iter().copied().eq((6_200..24_900).step_by(100)), "{slow:?}");
+    assert!(
+        slow.iter().copied().eq((6_200..24_900).step_by(100)),
+        "{slow:?}"
+    );
 }
 
 #[test]
 fn a_stop_is_announced_at_once() {
-    let Tested { mut pulse, mut beats } = Tested::new();
+    let Tested {
+        mut pulse,
+        mut beats,
+    } = Tested::new();
     pulse.tick(now(0), WELL, &mut beats);
     assert!(pulse.condition().is_healthy());
     pulse.announce_stop(at(1));

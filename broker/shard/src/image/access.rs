@@ -8,8 +8,8 @@ use core::net::IpAddr;
 use core::ops::Bound::{Excluded, Included, Unbounded};
 use pattern_acls::PatternAcls;
 use raftline_proto::access::{
-    AccessRecord, Acl, Operation, PatternType, Permission, QuotaEntity, QuotaKind, QuotaRate, Resource,
-    ResourcePattern, ResourceType, ScramCredential, ScramMechanism, WILDCARD,
+    AccessRecord, Acl, Operation, PatternType, Permission, QuotaEntity, QuotaKind, QuotaRate,
+    Resource, ResourcePattern, ResourceType, ScramCredential, ScramMechanism, WILDCARD,
 };
 use rpds::RedBlackTreeMapSync;
 
@@ -52,27 +52,41 @@ impl Access {
             AccessRecord::AclDeleted(acl) => {
                 Arc::make_mut(&mut self.acls).change(&acl, PatternAcls::remove);
             }
-            AccessRecord::Credential { user, mechanism, credential } => {
-                put(&mut self.credentials, (user, mechanism), credential)
+            AccessRecord::Credential {
+                user,
+                mechanism,
+                credential,
+            } => put(&mut self.credentials, (user, mechanism), credential),
+            AccessRecord::Quota { entity, kind, rate } => {
+                put(&mut self.quotas, (entity, kind), rate)
             }
-            AccessRecord::Quota { entity, kind, rate } => put(&mut self.quotas, (entity, kind), rate),
         }
     }
 
     /// Returns the records that rebuild this state from an empty one.
     pub fn records(&self) -> impl Iterator<Item = AccessRecord> {
-        let credentials =
-            self.credentials.iter().map(|((user, mechanism), credential)| AccessRecord::Credential {
+        let credentials = self
+            .credentials
+            .iter()
+            .map(|((user, mechanism), credential)| AccessRecord::Credential {
                 user: Arc::clone(user),
                 mechanism: *mechanism,
                 credential: Some(credential.clone()),
             });
-        let quotas = self.quotas.iter().map(|((entity, kind), rate)| AccessRecord::Quota {
-            entity: entity.clone(),
-            kind: *kind,
-            rate: Some(*rate),
-        });
-        self.acls.iter().cloned().map(AccessRecord::AclCreated).chain(credentials).chain(quotas)
+        let quotas = self
+            .quotas
+            .iter()
+            .map(|((entity, kind), rate)| AccessRecord::Quota {
+                entity: entity.clone(),
+                kind: *kind,
+                rate: Some(*rate),
+            });
+        self.acls
+            .iter()
+            .cloned()
+            .map(AccessRecord::AclCreated)
+            .chain(credentials)
+            .chain(quotas)
     }
 
     /// Returns the total number of ACLs, credentials and quotas.
@@ -133,23 +147,42 @@ impl Acls {
         operation: Operation,
         resource_type: ResourceType,
     ) -> bool {
-        let allows =
-            |acl: &Acl| acl.permission == Permission::Allow && acl.applies(principal, address, operation);
-        self.iter().filter(|acl| acl.pattern.resource_type == resource_type && allows(acl)).any(|acl| {
-            let mut name = acl.pattern.name.clone();
-            if acl.pattern.pattern_type == PatternType::Prefixed {
-                // This name represents the longer names under the prefix, which a literal denial does not affect.
-                name.push('\0');
-            }
-            let ruling =
-                self.evaluate(principal, address, operation, Resource { resource_type, name: &name });
-            matches!(ruling, Ruling::By(acl) if allows(acl))
-        })
+        let allows = |acl: &Acl| {
+            acl.permission == Permission::Allow && acl.applies(principal, address, operation)
+        };
+        self.iter()
+            .filter(|acl| acl.pattern.resource_type == resource_type && allows(acl))
+            .any(|acl| {
+                let mut name = acl.pattern.name.clone();
+                if acl.pattern.pattern_type == PatternType::Prefixed {
+                    // This name represents the longer names under the prefix, which a literal denial does not affect.
+                    name.push('\0');
+                }
+                let ruling = self.evaluate(
+                    principal,
+                    address,
+                    operation,
+                    Resource {
+                        resource_type,
+                        name: &name,
+                    },
+                );
+                matches!(ruling, Ruling::By(acl) if allows(acl))
+            })
     }
 
-    fn covering(&self, Resource { resource_type, name }: Resource<'_>) -> Vec<&PatternAcls> {
-        let pattern =
-            |pattern_type, name: &str| ResourcePattern { resource_type, pattern_type, name: name.into() };
+    fn covering(
+        &self,
+        Resource {
+            resource_type,
+            name,
+        }: Resource<'_>,
+    ) -> Vec<&PatternAcls> {
+        let pattern = |pattern_type, name: &str| ResourcePattern {
+            resource_type,
+            pattern_type,
+            name: name.into(),
+        };
         let literal = |name| self.by_pattern.get(&pattern(PatternType::Literal, name));
         let mut found: Vec<_> = [name, WILDCARD].into_iter().filter_map(literal).collect();
         // A name's prefixes sort before it. After a pattern that is not a prefix, continue at the prefix that the two
@@ -162,22 +195,36 @@ impl Acls {
                 found.push(acls);
                 Excluded(next.clone())
             } else {
-                let common =
-                    name.bytes().zip(next.name.bytes()).take_while(|(one, other)| one == other).count();
-                Included(pattern(PatternType::Prefixed, &name[..name.floor_char_boundary(common)]))
+                let common = name
+                    .bytes()
+                    .zip(next.name.bytes())
+                    .take_while(|(one, other)| one == other)
+                    .count();
+                Included(pattern(
+                    PatternType::Prefixed,
+                    &name[..name.floor_char_boundary(common)],
+                ))
             };
         }
         found
     }
 
     fn change(&mut self, acl: &Acl, change: fn(&mut PatternAcls, &Acl)) {
-        let mut acls = self.by_pattern.get(&acl.pattern).cloned().unwrap_or_default();
+        let mut acls = self
+            .by_pattern
+            .get(&acl.pattern)
+            .cloned()
+            .unwrap_or_default();
         let before = acls.count();
         change(&mut acls, acl);
         self.count = self.count + acls.count() - before;
         if acl.hosts.range().is_some() {
             self.host_specific = self.host_specific + acls.count() - before;
         }
-        put(&mut self.by_pattern, acl.pattern.clone(), Some(acls).filter(|acls| acls.count() > 0));
+        put(
+            &mut self.by_pattern,
+            acl.pattern.clone(),
+            Some(acls).filter(|acls| acls.count() > 0),
+        );
     }
 }

@@ -32,7 +32,8 @@ pub(crate) const VERSION_BYTES: u64 = 2 * ENTRY_BYTES;
 pub(crate) fn schema_bytes(context: &str, schema: &Schema) -> u64 {
     // The index of referrers holds a second, qualified copy of the subject's name.
     let references = schema.references.iter().map(|reference| {
-        2 * ENTRY_BYTES + (reference.name.len() + 2 * reference.subject.len() + context.len()) as u64
+        2 * ENTRY_BYTES
+            + (reference.name.len() + 2 * reference.subject.len() + context.len()) as u64
     });
     let strings = schema.language.len() + schema.text.len() + schema.details.len();
     3 * ENTRY_BYTES + strings as u64 + references.sum::<u64>()
@@ -40,7 +41,9 @@ pub(crate) fn schema_bytes(context: &str, schema: &Schema) -> u64 {
 
 /// Estimates the memory of a subject without its versions.
 pub(crate) fn subject_bytes(name: &str, configs: &BTreeMap<String, String>) -> u64 {
-    let configs = configs.iter().map(|(key, value)| 4 * ENTRY_BYTES + (key.len() + value.len()) as u64);
+    let configs = configs
+        .iter()
+        .map(|(key, value)| 4 * ENTRY_BYTES + (key.len() + value.len()) as u64);
     3 * ENTRY_BYTES + name.len() as u64 + configs.sum::<u64>()
 }
 
@@ -76,7 +79,10 @@ struct ContextImage {
 /// string for the default context.
 #[must_use]
 pub fn context_of(subject: &str) -> &str {
-    let end = subject.starts_with(CONTEXT_START).then(|| subject[1..].find(':')).flatten();
+    let end = subject
+        .starts_with(CONTEXT_START)
+        .then(|| subject[1..].find(':'))
+        .flatten();
     end.map_or("", |end| &subject[..end + 2])
 }
 
@@ -148,7 +154,9 @@ impl Schemas {
         prefix: &'a str,
     ) -> impl Iterator<Item = (&'a Arc<str>, &'a Arc<SubjectImage>)> {
         let from = (Bound::Included(prefix), Bound::Unbounded);
-        self.subjects.range::<str, _>(from).take_while(move |(name, _)| name.starts_with(prefix))
+        self.subjects
+            .range::<str, _>(from)
+            .take_while(move |(name, _)| name.starts_with(prefix))
     }
 
     /// Returns every schema context (namespace) that ever existed, sorted by name.
@@ -163,15 +171,25 @@ impl Schemas {
     }
 
     /// Returns the schemas of a schema context (namespace), sorted by id.
-    pub fn schemas(&self, context: &str) -> impl DoubleEndedIterator<Item = (SchemaId, &Arc<Schema>)> {
+    pub fn schemas(
+        &self,
+        context: &str,
+    ) -> impl DoubleEndedIterator<Item = (SchemaId, &Arc<Schema>)> {
         let context = self.contexts.get(context);
-        context.into_iter().flat_map(|context| context.schemas.iter().map(|(id, schema)| (*id, schema)))
+        context
+            .into_iter()
+            .flat_map(|context| context.schemas.iter().map(|(id, schema)| (*id, schema)))
     }
 
     /// Returns the lowest id of the schema with this digest.
     #[must_use]
     pub fn id_of(&self, context: &str, digest: &[u8; 32]) -> Option<SchemaId> {
-        let (found, id) = self.contexts.get(context)?.ids.range((*digest, SchemaId(0))..).next()?;
+        let (found, id) = self
+            .contexts
+            .get(context)?
+            .ids
+            .range((*digest, SchemaId(0))..)
+            .next()?;
         (found == digest).then_some(*id)
     }
 
@@ -189,19 +207,33 @@ impl Schemas {
     /// Returns the id that the next new schema in this schema context (namespace) will get.
     #[must_use]
     pub fn next_id(&self, context: &str) -> SchemaId {
-        self.contexts.get(context).map_or(SchemaId(1), |context| context.next)
+        self.contexts
+            .get(context)
+            .map_or(SchemaId(1), |context| context.next)
     }
 
     /// Returns the subject and number of every version that uses a schema.
-    pub fn versions_of(&self, context: &str, id: SchemaId) -> impl Iterator<Item = (&Arc<str>, u32)> {
+    pub fn versions_of(
+        &self,
+        context: &str,
+        id: SchemaId,
+    ) -> impl Iterator<Item = (&Arc<str>, u32)> {
         let from = (id, Arc::from(""), 0);
         let context = self.contexts.get(context);
-        let versions = context.into_iter().flat_map(move |context| context.versions.range(from.clone()..));
-        versions.take_while(move |(of, ..)| *of == id).map(|(_, subject, version)| (subject, *version))
+        let versions = context
+            .into_iter()
+            .flat_map(move |context| context.versions.range(from.clone()..));
+        versions
+            .take_while(move |(of, ..)| *of == id)
+            .map(|(_, subject, version)| (subject, *version))
     }
 
     /// Returns the schema context (namespace) and id of every schema that references a subject version.
-    pub fn referrers(&self, subject: &str, version: u32) -> impl Iterator<Item = (&Arc<str>, SchemaId)> {
+    pub fn referrers(
+        &self,
+        subject: &str,
+        version: u32,
+    ) -> impl Iterator<Item = (&Arc<str>, SchemaId)> {
         let subject: Arc<str> = Arc::from(subject);
         let from = (Arc::clone(&subject), version, Arc::from(""), SchemaId(0));
         let found = self.referrers.range(from..);
@@ -225,7 +257,8 @@ impl Schemas {
         }
         for reference in &schema.references {
             let subject = Arc::from(qualified(context, &reference.subject));
-            self.referrers.insert_mut((subject, reference.version, Arc::clone(&name), id));
+            self.referrers
+                .insert_mut((subject, reference.version, Arc::clone(&name), id));
         }
         self.schema_count += 1;
         self.bytes += schema_bytes(context, schema);
@@ -251,11 +284,17 @@ impl Schemas {
             return Err("a subject version refers to an unknown schema id");
         }
         let (name, mut image) = self.named(subject);
-        if image.versions.get(&number).is_some_and(|known| known.id != version.id) {
+        if image
+            .versions
+            .get(&number)
+            .is_some_and(|known| known.id != version.id)
+        {
             return Err("an existing version of a subject cannot be given a different schema");
         }
         Arc::make_mut(&mut image).versions.insert(number, version);
-        changed.versions.insert_mut((version.id, Arc::clone(&name), number));
+        changed
+            .versions
+            .insert_mut((version.id, Arc::clone(&name), number));
         self.put(name, image);
         self.contexts.insert_mut(context, changed);
         Ok(())
@@ -265,12 +304,20 @@ impl Schemas {
     ///
     /// # Errors
     /// Fails if the version does not exist.
-    pub(crate) fn remove_version(&mut self, subject: &str, number: u32) -> Result<(), &'static str> {
+    pub(crate) fn remove_version(
+        &mut self,
+        subject: &str,
+        number: u32,
+    ) -> Result<(), &'static str> {
         let (name, mut image) = self.named(subject);
         let version = Arc::make_mut(&mut image).versions.remove(&number);
-        let id = version.ok_or("the schema version to remove does not exist")?.id;
+        let id = version
+            .ok_or("the schema version to remove does not exist")?
+            .id;
         let (context, mut changed) = self.context(context_of(subject));
-        changed.versions.remove_mut(&(id, Arc::clone(&name), number));
+        changed
+            .versions
+            .remove_mut(&(id, Arc::clone(&name), number));
         self.contexts.insert_mut(Arc::clone(&context), changed);
         self.put(name, image);
         if self.versions_of(&context, id).next().is_none() {
@@ -290,7 +337,11 @@ impl Schemas {
     ///
     /// # Errors
     /// Fails if the next id would decrease, which would reuse ids.
-    pub(crate) fn set_next_id(&mut self, context: &str, next: SchemaId) -> Result<(), &'static str> {
+    pub(crate) fn set_next_id(
+        &mut self,
+        context: &str,
+        next: SchemaId,
+    ) -> Result<(), &'static str> {
         let (name, mut changed) = self.context(context);
         if next < changed.next {
             return Err("schema ids would be allocated twice");
@@ -302,12 +353,15 @@ impl Schemas {
 
     fn forget(&mut self, context: &str, id: SchemaId) {
         let (name, mut changed) = self.context(context);
-        let Some(schema) = changed.schemas.get(&id).cloned() else { return };
+        let Some(schema) = changed.schemas.get(&id).cloned() else {
+            return;
+        };
         changed.schemas.remove_mut(&id);
         changed.ids.remove_mut(&(schema.digest, id));
         for reference in &schema.references {
             let subject = Arc::from(qualified(context, &reference.subject));
-            self.referrers.remove_mut(&(subject, reference.version, Arc::clone(&name), id));
+            self.referrers
+                .remove_mut(&(subject, reference.version, Arc::clone(&name), id));
         }
         self.schema_count -= 1;
         self.bytes -= schema_bytes(context, &schema);
@@ -318,7 +372,15 @@ impl Schemas {
     fn context(&self, name: &str) -> (Arc<str>, ContextImage) {
         let known = self.contexts.get_key_value(name);
         let known = known.map(|(name, context)| (Arc::clone(name), context.clone()));
-        known.unwrap_or_else(|| (name.into(), ContextImage { next: SchemaId(1), ..ContextImage::default() }))
+        known.unwrap_or_else(|| {
+            (
+                name.into(),
+                ContextImage {
+                    next: SchemaId(1),
+                    ..ContextImage::default()
+                },
+            )
+        })
     }
 
     /// Returns a copy of a subject, or a new one, for the caller to modify and store.

@@ -101,21 +101,32 @@ impl Topics {
     #[must_use]
     pub fn changed_since(&self, before: &Self) -> BTreeSet<TopicId> {
         let from = before.change_count + 1;
-        let is_kept = self.changes.first().is_some_and(|(first, _)| *first <= from);
+        let is_kept = self
+            .changes
+            .first()
+            .is_some_and(|(first, _)| *first <= from);
         let changed = if self.change_count == before.change_count {
             BTreeSet::new()
         } else if is_kept && from <= self.change_count {
             self.changes.range(from..).map(|(_, id)| *id).collect()
         } else {
-            self.by_id.keys().chain(before.by_id.keys()).copied().collect()
+            self.by_id
+                .keys()
+                .chain(before.by_id.keys())
+                .copied()
+                .collect()
         };
-        debug_assert!(self.differs_only_in(before, &changed), "the topics must be a later state of `before`");
+        debug_assert!(
+            self.differs_only_in(before, &changed),
+            "the topics must be a later state of `before`"
+        );
         changed
     }
 
     fn differs_only_in(&self, before: &Self, changed: &BTreeSet<TopicId>) -> bool {
         let all = self.by_id.keys().chain(before.by_id.keys());
-        all.filter(|id| !changed.contains(id)).all(|id| self.by_id.get(id) == before.by_id.get(id))
+        all.filter(|id| !changed.contains(id))
+            .all(|id| self.by_id.get(id) == before.by_id.get(id))
     }
 
     fn take(&mut self, id: TopicId) -> Option<Arc<TopicImage>> {
@@ -131,9 +142,15 @@ impl Topics {
 
     fn count(&mut self, topic: &TopicImage, change: impl Fn(u64, u64) -> u64) {
         let partitions = topic.partitions.len() as u64;
-        self.partitions = usize::try_from(change(self.partitions as u64, partitions)).unwrap_or(usize::MAX);
-        for node in topic.partitions.iter().flat_map(|partition| &partition.replicas) {
-            self.replicas.insert_mut(*node, change(self.replicas_on(*node), 1));
+        self.partitions =
+            usize::try_from(change(self.partitions as u64, partitions)).unwrap_or(usize::MAX);
+        for node in topic
+            .partitions
+            .iter()
+            .flat_map(|partition| &partition.replicas)
+        {
+            self.replicas
+                .insert_mut(*node, change(self.replicas_on(*node), 1));
         }
     }
 
@@ -207,8 +224,18 @@ mod tests {
         topics.insert(topic(6, &[&[2]]));
         assert_eq!(topics.remove(TopicId(9)), None);
         assert_eq!(topics.changed_since(&before), ids(&[3, 5, 6]));
-        assert_eq!((before.len(), before.get(TopicId(3))), (5, Some(&topic(3, &[&[1]]))));
-        assert_eq!((topics.len(), topics.named("topic-5"), topics.get(TopicId(5))), (5, None, None));
+        assert_eq!(
+            (before.len(), before.get(TopicId(3))),
+            (5, Some(&topic(3, &[&[1]])))
+        );
+        assert_eq!(
+            (
+                topics.len(),
+                topics.named("topic-5"),
+                topics.get(TopicId(5))
+            ),
+            (5, None, None)
+        );
         assert_eq!(topics.named("topic-6"), Some(&topic(6, &[&[2]])));
     }
 
@@ -220,7 +247,11 @@ mod tests {
             topics.insert(topic(1, [&[&[1][..]][..], &[&[2]]][(nth % 2) as usize]))
         };
         (0..CHANGES_KEPT).for_each(|nth| change(&mut topics, nth));
-        assert_eq!(topics.changed_since(&first), ids(&[1]), "the history covers every change");
+        assert_eq!(
+            topics.changed_since(&first),
+            ids(&[1]),
+            "the history covers every change"
+        );
         change(&mut topics, 0);
         assert_eq!(topics.changed_since(&first), ids(&[1, 2]));
         assert_eq!(topics.changes.size() as u64, CHANGES_KEPT);
@@ -229,9 +260,13 @@ mod tests {
 
     #[test]
     fn partitions_and_replicas_are_counted() {
-        let mut topics: Topics = [topic(1, &[&[1, 2], &[2, 3]]), topic(2, &[&[2]])].into_iter().collect();
+        let mut topics: Topics = [topic(1, &[&[1, 2], &[2, 3]]), topic(2, &[&[2]])]
+            .into_iter()
+            .collect();
         let counts = |topics: &Topics| {
-            let on: Vec<u64> = (1..=4).map(|node| topics.replicas_on(NodeId(node))).collect();
+            let on: Vec<u64> = (1..=4)
+                .map(|node| topics.replicas_on(NodeId(node)))
+                .collect();
             (topics.partition_count(), on)
         };
         assert_eq!(counts(&topics), (3, [1, 3, 1, 0].into()));
@@ -247,13 +282,21 @@ mod tests {
         let before = topics.clone();
         topics.replace([topic(2, &[&[1]]), topic(3, &[&[2]]), topic(4, &[&[1]])]);
         assert_eq!(topics.changed_since(&before), ids(&[1, 3, 4]));
-        assert_eq!(topics, [topic(2, &[&[1]]), topic(3, &[&[2]]), topic(4, &[&[1]])].into_iter().collect());
+        assert_eq!(
+            topics,
+            [topic(2, &[&[1]]), topic(3, &[&[2]]), topic(4, &[&[1]])]
+                .into_iter()
+                .collect()
+        );
     }
 
     #[test]
     fn a_recreated_topic_is_found_by_name() {
         let made = |id: u128| {
-            Arc::new(TopicImage { name: String::from("again"), ..TopicImage::clone(&topic(id, &[&[1]])) })
+            Arc::new(TopicImage {
+                name: String::from("again"),
+                ..TopicImage::clone(&topic(id, &[&[1]]))
+            })
         };
         for (old, new) in [(1, 2), (2, 1)] {
             let mut topics: Topics = [made(old)].into_iter().collect();

@@ -37,10 +37,15 @@ pub(crate) struct AddingReplica {
 impl Partition {
     /// Updates the list of replicas that a reassignment is adding, from the metadata.
     pub fn place(&mut self, partition: &PartitionRecord, feature_level: u32) {
-        let changes = partition.changes.as_deref().filter(|_| feature_level >= ADDING_REPLICAS_LEVEL);
+        let changes = partition
+            .changes
+            .as_deref()
+            .filter(|_| feature_level >= ADDING_REPLICAS_LEVEL);
         let Some(changes) = changes else { return };
         let before = |node| self.adding_replicas.iter().find(|known| known.node == node);
-        let with_records = partition.adding().filter(|node| !changes.witnesses.contains(node));
+        let with_records = partition
+            .adding()
+            .filter(|node| !changes.witnesses.contains(node));
         let newcomer = |node| AddingReplica {
             node,
             is_former: changes.former.contains(&node),
@@ -55,8 +60,17 @@ impl Partition {
     /// Returns whether the leader may now send entries, starting at index `from`, to the follower `to`. It may not if
     /// the follower could end up keeping a value whose tombstone was compacted away. If sending will never be safe,
     /// asks the controller to rebuild the follower's replica.
-    pub fn may_send<P>(&mut self, to: NodeId, from: Index, context: &mut Context<'_, '_, P>) -> bool {
-        let Some(newcomer) = self.adding_replicas.iter_mut().find(|newcomer| newcomer.node == to) else {
+    pub fn may_send<P>(
+        &mut self,
+        to: NodeId,
+        from: Index,
+        context: &mut Context<'_, '_, P>,
+    ) -> bool {
+        let Some(newcomer) = self
+            .adding_replicas
+            .iter_mut()
+            .find(|newcomer| newcomer.node == to)
+        else {
             return true;
         };
         if context.status().is_none_or(|status| status.is_voter(to)) {
@@ -64,7 +78,8 @@ impl Partition {
         }
         let (rule, tail) = (self.compaction.rule(), context.tail());
         let lets_more_go = |body: &TailBody| matches!(body, TailBody::Command(Command::Compact { tombstones_before, .. }) if *tombstones_before > rule.tombstones_before);
-        if !self.compaction.has_dropped_tombstones() || tail.pending().any(|entry| lets_more_go(&entry.body))
+        if !self.compaction.has_dropped_tombstones()
+            || tail.pending().any(|entry| lets_more_go(&entry.body))
         {
             return false;
         }
@@ -72,7 +87,9 @@ impl Partition {
             newcomer.begun_with = Some(rule.tombstones_before);
         }
         let lacks_tombstones = from <= rule.through && rule.tombstones_before > Offset::ZERO;
-        let is_old = newcomer.begun_with.map_or(newcomer.is_former, |then| then != rule.tombstones_before);
+        let is_old = newcomer
+            .begun_with
+            .map_or(newcomer.is_former, |then| then != rule.tombstones_before);
         if !(lacks_tombstones && is_old) {
             return true;
         }
@@ -84,7 +101,9 @@ impl Partition {
                 assignment_epoch: wish,
                 fate: ReplicaFate::Outdated,
             };
-            context.effect(Effect::Report(Box::new(ControllerCommand::ReportReplica(report))));
+            context.effect(Effect::Report(Box::new(ControllerCommand::ReportReplica(
+                report,
+            ))));
         }
         false
     }

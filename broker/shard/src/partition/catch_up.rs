@@ -30,7 +30,11 @@ struct CopyRate {
 impl CatchUp {
     /// Records the bytes sent to a follower that is catching up.
     pub fn sent(&mut self, node: NodeId, bytes: u64, now: Monotonic) {
-        let copy = self.copies.entry(node).or_insert(CopyRate { since: now, bytes: 0, bytes_per_second: 0 });
+        let copy = self.copies.entry(node).or_insert(CopyRate {
+            since: now,
+            bytes: 0,
+            bytes_per_second: 0,
+        });
         copy.bytes += bytes;
         if now >= copy.since + RATE_SPAN {
             *copy = CopyRate {
@@ -43,7 +47,9 @@ impl CatchUp {
 
     /// Returns a follower's recent catch-up rate, or zero if it is unknown.
     pub fn bytes_per_second(&self, node: NodeId) -> u64 {
-        self.copies.get(&node).map_or(0, |copy| copy.bytes_per_second)
+        self.copies
+            .get(&node)
+            .map_or(0, |copy| copy.bytes_per_second)
     }
 }
 
@@ -57,7 +63,11 @@ impl Partition {
     /// Reports the committed bytes and the commit latency to the rate limiter that slows down lagging replicas. The
     /// leader calls this after each batch of events.
     pub fn update_pacer(&mut self, pacer: &mut Pacer, status: &RaftStatus<'_>, now: Monotonic) {
-        let CatchUp { timed, committed_bytes, copies } = &mut self.catch_up;
+        let CatchUp {
+            timed,
+            committed_bytes,
+            copies,
+        } = &mut self.catch_up;
         if let Some((_, since)) = timed.take_if(|(index, _)| *index <= status.commit) {
             pacer.observe(now, now.since(since));
         }

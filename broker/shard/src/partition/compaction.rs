@@ -66,14 +66,25 @@ enum JobState {
 impl Compaction {
     /// Records a committed log entry in which the leader orders all replicas to compact.
     fn ordered(&mut self, ordered: CompactionOrder, now: Monotonic, tombstones_age: Duration) {
-        let CompactionOrder { mut rule, end_offset } = ordered;
+        let CompactionOrder {
+            mut rule,
+            end_offset,
+        } = ordered;
         if let Some(before) = self.ordered {
             rule.through = rule.through.max(before.rule.through);
             rule.tombstones_before = rule.tombstones_before.max(before.rule.tombstones_before);
         }
         self.ordered = Some(CompactionOrder { rule, end_offset });
-        self.points.note(Mark { index: rule.through, end_offset, at: now }, tombstones_age);
-        self.points.forget(|point| point.end_offset <= rule.tombstones_before);
+        self.points.note(
+            Mark {
+                index: rule.through,
+                end_offset,
+                at: now,
+            },
+            tombstones_age,
+        );
+        self.points
+            .forget(|point| point.end_offset <= rule.tombstones_before);
     }
 
     /// Returns the compaction to run now, if any, given that the log is durable through `durable`.
@@ -95,20 +106,25 @@ impl Compaction {
     /// Returns whether this replica is known to have removed every tombstone that the leader's last order to compact
     /// marked as expired.
     pub fn has_dropped_tombstones(&self) -> bool {
-        self.done.map_or(Offset::ZERO, |done| done.tombstones_before) >= self.rule().tombstones_before
+        self.done
+            .map_or(Offset::ZERO, |done| done.tombstones_before)
+            >= self.rule().tombstones_before
     }
 
     fn outstanding(&self) -> Option<CompactionRule> {
-        self.ordered.map(|ordered| ordered.rule).filter(|rule| self.done != Some(*rule))
+        self.ordered
+            .map(|ordered| ordered.rule)
+            .filter(|rule| self.done != Some(*rule))
     }
 
     /// Returns when to retry a failed compaction job. Returns `None` if the job is waiting for an fsync, because the
     /// completed fsync triggers the job without a timer.
     pub fn deadline(&self, durable: Index) -> Option<Monotonic> {
         match self.work {
-            JobState::Waiting { again } => {
-                self.outstanding().filter(|rule| rule.through <= durable).map(|_| again)
-            }
+            JobState::Waiting { again } => self
+                .outstanding()
+                .filter(|rule| rule.through <= durable)
+                .map(|_| again),
             JobState::Idle | JobState::Running { .. } => None,
         }
     }
@@ -134,24 +150,41 @@ impl Partition {
     ) {
         let index = id.index;
         match *command {
-            Command::Compact { through, end_offset, tombstones_before, start_offset } => {
+            Command::Compact {
+                through,
+                end_offset,
+                tombstones_before,
+                start_offset,
+            } => {
                 if through >= index || end_offset > base_offset || tombstones_before > end_offset {
                     ignored_command(context);
                     return;
                 }
-                let rule = CompactionRule { through, tombstones_before };
+                let rule = CompactionRule {
+                    through,
+                    tombstones_before,
+                };
                 let age = millis(self.settings.delete_retention_ms);
                 self.machine_snapshots.compacted(through);
-                self.compaction.ordered(CompactionOrder { rule, end_offset }, context.now().monotonic, age);
+                self.compaction.ordered(
+                    CompactionOrder { rule, end_offset },
+                    context.now().monotonic,
+                    age,
+                );
                 context.trim_to(start_offset.min(base_offset));
             }
             Command::TrimTo { offset, reason } if offset <= base_offset => {
                 self.trim((offset, reason), index, context);
             }
             Command::TrimTo { .. } => ignored_command(context),
-            Command::Producers { ref producers } if refers_only_to_earlier_entries(producers, index) => {
+            Command::Producers { ref producers }
+                if refers_only_to_earlier_entries(producers, index) =>
+            {
                 self.producer_snapshot_committed(
-                    SnapshotPosition { index, offset: base_offset },
+                    SnapshotPosition {
+                        index,
+                        offset: base_offset,
+                    },
                     producers,
                     context,
                 );
@@ -165,7 +198,9 @@ impl Partition {
 
     /// Starts the compaction that the leader last ordered through the log, if this replica can run it now.
     pub fn compact_if_ready<P>(&mut self, context: &mut Context<'_, '_, P>) {
-        let Some(status) = context.status() else { return };
+        let Some(status) = context.status() else {
+            return;
+        };
         let durable = status.durable;
         let compaction = &mut self.compaction;
         if context.admission().draining {
@@ -178,7 +213,11 @@ impl Partition {
             let end_offset = compaction.ordered.unwrap_or_default().end_offset;
             compaction.work = JobState::Running { end_offset };
             let (group, aborted) = (context.id(), self.transactions.aborted_below(end_offset));
-            context.effect(Effect::Compact { group, rule, aborted });
+            context.effect(Effect::Compact {
+                group,
+                rule,
+                aborted,
+            });
         }
     }
 
@@ -195,9 +234,13 @@ impl Partition {
     pub fn compaction_failed<P>(&mut self, context: &Context<'_, '_, P>) {
         let shortest = context.config().timings.retention_interval;
         let compaction = &mut self.compaction;
-        let wait = compaction.waited.map_or(shortest, |waited| (waited * 2).min(shortest * FAILED_WAITS_MAX));
+        let wait = compaction.waited.map_or(shortest, |waited| {
+            (waited * 2).min(shortest * FAILED_WAITS_MAX)
+        });
         compaction.waited = Some(wait);
-        compaction.work = JobState::Waiting { again: context.now().monotonic + wait };
+        compaction.work = JobState::Waiting {
+            again: context.now().monotonic + wait,
+        };
     }
 
     /// Returns when the leader should next check whether to compact, or `None` if no check is needed.
@@ -206,7 +249,11 @@ impl Partition {
             return None;
         }
         let grown = self.compaction.bytes_seen != Some(self.committed_bytes);
-        grown.then_some(self.compaction.due).into_iter().chain(self.compaction.again).min()
+        grown
+            .then_some(self.compaction.due)
+            .into_iter()
+            .chain(self.compaction.again)
+            .min()
     }
 
     /// Asks the executor how much of the log is compacted. [`Partition::surveyed`] handles the answer.
@@ -220,36 +267,54 @@ impl Partition {
 
     /// Decides, on the leader, whether and how far to compact. Proposes a log entry that orders all replicas to do so.
     pub fn surveyed<P>(&mut self, facts: &CompactionFacts, context: &mut Context<'_, '_, P>) {
-        let Some(status) = context.status().filter(|status| status.leads()) else { return };
+        let Some(status) = context.status().filter(|status| status.leads()) else {
+            return;
+        };
         if context.admission().draining || !self.settings.cleanup.compacts() {
             return;
         }
         let (now, tail) = (context.now(), context.tail());
         let soon = now.monotonic + context.config().timings.retention_interval;
-        let under_way =
-            tail.pending().any(|entry| matches!(entry.body, TailBody::Command(Command::Compact { .. })))
-                || self.compaction.outstanding().is_some();
+        let under_way = tail
+            .pending()
+            .any(|entry| matches!(entry.body, TailBody::Command(Command::Compact { .. })))
+            || self.compaction.outstanding().is_some();
         if under_way {
             self.compaction.again = Some(soon);
             return;
         }
         // Compaction stays below the last stable offset, because an open transaction's records may still be aborted.
         let (index, end_offset) = match self.transactions.oldest_open() {
-            Some(open) => (open.start.index.previous().unwrap_or_default(), open.start.offset),
+            Some(open) => (
+                open.start.index.previous().unwrap_or_default(),
+                open.start.offset,
+            ),
             None => (tail.applied(), tail.high_watermark()),
         };
-        let here = Mark { index, end_offset, at: now.monotonic };
+        let here = Mark {
+            index,
+            end_offset,
+            at: now.monotonic,
+        };
         // Keep tombstones during a reassignment: a replica that left may be added back with its old log.
-        let held = status.held_by_all().filter(|_| !context.group().is_moving());
-        let held = self.compaction.horizon.advance(held, now.monotonic, &context.config().timings);
-        let Some((through, command)) = next_compaction(self, facts, (here, held), tail.start_offset(), now)
+        let held = status
+            .held_by_all()
+            .filter(|_| !context.group().is_moving());
+        let held = self
+            .compaction
+            .horizon
+            .advance(held, now.monotonic, &context.config().timings);
+        let Some((through, command)) =
+            next_compaction(self, facts, (here, held), tail.start_offset(), now)
         else {
             self.compaction.again = next_check(self, facts, here.index, now).map(|at| at.max(soon));
             return;
         };
         self.compaction.again = Some(soon);
         // If the proposal fails as busy or during a leadership transfer, the next check retries it.
-        let Ok(()) = self.producer_snapshot_above(through, context) else { return };
+        let Ok(()) = self.producer_snapshot_above(through, context) else {
+            return;
+        };
         let _ = context.propose(EntryBody::Command(command), None);
     }
 }
@@ -269,48 +334,98 @@ fn next_compaction(
     start_offset: Offset,
     now: Now,
 ) -> Option<(Index, Command)> {
-    let Partition { settings, compaction, .. } = partition;
+    let Partition {
+        settings,
+        compaction,
+        ..
+    } = partition;
     let last = compaction.ordered.unwrap_or_default();
     let lag = millis(settings.compaction_lag_ms_min);
     compaction.ages.note(here, lag);
-    let ripe = if lag.is_zero() { Some(here) } else { compaction.ages.older(lag, now.monotonic, here.index) };
+    let ripe = if lag.is_zero() {
+        Some(here)
+    } else {
+        compaction.ages.older(lag, now.monotonic, here.index)
+    };
     let bytes = u128::from(facts.clean_bytes) + u128::from(facts.dirty_bytes);
     let dirty_share = u128::from(facts.dirty_bytes) * u128::from(RATIO_ONE);
     let dirty = dirty_share >= u128::from(settings.dirty_ratio_millionths) * bytes
         && facts.dirty_bytes >= settings.segment_bytes.min(DIRTY_BYTES_MIN);
-    let age_ms = facts.dirty_since.map(|since| now.wall.get().saturating_sub(since.get()));
-    let overdue = settings.compaction_lag_ms_max.is_some_and(|max| age_ms >= Some(max));
+    let age_ms = facts
+        .dirty_since
+        .map(|since| now.wall.get().saturating_sub(since.get()));
+    let overdue = settings
+        .compaction_lag_ms_max
+        .is_some_and(|max| age_ms >= Some(max));
     // Without a new record above the last point, the log has gained only commands and snapshots.
     let grown = |mark: &Mark| mark.index > last.rule.through && mark.end_offset > last.end_offset;
     let forward = ripe.filter(|mark| grown(mark) && (dirty || overdue));
     let age = millis(settings.delete_retention_ms);
     let old = compaction.points.older(age, now.monotonic, held);
-    let tombstones_before = old.map_or(Offset::ZERO, |mark| mark.end_offset).max(last.rule.tombstones_before);
+    let tombstones_before = old
+        .map_or(Offset::ZERO, |mark| mark.end_offset)
+        .max(last.rule.tombstones_before);
     // The latest mark that is old enough supersedes all earlier ones.
-    compaction.points.forget(|point| old.is_some_and(|old| point.index < old.index));
-    compaction.ages.forget(|mark| ripe.is_some_and(|ripe| mark.index < ripe.index));
+    compaction
+        .points
+        .forget(|point| old.is_some_and(|old| point.index < old.index));
+    compaction
+        .ages
+        .forget(|mark| ripe.is_some_and(|ripe| mark.index < ripe.index));
     if forward.is_none() && tombstones_before == last.rule.tombstones_before {
         return None;
     }
-    let (through, end_offset) =
-        forward.map_or((last.rule.through, last.end_offset), |mark| (mark.index, mark.end_offset));
-    Some((through, Command::Compact { through, end_offset, tombstones_before, start_offset }))
+    let (through, end_offset) = forward.map_or((last.rule.through, last.end_offset), |mark| {
+        (mark.index, mark.end_offset)
+    });
+    Some((
+        through,
+        Command::Compact {
+            through,
+            end_offset,
+            tombstones_before,
+            start_offset,
+        },
+    ))
 }
 
 /// Returns when a compaction can next become due without any new writes.
-fn next_check(partition: &Partition, facts: &CompactionFacts, here: Index, now: Now) -> Option<Monotonic> {
-    let Partition { settings, compaction, .. } = partition;
+fn next_check(
+    partition: &Partition,
+    facts: &CompactionFacts,
+    here: Index,
+    now: Now,
+) -> Option<Monotonic> {
+    let Partition {
+        settings,
+        compaction,
+        ..
+    } = partition;
     let through = compaction.rule().through;
     let lag = millis(settings.compaction_lag_ms_min);
-    let ripens = (!lag.is_zero() && here > through).then(|| compaction.ages.next(lag, through)).flatten();
-    let overdue = facts.dirty_since.zip(settings.compaction_lag_ms_max).map(|(since, max)| {
-        now.monotonic + millis(since.get().saturating_add(max).saturating_sub(now.wall.get()))
-    });
+    let ripens = (!lag.is_zero() && here > through)
+        .then(|| compaction.ages.next(lag, through))
+        .flatten();
+    let overdue = facts
+        .dirty_since
+        .zip(settings.compaction_lag_ms_max)
+        .map(|(since, max)| {
+            now.monotonic
+                + millis(
+                    since
+                        .get()
+                        .saturating_add(max)
+                        .saturating_sub(now.wall.get()),
+                )
+        });
     let age = millis(settings.delete_retention_ms);
     let tombstones = compaction.points.first().map(|point| match point.at + age {
         at if at > now.monotonic => at,
         // A point that is old enough but still unused is waiting for the replicas.
-        _ => compaction.horizon.next_step(point.index).unwrap_or(now.monotonic + LAGGING_REPLICA_WAIT),
+        _ => compaction
+            .horizon
+            .next_step(point.index)
+            .unwrap_or(now.monotonic + LAGGING_REPLICA_WAIT),
     });
     // Records that are already old enough are waiting for the dirty ratio, not for a time.
     let ripens = ripens.filter(|at| *at > now.monotonic);
@@ -319,8 +434,14 @@ fn next_check(partition: &Partition, facts: &CompactionFacts, here: Index, now: 
 
 impl Default for CompactionOrder {
     fn default() -> Self {
-        let rule = CompactionRule { through: Index::ZERO, tombstones_before: Offset::ZERO };
-        Self { rule, end_offset: Offset::ZERO }
+        let rule = CompactionRule {
+            through: Index::ZERO,
+            tombstones_before: Offset::ZERO,
+        };
+        Self {
+            rule,
+            end_offset: Offset::ZERO,
+        }
     }
 }
 

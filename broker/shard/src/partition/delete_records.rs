@@ -36,16 +36,27 @@ impl Partition {
                 return;
             }
         };
-        let trim = EntryBody::Command(Command::TrimTo { offset, reason: TrimReason::Asked });
-        let proposed =
-            self.producer_snapshot_above_offset(offset, context).and_then(|()| context.propose(trim, None));
+        let trim = EntryBody::Command(Command::TrimTo {
+            offset,
+            reason: TrimReason::Asked,
+        });
+        let proposed = self
+            .producer_snapshot_above_offset(offset, context)
+            .and_then(|()| context.propose(trim, None));
         match proposed {
             Ok(entry) => self.deletions.park(request, entry, deadline, ()),
             Err(ProposeError::NotLeader { leader }) => {
-                let why = DeleteError::NotLeader { leader, term: context.term() };
+                let why = DeleteError::NotLeader {
+                    leader,
+                    term: context.term(),
+                };
                 context.effect(answer(request, Err(why)));
             }
-            Err(ProposeError::Transferring { to: _ } | ProposeError::Busy | ProposeError::ChangeUnderWay) => {
+            Err(
+                ProposeError::Transferring { to: _ }
+                | ProposeError::Busy
+                | ProposeError::ChangeUnderWay,
+            ) => {
                 context.effect(answer(request, Err(DeleteError::Busy)));
             }
         }
@@ -60,9 +71,17 @@ impl Partition {
         match context.status() {
             Some(status) if status.leads() => {}
             Some(status) => {
-                return Err(DeleteError::NotLeader { leader: status.leader(), term: status.term() });
+                return Err(DeleteError::NotLeader {
+                    leader: status.leader(),
+                    term: status.term(),
+                });
             }
-            None => return Err(DeleteError::NotLeader { leader: None, term: Term::ZERO }),
+            None => {
+                return Err(DeleteError::NotLeader {
+                    leader: None,
+                    term: Term::ZERO,
+                });
+            }
         }
         if !self.settings.cleanup.deletes() {
             return Err(DeleteError::CompactedOnly);
@@ -73,7 +92,10 @@ impl Partition {
             DeleteUpTo::HighWatermark => high_watermark,
         };
         if offset > high_watermark {
-            return Err(DeleteError::OffsetOutOfRange { asked: offset, high_watermark });
+            return Err(DeleteError::OffsetOutOfRange {
+                asked: offset,
+                high_watermark,
+            });
         }
         if context.admission().draining {
             return Err(DeleteError::Stopping);
@@ -107,7 +129,15 @@ impl Partition {
         if let Some(below) = deleted_below(context.tail()) {
             let (group, reason) = (context.id(), Some(self.retention.reason));
             let kept_from = self.kept_from(context.tail());
-            context.effect(Effect::Trim { group, trim: Trim { below, reason, up_to, kept_from } });
+            context.effect(Effect::Trim {
+                group,
+                trim: Trim {
+                    below,
+                    reason,
+                    up_to,
+                    kept_from,
+                },
+            });
         }
     }
 
@@ -123,7 +153,12 @@ impl Partition {
         (start_offset, leader): (Offset, Option<NodeId>),
         effects: &mut Vec<Effect<P>>,
     ) {
-        while let Some(Parked { request, entry: awaited, .. }) = self.deletions.take_through(entry.index) {
+        while let Some(Parked {
+            request,
+            entry: awaited,
+            ..
+        }) = self.deletions.take_through(entry.index)
+        {
             effects.push(match awaited == entry {
                 true => answer(request, Ok(start_offset)),
                 // A different entry was committed at the awaited index.
@@ -133,7 +168,12 @@ impl Partition {
     }
 
     /// Fails the DeleteRecords requests that wait for the log entry at index `from` or a later one to commit.
-    pub fn refuse_deletions_from<P>(&mut self, from: Index, why: &DeleteError, effects: &mut Vec<Effect<P>>) {
+    pub fn refuse_deletions_from<P>(
+        &mut self,
+        from: Index,
+        why: &DeleteError,
+        effects: &mut Vec<Effect<P>>,
+    ) {
         for parked in self.deletions.take_from(from) {
             effects.push(answer(parked.request, Err(why.clone())));
         }
@@ -155,5 +195,8 @@ pub(crate) fn deleted_below(tail: &Tail) -> Option<Offset> {
 
 /// Returns the effect that replies to a deletion.
 pub(crate) fn answer<P>(request: RequestId, outcome: Result<Offset, DeleteError>) -> Effect<P> {
-    Effect::Reply { request, reply: Reply::RecordsDeleted(outcome) }
+    Effect::Reply {
+        request,
+        reply: Reply::RecordsDeleted(outcome),
+    }
 }

@@ -10,7 +10,9 @@ use crate::group::context::Context;
 use crate::group::status::RaftStatus;
 use crate::group::tail::Tail;
 use crate::limits::{FETCH_BYTES_MAX, PARKED_FETCHES_MAX};
-use crate::types::{Effect, EmptyFetch, FetchError, FetchRequest, LogRead, Reply, RequestId, ServedBy};
+use crate::types::{
+    Effect, EmptyFetch, FetchError, FetchRequest, LogRead, Reply, RequestId, ServedBy,
+};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -96,7 +98,13 @@ impl WaitPolicy {
     /// the broker is stopping.
     pub fn now<P>(context: &Context<'_, '_, P>) -> impl Fn(Monotonic) -> Self + use<P> {
         let (now, draining) = (context.now().monotonic, context.admission().draining);
-        move |deadline| if deadline <= now || draining { Self::Answer } else { Self::Wait }
+        move |deadline| {
+            if deadline <= now || draining {
+                Self::Answer
+            } else {
+                Self::Wait
+            }
+        }
     }
 }
 
@@ -117,7 +125,9 @@ impl Partition {
     /// Handles a log read that found only `bytes`, fewer than the fetch's minimum. If more records were committed
     /// during the read, the fetch reads again. Otherwise it waits for the missing bytes.
     pub fn read_short<P>(&mut self, read: &LogRead, bytes: u64, context: &mut Context<'_, '_, P>) {
-        let LogRead { fetch: want, up_to, .. } = *read;
+        let LogRead {
+            fetch: want, up_to, ..
+        } = *read;
         if needs_confirmed_leader(&want, context) {
             // This replica may have been re-elected since the read started.
             self.park_query(LeaderQuery::Fetch(want), context);
@@ -150,7 +160,10 @@ impl Partition {
         tail: &Tail,
         effects: &mut Vec<Effect<P>>,
     ) {
-        let reply = |reply| Effect::Reply { request: want.request, reply: Reply::Fetched(reply) };
+        let reply = |reply| Effect::Reply {
+            request: want.request,
+            reply: Reply::Fetched(reply),
+        };
         if !may_serve(&want, status, tail) {
             effects.push(reply(Err(status.not_leader_fetch())));
             return;
@@ -161,7 +174,11 @@ impl Partition {
         // served the consumer that far, and a new leader's high watermark can lag.
         if want.from < start_offset || want.from > tail.end_offset() {
             let asked = want.from;
-            effects.push(reply(Err(FetchError::OffsetOutOfRange { asked, start_offset, high_watermark })));
+            effects.push(reply(Err(FetchError::OffsetOutOfRange {
+                asked,
+                start_offset,
+                high_watermark,
+            })));
             return;
         }
         let want = FetchRequest {
@@ -169,8 +186,10 @@ impl Partition {
             bytes_min: want.bytes_min.min(want.bytes_max).min(FETCH_BYTES_MAX),
             ..want
         };
-        let (last_stable_offset, end) =
-            (self.last_stable_offset(tail), self.readable_end(want.isolation, tail));
+        let (last_stable_offset, end) = (
+            self.last_stable_offset(tail),
+            self.readable_end(want.isolation, tail),
+        );
         if want.from < end {
             let (up_to, aborted) = match want.isolation {
                 Isolation::ReadUncommitted => (end, Box::default()),
@@ -188,27 +207,45 @@ impl Partition {
             };
             effects.push(Effect::Read(read));
         } else if policy == WaitPolicy::Answer || want.bytes_min == 0 {
-            effects.push(reply(Ok(EmptyFetch { start_offset, high_watermark, last_stable_offset })));
+            effects.push(reply(Ok(EmptyFetch {
+                start_offset,
+                high_watermark,
+                last_stable_offset,
+            })));
         } else {
             self.park_fetch(want, want.bytes_min, effects);
         }
     }
 
-    fn park_fetch<P>(&mut self, want: FetchRequest, bytes_missing: u64, effects: &mut Vec<Effect<P>>) {
+    fn park_fetch<P>(
+        &mut self,
+        want: FetchRequest,
+        bytes_missing: u64,
+        effects: &mut Vec<Effect<P>>,
+    ) {
         if self.fetches.len() >= PARKED_FETCHES_MAX {
             let reply = Reply::Fetched(Err(FetchError::Busy));
-            effects.push(Effect::Reply { request: want.request, reply });
+            effects.push(Effect::Reply {
+                request: want.request,
+                reply,
+            });
             return;
         }
         // One small marker can make any number of bytes readable.
-        let is_held_back = want.isolation == Isolation::ReadCommitted && self.transactions.open_count() > 0;
-        self.fetches
-            .park(want, self.committed_bytes.saturating_add(if is_held_back { 1 } else { bytes_missing }));
+        let is_held_back =
+            want.isolation == Isolation::ReadCommitted && self.transactions.open_count() > 0;
+        self.fetches.park(
+            want,
+            self.committed_bytes
+                .saturating_add(if is_held_back { 1 } else { bytes_missing }),
+        );
     }
 
     /// Serves the waiting fetches for which enough bytes have been committed.
     pub fn wake_fetches<P>(&mut self, context: &mut Context<'_, '_, P>) {
-        let Ok((status, tail, effects)) = context.read_access() else { return };
+        let Ok((status, tail, effects)) = context.read_access() else {
+            return;
+        };
         while let Some(want) = self.fetches.take_enough(self.committed_bytes) {
             self.serve(want, WaitPolicy::Wait, &status, tail, effects);
         }
@@ -250,7 +287,10 @@ impl Partition {
     pub fn refuse_fetches<P>(&mut self, why: &FetchError, effects: &mut Vec<Effect<P>>) {
         while let Some(want) = self.fetches.take_any() {
             let reply = Reply::Fetched(Err(why.clone()));
-            effects.push(Effect::Reply { request: want.request, reply });
+            effects.push(Effect::Reply {
+                request: want.request,
+                reply,
+            });
         }
     }
 }
@@ -270,5 +310,8 @@ fn may_serve(want: &FetchRequest, status: &RaftStatus<'_>, tail: &Tail) -> bool 
 }
 
 pub(crate) fn refuse_fetch<P>(request: RequestId, why: FetchError) -> Effect<P> {
-    Effect::Reply { request, reply: Reply::Fetched(Err(why)) }
+    Effect::Reply {
+        request,
+        reply: Reply::Fetched(Err(why)),
+    }
 }

@@ -59,57 +59,89 @@ impl InSync {
         let since = match self.since {
             Some((known, since)) if known == term => since,
             Some(_) | None => {
-                *self = Self { since: Some((term, now)), ..Self::default() };
+                *self = Self {
+                    since: Some((term, now)),
+                    ..Self::default()
+                };
                 now
             }
         };
-        let known = |node| self.followers.iter().find(|(known, _)| *known == node).copied();
+        let known = |node| {
+            self.followers
+                .iter()
+                .find(|(known, _)| *known == node)
+                .copied()
+        };
         self.followers = followers
             .iter()
             .map(|seen| known(seen.node).unwrap_or((seen.node, Follower::default())))
             .collect();
         let lacks = |seen: &FollowerDescription| last.0.saturating_sub(seen.matched.0);
-        let behind = followers.iter().map(|seen| (seen.node, lacks(seen))).filter(|(_, lacks)| *lacks > 0);
+        let behind = followers
+            .iter()
+            .map(|seen| (seen.node, lacks(seen)))
+            .filter(|(_, lacks)| *lacks > 0);
         let behind: Vec<(NodeId, u64)> = behind.collect();
-        let behind = (self.behind.as_ref() != Some(&behind)).then(|| self.behind.insert(behind).clone());
+        let behind =
+            (self.behind.as_ref() != Some(&behind)).then(|| self.behind.insert(behind).clone());
         let (mut in_sync, mut settled) = (BTreeSet::from([own]), true);
         for (seen, (_, follower)) in followers.iter().zip(&mut self.followers) {
             settled &= seen.matched >= last;
             if !seen.alive {
                 // Forget the follower's progress, because records may be appended while it is down.
-                *follower = Follower { mark: None, caught_up: None };
+                *follower = Follower {
+                    mark: None,
+                    caught_up: None,
+                };
                 continue;
             }
             let (at, end) = *follower.mark.get_or_insert((now, last));
             if seen.matched >= last {
-                *follower = Follower { mark: Some((now, last)), caught_up: Some(now) };
+                *follower = Follower {
+                    mark: Some((now, last)),
+                    caught_up: Some(now),
+                };
             } else if seen.matched >= end {
-                *follower = Follower { mark: Some((now, last)), caught_up: Some(at) };
+                *follower = Follower {
+                    mark: Some((now, last)),
+                    caught_up: Some(at),
+                };
             }
-            if follower.caught_up.is_some_and(|at| now.since(at) <= IN_SYNC_LAG_MAX) {
+            if follower
+                .caught_up
+                .is_some_and(|at| now.since(at) <= IN_SYNC_LAG_MAX)
+            {
                 in_sync.insert(seen.node);
             }
         }
         let complete = in_sync.len() > followers.len();
         // Up-to-date followers acknowledge shortly after an election. Until then, the cluster keeps the previous term's
         // set.
-        let may_tell = complete || self.reported.is_some() || now.since(since) >= IN_SYNC_CHECK_INTERVAL;
+        let may_tell =
+            complete || self.reported.is_some() || now.since(since) >= IN_SYNC_CHECK_INTERVAL;
         let in_sync: Vec<NodeId> = in_sync.into_iter().collect();
         let news = (may_tell && self.reported.as_ref() != Some(&in_sync)).then_some(in_sync);
         if let Some(news) = &news {
             self.reported = Some(news.clone());
         }
-        InSyncCheck { changed: news, behind, settled: settled && self.reported.is_some() }
+        InSyncCheck {
+            changed: news,
+            behind,
+            settled: settled && self.reported.is_some(),
+        }
     }
 
     /// Returns whether all `voters` were reported as in sync in this term.
     fn all_reported(&self, term: Term, voters: &[NodeId]) -> bool {
-        self.since.is_some_and(|(known, _)| known == term) && self.reported.as_deref() == Some(voters)
+        self.since.is_some_and(|(known, _)| known == term)
+            && self.reported.as_deref() == Some(voters)
     }
 
     /// Returns whether the replica is in the last reported in-sync set.
     pub fn has(&self, node: NodeId) -> bool {
-        self.reported.as_ref().is_some_and(|told| told.contains(&node))
+        self.reported
+            .as_ref()
+            .is_some_and(|told| told.contains(&node))
     }
 
     /// Clears the state when this replica stops leading.
@@ -122,22 +154,31 @@ impl Partition {
     /// Returns whether recomputing the in-sync replicas can be skipped until their next scheduled check, because all
     /// voters are in sync and up. A busy partition calls this after every batch of events.
     pub fn is_in_sync_known(&self, group: &Group, is_due_later: bool) -> bool {
-        let Some(status) = group.status() else { return true };
-        let Some(term) = group.leading else { return self.in_sync.since.is_none() };
+        let Some(status) = group.status() else {
+            return true;
+        };
+        let Some(term) = group.leading else {
+            return self.in_sync.since.is_none();
+        };
         let (voters, all_answer) = status.voters();
-        self.in_sync.all_reported(term, voters) && (voters.len() == 1 || (is_due_later && all_answer))
+        self.in_sync.all_reported(term, voters)
+            && (voters.len() == 1 || (is_due_later && all_answer))
     }
 
     /// Checks the leader's followers and reports any changes. Returns whether another check is needed soon.
     pub fn check_in_sync<P>(&mut self, context: &mut Context<'_, '_, P>) -> bool {
-        let Some(status) = context.status() else { return false };
+        let Some(status) = context.status() else {
+            return false;
+        };
         let Some(term) = context.group().leading else {
             self.in_sync.forget();
             return false;
         };
         let group = context.id();
         let end = (context.node(), term, status.last());
-        let found = self.in_sync.check(context.now().monotonic, end, &status.voting_followers());
+        let found = self
+            .in_sync
+            .check(context.now().monotonic, end, &status.voting_followers());
         if let Some(nodes) = found.changed {
             context.effect(Effect::InSync { group, term, nodes });
         }
@@ -180,7 +221,12 @@ mod tests {
         };
         let followers: Vec<FollowerDescription> = (2..).zip(followers).map(seen).collect();
         let found = state.check(at(ms), (NodeId(1), Term(term), Index(last)), &followers);
-        (found.changed.map(|nodes| nodes.iter().map(|node| node.0).collect()), found.settled)
+        (
+            found
+                .changed
+                .map(|nodes| nodes.iter().map(|node| node.0).collect()),
+            found.settled,
+        )
     }
 
     #[test]
@@ -201,21 +247,36 @@ mod tests {
             (Some(alloc::vec![1, 2, 3]), true),
             "reported as soon as all are in sync"
         );
-        assert_eq!(check(&mut state, 7, 1, 9, [(9, true), (9, true)]), (None, true));
+        assert_eq!(
+            check(&mut state, 7, 1, 9, [(9, true), (9, true)]),
+            (None, true)
+        );
         assert_eq!(
             check(&mut state, 8, 1, 9, [(9, true), (9, false)]),
             (Some(alloc::vec![1, 2]), true),
             "its node is silent"
         );
-        assert_eq!(check(&mut state, 9, 1, 9, [(9, true), (9, true)]), (Some(alloc::vec![1, 2, 3]), true));
+        assert_eq!(
+            check(&mut state, 9, 1, 9, [(9, true), (9, true)]),
+            (Some(alloc::vec![1, 2, 3]), true)
+        );
     }
 
     #[test]
     fn a_follower_far_behind_a_new_leader_is_not_in_sync_until_it_catches_up() {
         let mut state = InSync::default();
-        assert_eq!(check(&mut state, 0, 2, 1000, [(3, true), (1000, true)]).0, None);
-        assert_eq!(check(&mut state, 1000, 2, 1000, [(400, true), (1000, true)]).0, Some(alloc::vec![1, 3]));
-        assert_eq!(check(&mut state, 2000, 2, 1000, [(999, true), (1000, true)]), (None, false));
+        assert_eq!(
+            check(&mut state, 0, 2, 1000, [(3, true), (1000, true)]).0,
+            None
+        );
+        assert_eq!(
+            check(&mut state, 1000, 2, 1000, [(400, true), (1000, true)]).0,
+            Some(alloc::vec![1, 3])
+        );
+        assert_eq!(
+            check(&mut state, 2000, 2, 1000, [(999, true), (1000, true)]),
+            (None, false)
+        );
         assert_eq!(
             check(&mut state, 2500, 2, 1000, [(1000, true), (1000, true)]).0,
             Some(alloc::vec![1, 2, 3])
@@ -229,43 +290,73 @@ mod tests {
         // Both are always three seconds behind.
         for second in 1..60 {
             let behind = u64::saturating_sub(second, 3) * 100;
-            let (news, settled) =
-                check(&mut state, second * 1000, 1, second * 100, [(behind, true), (behind, true)]);
+            let (news, settled) = check(
+                &mut state,
+                second * 1000,
+                1,
+                second * 100,
+                [(behind, true), (behind, true)],
+            );
             assert_eq!((news, settled), (None, false), "second {second}");
         }
         // Node 2 stops making progress.
         let mut gone = None;
         for second in 60..90 {
             let behind = (second - 3) * 100;
-            if let (Some(news), _) =
-                check(&mut state, second * 1000, 1, second * 100, [(5600, true), (behind, true)])
-            {
+            if let (Some(news), _) = check(
+                &mut state,
+                second * 1000,
+                1,
+                second * 100,
+                [(5600, true), (behind, true)],
+            ) {
                 assert_eq!((news, gone), (alloc::vec![1, 3], None));
                 gone = Some(second);
             }
         }
         let gone = gone.expect("the follower drops out");
-        assert!(gone - 56 <= 2 + IN_SYNC_LAG_MAX.as_secs(), "in second {gone}");
+        assert!(
+            gone - 56 <= 2 + IN_SYNC_LAG_MAX.as_secs(),
+            "in second {gone}"
+        );
     }
 
     #[test]
     fn a_follower_that_was_briefly_down_must_catch_up_again() {
         let mut state = InSync::default();
         check(&mut state, 0, 1, 9, [(9, true), (9, true)]);
-        assert_eq!(check(&mut state, 100, 1, 9, [(9, true), (9, false)]).0, Some(alloc::vec![1, 2]));
+        assert_eq!(
+            check(&mut state, 100, 1, 9, [(9, true), (9, false)]).0,
+            Some(alloc::vec![1, 2])
+        );
         for (ms, matched) in [(2000, 9), (3000, 500), (4000, 699)] {
-            assert_eq!(check(&mut state, ms, 1, 700, [(700, true), (matched, true)]), (None, false));
+            assert_eq!(
+                check(&mut state, ms, 1, 700, [(700, true), (matched, true)]),
+                (None, false)
+            );
         }
-        assert_eq!(check(&mut state, 5000, 1, 700, [(700, true), (700, true)]).0, Some(alloc::vec![1, 2, 3]));
+        assert_eq!(
+            check(&mut state, 5000, 1, 700, [(700, true), (700, true)]).0,
+            Some(alloc::vec![1, 2, 3])
+        );
     }
 
     #[test]
     fn a_new_term_starts_without_in_sync_followers() {
         let mut state = InSync::default();
         check(&mut state, 0, 1, 9, [(9, true), (9, true)]);
-        assert_eq!(check(&mut state, 100, 3, 9, [(0, true), (0, true)]), (None, false));
-        assert_eq!(check(&mut state, 1100, 3, 9, [(0, true), (0, true)]).0, Some(alloc::vec![1]));
+        assert_eq!(
+            check(&mut state, 100, 3, 9, [(0, true), (0, true)]),
+            (None, false)
+        );
+        assert_eq!(
+            check(&mut state, 1100, 3, 9, [(0, true), (0, true)]).0,
+            Some(alloc::vec![1])
+        );
         state.forget();
-        assert_eq!(check(&mut state, 1200, 3, 9, [(9, true), (9, true)]).0, Some(alloc::vec![1, 2, 3]));
+        assert_eq!(
+            check(&mut state, 1200, 3, 9, [(9, true), (9, true)]).0,
+            Some(alloc::vec![1, 2, 3])
+        );
     }
 }

@@ -26,7 +26,12 @@ impl MachineSnapshots {
     /// Records a committed snapshot part.
     pub fn committed(&mut self, id: EntryId, part: u32, is_last: bool) {
         // Parts from different terms never combine: a new leader starts its own snapshot.
-        if part == 0 || self.reading.last().is_some_and(|before| before.term != id.term) {
+        if part == 0
+            || self
+                .reading
+                .last()
+                .is_some_and(|before| before.term != id.term)
+        {
             self.reading.clear();
         }
         if part as usize == self.reading.len() {
@@ -69,32 +74,58 @@ impl Partition {
         feature_level: u32,
         context: &mut Context<'_, '_, P>,
     ) {
-        let SnapshotWrite { request, in_term, part, is_last, state, deadline, .. } = write;
+        let SnapshotWrite {
+            request,
+            in_term,
+            part,
+            is_last,
+            state,
+            deadline,
+            ..
+        } = write;
         let admission = context.admission();
         let refused = match context.status() {
             Some(status) if status.leads() && status.term() == in_term => {
                 // Snapshots may not use the part of the disk reserve that is kept for offset commits.
                 match admission.disk {
                     _ if admission.draining => Some(ProduceError::Stopping),
-                    DiskSpace::Low { free_bytes, reserve_bytes } => {
-                        Some(ProduceError::DiskFull { free_bytes, reserve_bytes })
+                    DiskSpace::Low {
+                        free_bytes,
+                        reserve_bytes,
+                    } => Some(ProduceError::DiskFull {
+                        free_bytes,
+                        reserve_bytes,
+                    }),
+                    DiskSpace::Enough => {
+                        (feature_level < SNAPSHOT_LEVEL).then_some(ProduceError::Busy)
                     }
-                    DiskSpace::Enough => (feature_level < SNAPSHOT_LEVEL).then_some(ProduceError::Busy),
                 }
             }
             Some(status) => Some(status.not_leader_produce()),
-            None => Some(ProduceError::NotLeader { leader: None, term: in_term }),
+            None => Some(ProduceError::NotLeader {
+                leader: None,
+                term: in_term,
+            }),
         };
         if let Some(why) = refused {
             context.effect(refuse(request, why));
             return;
         }
-        let (base_offset, start_offset) = (context.tail().end_offset(), context.tail().start_offset());
-        let command = Command::MachineSnapshot { part, is_last, state };
+        let (base_offset, start_offset) =
+            (context.tail().end_offset(), context.tail().start_offset());
+        let command = Command::MachineSnapshot {
+            part,
+            is_last,
+            state,
+        };
         match context.propose(EntryBody::Command(command), None) {
             Ok(entry) => {
-                let receipt =
-                    Receipt { base_offset, start_offset, max_timestamp: Timestamp(0), duplicate: false };
+                let receipt = Receipt {
+                    base_offset,
+                    start_offset,
+                    max_timestamp: Timestamp(0),
+                    duplicate: false,
+                };
                 self.quorum.park(request, entry, deadline, receipt);
             }
             Err(error) => context.effect(refuse(request, not_proposed(error, context.term()))),
@@ -103,13 +134,25 @@ impl Partition {
 
     /// Reads one part of the last complete snapshot, so that the partition's state machine can load its state after
     /// this replica became the leader.
-    pub fn read_snapshot<P>(&self, request: RequestId, part: u32, context: &mut Context<'_, '_, P>) {
+    pub fn read_snapshot<P>(
+        &self,
+        request: RequestId,
+        part: u32,
+        context: &mut Context<'_, '_, P>,
+    ) {
         let start = context.tail().start().previous.index;
         let parts = &self.machine_snapshots.last;
         let is_there = parts.first().is_some_and(|first| *first > start);
         context.effect(match parts.get(part as usize).filter(|_| is_there) {
-            Some(index) => Effect::ReadSnapshot { request, group: context.id(), index: *index },
-            None => Effect::Reply { request, reply: Reply::NoSnapshot },
+            Some(index) => Effect::ReadSnapshot {
+                request,
+                group: context.id(),
+                index: *index,
+            },
+            None => Effect::Reply {
+                request,
+                reply: Reply::NoSnapshot,
+            },
         });
     }
 }
@@ -130,12 +173,23 @@ mod tests {
         };
         assert!(commit(&[(1, 5, 0, false), (1, 9, 1, false)]).is_empty());
         assert!(commit(&[(2, 11, 2, true)]).is_empty(), "of another leader");
-        assert_eq!(commit(&[(2, 12, 0, false), (2, 20, 1, true)]), [Index(12), Index(20)]);
-        assert_eq!(commit(&[(2, 30, 0, false), (2, 31, 2, true)]), [Index(12), Index(20)], "one is missing");
+        assert_eq!(
+            commit(&[(2, 12, 0, false), (2, 20, 1, true)]),
+            [Index(12), Index(20)]
+        );
+        assert_eq!(
+            commit(&[(2, 30, 0, false), (2, 31, 2, true)]),
+            [Index(12), Index(20)],
+            "one is missing"
+        );
         assert_eq!(commit(&[(2, 32, 1, true)]), [Index(30), Index(32)]);
         snapshots.compacted(Index(29));
         assert_eq!(snapshots.footprint(), 2);
         snapshots.compacted(Index(30));
-        assert_eq!(snapshots.footprint(), 0, "compaction removes the first part");
+        assert_eq!(
+            snapshots.footprint(),
+            0,
+            "compaction removes the first part"
+        );
     }
 }

@@ -27,7 +27,11 @@ impl Marks {
     /// less than `age / 8` after the second to last one. A sample older than `age` is therefore never replaced.
     pub fn note(&mut self, mark: Mark, age: Duration) {
         let count = self.marks.len();
-        if self.marks.back().is_some_and(|last| last.index >= mark.index) {
+        if self
+            .marks
+            .back()
+            .is_some_and(|last| last.index >= mark.index)
+        {
             return;
         }
         let close = count >= 2 && mark.at.since(self.marks[count - 2].at) < age / 8;
@@ -51,7 +55,10 @@ impl Marks {
 
     /// Returns when the first sampled log position above `index` will be `age` old.
     pub fn next(&self, age: Duration, index: Index) -> Option<Monotonic> {
-        self.marks.iter().find(|mark| mark.index > index).map(|mark| mark.at + age)
+        self.marks
+            .iter()
+            .find(|mark| mark.index > index)
+            .map(|mark| mark.at + age)
     }
 
     /// Removes the sampled log positions that satisfy `gone`.
@@ -69,7 +76,11 @@ mod tests {
     use super::*;
 
     fn mark(index: u64, at: u64) -> Mark {
-        Mark { index: Index(index), end_offset: Offset(index * 10), at: Monotonic(at) }
+        Mark {
+            index: Index(index),
+            end_offset: Offset(index * 10),
+            at: Monotonic(at),
+        }
     }
 
     #[test]
@@ -99,8 +110,14 @@ mod tests {
             marks.note(mark(index, index * 1000), Duration::from_micros(1));
         }
         let old = Duration::from_micros(50_000);
-        assert_eq!(marks.older(old, Monotonic(99_000), Index(5)), Some(mark(5, 5000)));
-        assert_eq!(marks.older(old, Monotonic(99_000), Index(99)), Some(mark(19, 19_000)));
+        assert_eq!(
+            marks.older(old, Monotonic(99_000), Index(5)),
+            Some(mark(5, 5000))
+        );
+        assert_eq!(
+            marks.older(old, Monotonic(99_000), Index(99)),
+            Some(mark(19, 19_000))
+        );
         assert_eq!(marks.next(old, Index(19)), Some(Monotonic(149_000)));
     }
 }

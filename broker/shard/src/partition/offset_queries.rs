@@ -75,14 +75,21 @@ impl ParkedQueries {
         self.by_deadline.remove(&(deadline, key.0, key.1));
         if self.waiting.is_empty() {
             // Free the root nodes that empty B-trees keep, since most groups are idle.
-            *self = Self { confirmed: self.confirmed, ..Self::default() };
+            *self = Self {
+                confirmed: self.confirmed,
+                ..Self::default()
+            };
         }
         Some(question)
     }
 
     fn take_confirmed(&mut self) -> Option<LeaderQuery> {
         let key = *self.waiting.first_key_value()?.0;
-        if key.0 <= self.confirmed { self.take(key) } else { None }
+        if key.0 <= self.confirmed {
+            self.take(key)
+        } else {
+            None
+        }
     }
 
     fn take_overdue(&mut self, now: Monotonic) -> Option<(Round, LeaderQuery)> {
@@ -118,7 +125,10 @@ impl LeaderQuery {
             Self::Fetch(_) => Reply::Fetched(Err(why)),
             Self::Offset(..) => Reply::Offset(Err(why)),
         };
-        Effect::Reply { request: self.request(), reply }
+        Effect::Reply {
+            request: self.request(),
+            reply,
+        }
     }
 }
 
@@ -128,7 +138,9 @@ pub(crate) fn needs_confirmed_leader<P>(want: &FetchRequest, context: &Context<'
     let tail = context.tail();
     context.status().is_some_and(|status| {
         status.leads()
-            && (want.from > tail.end_offset() || !status.has_quorum() || !is_commit_applied(&status, tail))
+            && (want.from > tail.end_offset()
+                || !status.has_quorum()
+                || !is_commit_applied(&status, tail))
     })
 }
 
@@ -155,16 +167,23 @@ impl Partition {
             return;
         }
         if context.has_lease() {
-            self.queries.park(question, self.queries.confirmed, context.now().monotonic);
+            self.queries
+                .park(question, self.queries.confirmed, context.now().monotonic);
             self.answer_queries(context);
             return;
         }
         let Some(round) = context.confirm() else {
-            let why = FetchError::NotLeader { leader: context.leader(), term: context.term() };
+            let why = FetchError::NotLeader {
+                leader: context.leader(),
+                term: context.term(),
+            };
             context.effect(question.refuse(why));
             return;
         };
-        let (now, waits) = (context.now().monotonic, context.config().timings.election_max * 2);
+        let (now, waits) = (
+            context.now().monotonic,
+            context.config().timings.election_max * 2,
+        );
         let deadline = match question {
             // Wait less than an offset query does, because the request's other partitions wait for this answer.
             LeaderQuery::Fetch(want) => (now + waits / 2).max(want.deadline),
@@ -184,13 +203,17 @@ impl Partition {
     /// index.
     pub fn answer_queries<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let (group, policy) = (context.id(), WaitPolicy::now(context));
-        let Ok((status, tail, effects)) = context.read_access() else { return };
+        let Ok((status, tail, effects)) = context.read_access() else {
+            return;
+        };
         if !is_commit_applied(&status, tail) {
             return;
         }
         while let Some(question) = self.queries.take_confirmed() {
             match question {
-                LeaderQuery::Fetch(want) => self.serve(want, policy(want.deadline), &status, tail, effects),
+                LeaderQuery::Fetch(want) => {
+                    self.serve(want, policy(want.deadline), &status, tail, effects)
+                }
                 LeaderQuery::Offset(request, query) => {
                     effects.push(self.find_offset((group, request), query, status.term(), tail));
                 }
@@ -199,7 +222,12 @@ impl Partition {
     }
 
     /// Answers an offset query from this replica's local state, without confirming leadership.
-    pub fn peek_offset<P>(&self, request: RequestId, query: OffsetQuery, context: &mut Context<'_, '_, P>) {
+    pub fn peek_offset<P>(
+        &self,
+        request: RequestId,
+        query: OffsetQuery,
+        context: &mut Context<'_, '_, P>,
+    ) {
         let group = context.id();
         match context.read_access() {
             Ok((status, tail, effects)) => {
@@ -225,22 +253,33 @@ impl Partition {
         term: Term,
         tail: &Tail,
     ) -> Effect<P> {
-        let reply = |offset| Effect::Reply { request, reply: Reply::Offset(Ok(offset)) };
+        let reply = |offset| Effect::Reply {
+            request,
+            reply: Reply::Offset(Ok(offset)),
+        };
         let find = |by| {
             let (from, up_to) = (tail.start_offset(), tail.high_watermark());
-            Effect::FindOffset { request, group, by, from, up_to }
+            Effect::FindOffset {
+                request,
+                group,
+                by,
+                from,
+                up_to,
+            }
         };
         match query {
             OffsetQuery::Earliest => reply(tail.start_offset()),
             OffsetQuery::LastStable => reply(self.last_stable_offset(tail)),
-            OffsetQuery::LatestIn(asked) if asked != term => {
-                LeaderQuery::Offset(request, query).refuse(FetchError::NotLeader { leader: None, term })
-            }
+            OffsetQuery::LatestIn(asked) if asked != term => LeaderQuery::Offset(request, query)
+                .refuse(FetchError::NotLeader { leader: None, term }),
             OffsetQuery::Latest | OffsetQuery::LatestIn(_) => reply(tail.high_watermark()),
             OffsetQuery::AtOrAfter(timestamp) => find(FindBy::AtOrAfter(timestamp)),
             OffsetQuery::EndOfTerm(asked) if asked > term => {
                 let why = FetchError::UnknownTerm { asked, term };
-                Effect::Reply { request, reply: Reply::Offset(Err(why)) }
+                Effect::Reply {
+                    request,
+                    reply: Reply::Offset(Err(why)),
+                }
             }
             OffsetQuery::EndOfTerm(asked) => find(FindBy::EndOfTerm(asked)),
             OffsetQuery::MaxTimestamp => find(FindBy::MaxTimestamp),
@@ -280,7 +319,10 @@ impl Partition {
                 // Leadership is confirmed, but the leader's first entry has not committed.
                 true => FetchError::NotYet,
                 // No majority confirmed this replica's leadership in time.
-                false => FetchError::NotLeader { leader: None, term: status.term() },
+                false => FetchError::NotLeader {
+                    leader: None,
+                    term: status.term(),
+                },
             };
             effects.push(question.refuse(why));
         }

@@ -12,7 +12,8 @@ use crate::group::parked_requests::Parked;
 use crate::group::status::RaftStatus;
 use crate::limits::{PARKED_PRODUCES_MAX, PENDING_ENTRIES_MAX};
 use crate::types::{
-    DiskSpace, Durability, Effect, Precondition, ProduceError, ProduceRequest, Produced, Reply, RequestId,
+    DiskSpace, Durability, Effect, Precondition, ProduceError, ProduceRequest, Produced, Reply,
+    RequestId,
 };
 use alloc::vec::Vec;
 use raftline_proto::entry::{BatchInfo, EntryBody};
@@ -37,7 +38,11 @@ pub(crate) enum Admission {
     /// The batch should be proposed.
     Append,
     /// The batch is a retry of this earlier batch, and is acknowledged once the earlier one is.
-    Known { entry: EntryId, base_offset: Offset, max_timestamp: Timestamp },
+    Known {
+        entry: EntryId,
+        base_offset: Offset,
+        max_timestamp: Timestamp,
+    },
     /// The batch is rejected with this error.
     Refused(ProduceError),
 }
@@ -56,20 +61,43 @@ impl WriteAdmission {
 
 impl Partition {
     /// Handles a client's request to append a batch.
-    pub fn produce<P>(&mut self, request: ProduceRequest, payload: P, context: &mut Context<'_, '_, P>) {
+    pub fn produce<P>(
+        &mut self,
+        request: ProduceRequest,
+        payload: P,
+        context: &mut Context<'_, '_, P>,
+    ) {
         let (entry, receipt) = match self.admit(&request, context) {
             Admission::Refused(why) => {
                 context.effect(refuse(request.request, why));
                 return;
             }
-            Admission::Known { entry, base_offset, max_timestamp } => {
+            Admission::Known {
+                entry,
+                base_offset,
+                max_timestamp,
+            } => {
                 let start_offset = context.tail().start_offset();
-                (entry, Receipt { base_offset, start_offset, max_timestamp, duplicate: true })
+                (
+                    entry,
+                    Receipt {
+                        base_offset,
+                        start_offset,
+                        max_timestamp,
+                        duplicate: true,
+                    },
+                )
             }
             Admission::Append => {
-                let (base_offset, max_timestamp) = (context.tail().end_offset(), request.batch.max_timestamp);
+                let (base_offset, max_timestamp) =
+                    (context.tail().end_offset(), request.batch.max_timestamp);
                 let start_offset = context.tail().start_offset();
-                let receipt = Receipt { base_offset, start_offset, max_timestamp, duplicate: false };
+                let receipt = Receipt {
+                    base_offset,
+                    start_offset,
+                    max_timestamp,
+                    duplicate: false,
+                };
                 match context.propose(EntryBody::Data(request.batch), Some(payload)) {
                     Ok(entry) => (entry, receipt),
                     Err(error) => {
@@ -81,7 +109,9 @@ impl Partition {
             }
         };
         // The group was open when the batch was admitted, and cannot close before this method returns.
-        let Ok((status, _, effects)) = context.read_access() else { return };
+        let Ok((status, _, effects)) = context.read_access() else {
+            return;
+        };
         self.answer_or_park(&request, entry, receipt, &status, effects);
         if !self.memory.is_empty() {
             // While a produce waits for memory durability, followers also acknowledge before their fsync.
@@ -91,19 +121,30 @@ impl Partition {
 
     fn admit<P>(&self, request: &ProduceRequest, context: &Context<'_, '_, P>) -> Admission {
         match context.status() {
-            Some(status) if status.leads() && request.in_term.is_none_or(|term| term == status.term()) => {
+            Some(status)
+                if status.leads() && request.in_term.is_none_or(|term| term == status.term()) =>
+            {
                 let admission = context.admission().of(request);
-                let judged = self.judge(request, (status.term(), admission), context.tail().pending().len());
+                let judged = self.judge(
+                    request,
+                    (status.term(), admission),
+                    context.tail().pending().len(),
+                );
                 // A duplicate is recognised first, because its earlier copy has moved the next offset.
                 match (judged, request.precondition, context.tail().end_offset()) {
-                    (Admission::Append, Precondition::NextOffset(expected), next) if expected != next => {
+                    (Admission::Append, Precondition::NextOffset(expected), next)
+                        if expected != next =>
+                    {
                         Admission::Refused(ProduceError::UnexpectedOffset { expected, next })
                     }
                     (judged, ..) => judged,
                 }
             }
             Some(status) => Admission::Refused(status.not_leader_produce()),
-            None => Admission::Refused(ProduceError::NotLeader { leader: None, term: Term::ZERO }),
+            None => Admission::Refused(ProduceError::NotLeader {
+                leader: None,
+                term: Term::ZERO,
+            }),
         }
     }
 
@@ -134,41 +175,69 @@ impl Partition {
     /// Checks a batch against the state of its producer.
     fn judge_producer(&self, request: &ProduceRequest, term: Term) -> Admission {
         let (batch, precondition) = (&request.batch, request.precondition);
-        let Some(stamp) = batch.producer else { return Admission::Append };
+        let Some(stamp) = batch.producer else {
+            return Admission::Append;
+        };
         if let BatchRole::Marker(marker) = batch.role {
             return self.judge_marker(stamp, marker, precondition);
         }
         let checked = match self.producers.check_sequence(batch) {
             Verdict::Append => self.check_batch_role((stamp, batch.role), precondition, term),
-            Verdict::Known(RememberedBatch { entry, base_offset, max_timestamp, .. }) => {
-                return Admission::Known { entry, base_offset, max_timestamp };
+            Verdict::Known(RememberedBatch {
+                entry,
+                base_offset,
+                max_timestamp,
+                ..
+            }) => {
+                return Admission::Known {
+                    entry,
+                    base_offset,
+                    max_timestamp,
+                };
             }
             Verdict::OutOfOrder { expected, found } => {
                 Err(ProduceError::OutOfOrderSequence { expected, found })
             }
-            Verdict::Fenced { current, found } => Err(ProduceError::ProducerFenced { current, found }),
+            Verdict::Fenced { current, found } => {
+                Err(ProduceError::ProducerFenced { current, found })
+            }
         };
         checked.map_or_else(Admission::Refused, |()| Admission::Append)
     }
 
     /// Checks the conditions that do not depend on the producer or the load: shutdown, batch size and disk space.
-    fn check_writable(&self, batch: &BatchInfo, admission: WriteAdmission) -> Result<(), ProduceError> {
+    fn check_writable(
+        &self,
+        batch: &BatchInfo,
+        admission: WriteAdmission,
+    ) -> Result<(), ProduceError> {
         if admission.draining {
             return Err(ProduceError::Stopping);
         }
         if batch.batch_bytes > self.settings.message_bytes_max && !is_marker(batch) {
             let bytes_max = self.settings.message_bytes_max;
-            return Err(ProduceError::TooLarge { batch_bytes: batch.batch_bytes, bytes_max });
+            return Err(ProduceError::TooLarge {
+                batch_bytes: batch.batch_bytes,
+                bytes_max,
+            });
         }
-        if let DiskSpace::Low { free_bytes, reserve_bytes } = admission.disk {
-            return Err(ProduceError::DiskFull { free_bytes, reserve_bytes });
+        if let DiskSpace::Low {
+            free_bytes,
+            reserve_bytes,
+        } = admission.disk
+        {
+            return Err(ProduceError::DiskFull {
+                free_bytes,
+                reserve_bytes,
+            });
         }
         Ok(())
     }
 
     /// Returns whether a leader would reject the request immediately.
     pub fn would_refuse(&self, request: &ProduceRequest, admission: WriteAdmission) -> bool {
-        self.check_writable(&request.batch, admission.of(request)).is_err()
+        self.check_writable(&request.batch, admission.of(request))
+            .is_err()
     }
 
     /// Acknowledges the produce if its requested durability is already reached, and otherwise makes it wait.
@@ -180,12 +249,26 @@ impl Partition {
         status: &RaftStatus<'_>,
         effects: &mut Vec<Effect<P>>,
     ) {
-        let ProduceRequest { request, durability, deadline, batch, .. } = *request;
+        let ProduceRequest {
+            request,
+            durability,
+            deadline,
+            batch,
+            ..
+        } = *request;
         // A committed transaction must not lose one of its batches.
-        let durability = if batch.role == BatchRole::Plain { durability } else { Durability::Quorum };
+        let durability = if batch.role == BatchRole::Plain {
+            durability
+        } else {
+            Durability::Quorum
+        };
         // Replicas may hold the earlier copy of a retried batch only in their process's memory, which `kill -9` loses.
         let is_retry = receipt.duplicate && durability == Durability::Memory;
-        let durability = if is_retry { Durability::Quorum } else { durability };
+        let durability = if is_retry {
+            Durability::Quorum
+        } else {
+            durability
+        };
         let reached = match durability {
             Durability::Quorum => entry.index <= status.commit,
             Durability::Memory => entry.index <= status.commit.max(self.received),
@@ -197,22 +280,38 @@ impl Partition {
             return;
         }
         match durability {
-            Durability::Quorum | Durability::None => self.quorum.park(request, entry, deadline, receipt),
+            Durability::Quorum | Durability::None => {
+                self.quorum.park(request, entry, deadline, receipt)
+            }
             Durability::Memory => self.memory.park(request, entry, deadline, receipt),
             Durability::Leader => self.leader.park(request, entry, deadline, receipt),
         }
     }
 
     /// Answers the produces that wait for `entry`, which is committed.
-    pub fn acknowledge<P>(&mut self, entry: EntryId, status: &RaftStatus<'_>, effects: &mut Vec<Effect<P>>) {
+    pub fn acknowledge<P>(
+        &mut self,
+        entry: EntryId,
+        status: &RaftStatus<'_>,
+        effects: &mut Vec<Effect<P>>,
+    ) {
         for parking in [&mut self.quorum, &mut self.memory, &mut self.leader] {
-            while let Some(Parked { request, entry: awaited, value: what, .. }) =
-                parking.take_through(entry.index)
+            while let Some(Parked {
+                request,
+                entry: awaited,
+                value: what,
+                ..
+            }) = parking.take_through(entry.index)
             {
                 effects.push(match awaited == entry {
                     true => acknowledge(request, entry, what, status),
                     // A different entry was committed at the awaited index.
-                    false => refuse(request, ProduceError::LeadershipLost { leader: status.leader() }),
+                    false => refuse(
+                        request,
+                        ProduceError::LeadershipLost {
+                            leader: status.leader(),
+                        },
+                    ),
                 });
             }
         }
@@ -226,9 +325,17 @@ impl Partition {
             && let Ok((status, _, effects)) = context.read_access()
             && status.leads()
         {
-            for (parking, through) in [(&mut self.memory, self.received), (&mut self.leader, status.durable)]
-            {
-                while let Some(Parked { request, entry, value: what, .. }) = parking.take_through(through) {
+            for (parking, through) in [
+                (&mut self.memory, self.received),
+                (&mut self.leader, status.durable),
+            ] {
+                while let Some(Parked {
+                    request,
+                    entry,
+                    value: what,
+                    ..
+                }) = parking.take_through(through)
+                {
                     effects.push(acknowledge(request, entry, what, &status));
                 }
             }
@@ -244,7 +351,12 @@ impl Partition {
     }
 
     /// Fails the produce requests that wait for the log entry at index `from` or a later one.
-    pub fn refuse_produces_from<P>(&mut self, from: Index, why: &ProduceError, effects: &mut Vec<Effect<P>>) {
+    pub fn refuse_produces_from<P>(
+        &mut self,
+        from: Index,
+        why: &ProduceError,
+        effects: &mut Vec<Effect<P>>,
+    ) {
         for parking in [&mut self.quorum, &mut self.memory, &mut self.leader] {
             for parked in parking.take_from(from) {
                 effects.push(refuse(parked.request, why.clone()));
@@ -270,15 +382,18 @@ const fn is_marker(batch: &BatchInfo) -> bool {
 pub(crate) fn not_proposed(error: ProposeError, term: Term) -> ProduceError {
     match error {
         ProposeError::NotLeader { leader } => ProduceError::NotLeader { leader, term },
-        ProposeError::Transferring { to: _ } | ProposeError::Busy | ProposeError::ChangeUnderWay => {
-            ProduceError::Busy
-        }
+        ProposeError::Transferring { to: _ }
+        | ProposeError::Busy
+        | ProposeError::ChangeUnderWay => ProduceError::Busy,
     }
 }
 
 /// Returns the effect that rejects a produce.
 pub(crate) fn refuse<P>(request: RequestId, why: ProduceError) -> Effect<P> {
-    Effect::Reply { request, reply: Reply::Produced(Err(why)) }
+    Effect::Reply {
+        request,
+        reply: Reply::Produced(Err(why)),
+    }
 }
 
 fn acknowledge<P>(
@@ -296,5 +411,8 @@ fn acknowledge<P>(
         durable_on,
         duplicate: receipt.duplicate,
     };
-    Effect::Reply { request, reply: Reply::Produced(Ok(produced)) }
+    Effect::Reply {
+        request,
+        reply: Reply::Produced(Ok(produced)),
+    }
 }

@@ -34,7 +34,11 @@ impl Partition {
             Some(place) => place.index <= through,
             None => !self.producers.is_empty(),
         };
-        if wanted { self.propose_producer_snapshot(context) } else { Ok(()) }
+        if wanted {
+            self.propose_producer_snapshot(context)
+        } else {
+            Ok(())
+        }
     }
 
     /// Ensures that the log has a snapshot of the idempotent producers' state at or above `offset`, before the deletion
@@ -45,8 +49,14 @@ impl Partition {
         context: &mut Context<'_, '_, P>,
     ) -> Result<(), ProposeError> {
         let producers = &self.producers;
-        let stands = producers.last_snapshot().is_some_and(|place| place.offset >= offset);
-        if producers.is_empty() || stands { Ok(()) } else { self.propose_producer_snapshot(context) }
+        let stands = producers
+            .last_snapshot()
+            .is_some_and(|place| place.offset >= offset);
+        if producers.is_empty() || stands {
+            Ok(())
+        } else {
+            self.propose_producer_snapshot(context)
+        }
     }
 
     /// Handles the executor's report that segments below `up_to` could not be removed, only because the log must be
@@ -56,12 +66,17 @@ impl Partition {
             return;
         }
         let producers = &self.producers;
-        if producers.committed_snapshot().is_some_and(|place| place.index >= up_to) {
+        if producers
+            .committed_snapshot()
+            .is_some_and(|place| place.index >= up_to)
+        {
             // A newer snapshot was committed while the report was on its way.
             self.resume_retention(context);
             return;
         }
-        let under_way = producers.last_snapshot().is_some_and(|place| place.index >= up_to);
+        let under_way = producers
+            .last_snapshot()
+            .is_some_and(|place| place.index >= up_to);
         self.retention.held = PendingTrim::ForSnapshot;
         if context.leads() && !context.admission().draining && !under_way {
             // If the proposal fails as busy or during a leadership transfer, the next check retries it.
@@ -77,7 +92,8 @@ impl Partition {
         context: &mut Context<'_, '_, P>,
     ) {
         self.producers.producer_snapshot_committed(place, producers);
-        self.transactions.restore(producers, context.now().monotonic);
+        self.transactions
+            .restore(producers, context.now().monotonic);
         if self.retention.held == PendingTrim::ForSnapshot {
             self.resume_retention(context);
         }
@@ -88,28 +104,49 @@ impl Partition {
     pub fn kept_from(&self, tail: &Tail) -> Option<Index> {
         let producers = &self.producers;
         let first = tail.start().previous.index.next();
-        producers.has_committed().then(|| producers.committed_snapshot().map_or(first, |place| place.index))
+        producers.has_committed().then(|| {
+            producers
+                .committed_snapshot()
+                .map_or(first, |place| place.index)
+        })
     }
 
     /// Records when the last applied entry was reached. These times determine when idle idempotent producers expire.
     pub fn note_producer_age<P>(&mut self, context: &Context<'_, '_, P>) {
         let (tail, now) = (context.tail(), context.now().monotonic);
         let (index, end_offset) = (tail.applied(), tail.high_watermark());
-        self.producer_ages.note(Mark { index, end_offset, at: now }, EXPIRATION);
+        self.producer_ages.note(
+            Mark {
+                index,
+                end_offset,
+                at: now,
+            },
+            EXPIRATION,
+        );
         self.expired_through(now);
     }
 
-    fn propose_producer_snapshot<P>(&mut self, context: &mut Context<'_, '_, P>) -> Result<(), ProposeError> {
+    fn propose_producer_snapshot<P>(
+        &mut self,
+        context: &mut Context<'_, '_, P>,
+    ) -> Result<(), ProposeError> {
         let expired = self.expired_through(context.now().monotonic);
         let producers = self.producers.to_snapshot(expired);
-        context.propose(EntryBody::Command(Command::Producers { producers }), None).map(|_| ())
+        context
+            .propose(EntryBody::Command(Command::Producers { producers }), None)
+            .map(|_| ())
     }
 
     /// Tracks an appended log entry, if it holds a valid snapshot of the idempotent producers' state.
     pub fn producer_snapshot_appended(&mut self, entry: &TailEntry, command: &Command) {
-        let place = SnapshotPosition { index: entry.id.index, offset: entry.base_offset };
+        let place = SnapshotPosition {
+            index: entry.id.index,
+            offset: entry.base_offset,
+        };
         match command {
-            Command::Producers { producers } if refers_only_to_earlier_entries(producers, place.index) => {
+            Command::Producers { producers }
+                if refers_only_to_earlier_entries(producers, place.index) =>
+            {
                 self.producers.producer_snapshot_appended(place, producers);
             }
             Command::Producers { .. }
@@ -130,6 +167,11 @@ impl Partition {
 }
 
 /// Returns whether a snapshot of the idempotent producers' state, stored at `index`, refers only to earlier entries.
-pub(crate) fn refers_only_to_earlier_entries(producers: &Arc<[ProducerState]>, index: Index) -> bool {
-    producers.iter().all(|producer| producer.last_write().0.index < index)
+pub(crate) fn refers_only_to_earlier_entries(
+    producers: &Arc<[ProducerState]>,
+    index: Index,
+) -> bool {
+    producers
+        .iter()
+        .all(|producer| producer.last_write().0.index < index)
 }

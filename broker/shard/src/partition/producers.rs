@@ -88,45 +88,77 @@ pub(crate) enum Verdict {
 impl Producers {
     /// Checks a batch's epoch and sequence, without changing any state.
     pub fn check_sequence(&self, info: &BatchInfo) -> Verdict {
-        let Some(stamp) = info.producer else { return Verdict::Append };
+        let Some(stamp) = info.producer else {
+            return Verdict::Append;
+        };
         // KIP-360: an unknown or forgotten producer may start at any sequence.
-        let Some(head) = self.head(stamp.id) else { return Verdict::Append };
+        let Some(head) = self.head(stamp.id) else {
+            return Verdict::Append;
+        };
         if stamp.epoch < head.epoch {
-            return Verdict::Fenced { current: head.epoch, found: stamp.epoch };
+            return Verdict::Fenced {
+                current: head.epoch,
+                found: stamp.epoch,
+            };
         }
-        let expected = if stamp.epoch == head.epoch { head.next_sequence } else { 0 };
+        let expected = if stamp.epoch == head.epoch {
+            head.next_sequence
+        } else {
+            0
+        };
         if stamp.base_sequence == expected {
             return Verdict::Append;
         }
         let asked = Write::new(EntryId::ZERO, Offset::ZERO, &stamp, info).batch;
         let pending = self.pending.get(&stamp.id).into_iter().flatten();
         let pending = pending.filter(|write| write.epoch == stamp.epoch && !write.is_marker());
-        let settled = self.settled(stamp.id).filter(|producer| producer.epoch == stamp.epoch);
-        let mut known =
-            pending.map(|write| &write.batch).chain(settled.into_iter().flat_map(|it| &it.batches));
+        let settled = self
+            .settled(stamp.id)
+            .filter(|producer| producer.epoch == stamp.epoch);
+        let mut known = pending
+            .map(|write| &write.batch)
+            .chain(settled.into_iter().flat_map(|it| &it.batches));
         let sequences = |batch: &RememberedBatch| (batch.base_sequence, batch.last_sequence);
         match known.find(|batch| sequences(batch) == sequences(&asked)) {
             Some(batch) => Verdict::Known(*batch),
-            None => Verdict::OutOfOrder { expected, found: stamp.base_sequence },
+            None => Verdict::OutOfOrder {
+                expected,
+                found: stamp.base_sequence,
+            },
         }
     }
 
     /// Tracks a batch that was appended, by this replica or by the leader.
     pub fn appended(&mut self, entry: EntryId, base_offset: Offset, info: &BatchInfo) {
         let Some(stamp) = info.producer else { return };
-        self.pending.entry(stamp.id).or_default().push_back(Write::new(entry, base_offset, &stamp, info));
+        self.pending
+            .entry(stamp.id)
+            .or_default()
+            .push_back(Write::new(entry, base_offset, &stamp, info));
     }
 
     /// Tracks a snapshot of the idempotent producers' state that is appended to the log but not committed.
-    pub fn producer_snapshot_appended(&mut self, place: SnapshotPosition, producers: &Arc<[ProducerState]>) {
-        self.pending_snapshots.push_back(Snapshot { place, producers: Arc::clone(producers) });
+    pub fn producer_snapshot_appended(
+        &mut self,
+        place: SnapshotPosition,
+        producers: &Arc<[ProducerState]>,
+    ) {
+        self.pending_snapshots.push_back(Snapshot {
+            place,
+            producers: Arc::clone(producers),
+        });
     }
 
     /// Forgets a batch that was truncated from the log.
     pub fn dropped(&mut self, entry: EntryId, info: &BatchInfo) {
         let Some(stamp) = info.producer else { return };
-        let Some(writes) = self.pending.get_mut(&stamp.id) else { return };
-        while writes.back().is_some_and(|write| write.index() >= entry.index) {
+        let Some(writes) = self.pending.get_mut(&stamp.id) else {
+            return;
+        };
+        while writes
+            .back()
+            .is_some_and(|write| write.index() >= entry.index)
+        {
             writes.pop_back();
         }
         if writes.is_empty() {
@@ -137,7 +169,11 @@ impl Producers {
     /// Forgets the snapshots of the idempotent producers' state at `index` and later, which were truncated from the
     /// log.
     pub fn producer_snapshot_dropped(&mut self, index: Index) {
-        while self.pending_snapshots.back().is_some_and(|snapshot| snapshot.place.index >= index) {
+        while self
+            .pending_snapshots
+            .back()
+            .is_some_and(|snapshot| snapshot.place.index >= index)
+        {
             self.pending_snapshots.pop_back();
         }
     }
@@ -152,14 +188,18 @@ impl Producers {
     ) -> Option<TransactionChange> {
         let stamp = info.producer?;
         if let Some(writes) = self.pending.get_mut(&stamp.id) {
-            while writes.front().is_some_and(|write| write.index() <= entry.index) {
+            while writes
+                .front()
+                .is_some_and(|write| write.index() <= entry.index)
+            {
                 writes.pop_front();
             }
             if writes.is_empty() {
                 self.pending.remove(&stamp.id);
             }
         }
-        self.committed.fold(stamp.id, &Write::new(entry, base_offset, &stamp, info))
+        self.committed
+            .fold(stamp.id, &Write::new(entry, base_offset, &stamp, info))
     }
 
     /// Frees the root node that an empty `BTreeMap` keeps.
@@ -170,8 +210,16 @@ impl Producers {
     }
 
     /// Replaces the committed state with a committed snapshot.
-    pub fn producer_snapshot_committed(&mut self, place: SnapshotPosition, producers: &[ProducerState]) {
-        while self.pending_snapshots.front().is_some_and(|snapshot| snapshot.place.index <= place.index) {
+    pub fn producer_snapshot_committed(
+        &mut self,
+        place: SnapshotPosition,
+        producers: &[ProducerState],
+    ) {
+        while self
+            .pending_snapshots
+            .front()
+            .is_some_and(|snapshot| snapshot.place.index <= place.index)
+        {
             self.pending_snapshots.pop_front();
         }
         self.committed.replace(producers);
@@ -188,8 +236,15 @@ impl Producers {
     /// unless they have an open transaction.
     pub fn to_snapshot(&self, expired: Option<Index>) -> Arc<[ProducerState]> {
         let mut folded = ProducerTable::default();
-        folded.replace(self.pending_snapshots.back().map_or(self.committed.producers(), |it| &it.producers));
-        let pending = self.pending.keys().flat_map(|id| self.unsettled(*id).map(|write| (*id, write)));
+        folded.replace(
+            self.pending_snapshots
+                .back()
+                .map_or(self.committed.producers(), |it| &it.producers),
+        );
+        let pending = self
+            .pending
+            .keys()
+            .flat_map(|id| self.unsettled(*id).map(|write| (*id, write)));
         let mut pending: Vec<(ProducerId, &Write)> = pending.collect();
         pending.sort_unstable_by_key(|(_, write)| write.index());
         for (id, write) in pending {
@@ -205,12 +260,18 @@ impl Producers {
     pub fn is_empty(&self) -> bool {
         !self.has_committed()
             && self.pending.is_empty()
-            && self.pending_snapshots.iter().all(|snapshot| snapshot.producers.is_empty())
+            && self
+                .pending_snapshots
+                .iter()
+                .all(|snapshot| snapshot.producers.is_empty())
     }
 
     /// Returns the position in the log of the last snapshot of the idempotent producers' state, committed or not.
     pub fn last_snapshot(&self) -> Option<SnapshotPosition> {
-        self.pending_snapshots.back().map(|snapshot| snapshot.place).or(self.snapshot)
+        self.pending_snapshots
+            .back()
+            .map(|snapshot| snapshot.place)
+            .or(self.snapshot)
     }
 
     /// Returns the position in the log of the last committed snapshot of the idempotent producers' state.
@@ -231,12 +292,26 @@ impl Producers {
 
     /// Returns the id, epoch and next expected sequence of each producer.
     pub fn next_stamps(&self) -> Vec<ProducerBatch> {
-        let of_snapshots = self.pending_snapshots.iter().flat_map(|snapshot| snapshot.producers.iter());
+        let of_snapshots = self
+            .pending_snapshots
+            .iter()
+            .flat_map(|snapshot| snapshot.producers.iter());
         let states = of_snapshots.chain(self.committed.producers());
-        let ids: BTreeSet<ProducerId> = states.map(|it| it.id).chain(self.pending.keys().copied()).collect();
+        let ids: BTreeSet<ProducerId> = states
+            .map(|it| it.id)
+            .chain(self.pending.keys().copied())
+            .collect();
         let next = |id| {
-            let Head { epoch, next_sequence, .. } = self.head(id)?;
-            Some(ProducerBatch { id, epoch, base_sequence: next_sequence })
+            let Head {
+                epoch,
+                next_sequence,
+                ..
+            } = self.head(id)?;
+            Some(ProducerBatch {
+                id,
+                epoch,
+                base_sequence: next_sequence,
+            })
         };
         ids.into_iter().filter_map(next).collect()
     }
@@ -244,12 +319,17 @@ impl Producers {
     /// Returns an upper bound on the transactions that uncommitted entries open.
     pub fn pending_transactions(&self) -> usize {
         let opens = |write: &Write| write.role == BatchRole::Transactional;
-        self.pending.values().filter(|writes| writes.iter().any(opens)).count()
+        self.pending
+            .values()
+            .filter(|writes| writes.iter().any(opens))
+            .count()
     }
 
     /// Returns an index at or above the last write of every producer that was evicted or has expired.
     pub fn forgotten_through(&self) -> Index {
-        self.last_snapshot().map_or(Index::ZERO, |place| place.index).max(self.committed.evicted_through())
+        self.last_snapshot()
+            .map_or(Index::ZERO, |place| place.index)
+            .max(self.committed.evicted_through())
     }
 
     /// Returns a producer's epoch, next sequence and transaction status at the end of the log.
@@ -267,33 +347,50 @@ impl Producers {
 
     /// Returns a producer's whole state at the end of the log.
     pub fn current(&self, id: ProducerId) -> Option<ProducerState> {
-        self.unsettled(id).fold(self.settled(id).cloned(), |state, write| {
-            let mut state = state.unwrap_or_else(|| table::unknown(id));
-            write.apply_to(&mut state);
-            Some(state)
-        })
+        self.unsettled(id)
+            .fold(self.settled(id).cloned(), |state, write| {
+                let mut state = state.unwrap_or_else(|| table::unknown(id));
+                write.apply_to(&mut state);
+                Some(state)
+            })
     }
 
     /// Returns a producer's state in the last uncommitted snapshot, or in the committed state if there is no such
     /// snapshot.
     fn settled(&self, id: ProducerId) -> Option<&ProducerState> {
         match self.pending_snapshots.back() {
-            Some(snapshot) => table::find(&snapshot.producers, id).ok().map(|nth| &snapshot.producers[nth]),
+            Some(snapshot) => table::find(&snapshot.producers, id)
+                .ok()
+                .map(|nth| &snapshot.producers[nth]),
             None => self.committed.get(id),
         }
     }
 
     /// Returns a producer's uncommitted writes that [`Producers::settled`] does not include, oldest first.
     fn unsettled(&self, id: ProducerId) -> impl DoubleEndedIterator<Item = &Write> {
-        let settled = self.pending_snapshots.back().map_or(Index::ZERO, |snapshot| snapshot.place.index);
-        self.pending.get(&id).into_iter().flatten().filter(move |write| write.index() > settled)
+        let settled = self
+            .pending_snapshots
+            .back()
+            .map_or(Index::ZERO, |snapshot| snapshot.place.index);
+        self.pending
+            .get(&id)
+            .into_iter()
+            .flatten()
+            .filter(move |write| write.index() > settled)
     }
 }
 
 impl Head {
     fn of(producer: &ProducerState) -> Self {
-        let next_sequence = producer.batches.last().map_or(0, |last| sequence_after(last.last_sequence, 1));
-        Self { epoch: producer.epoch, next_sequence, is_open: producer.open().is_some() }
+        let next_sequence = producer
+            .batches
+            .last()
+            .map_or(0, |last| sequence_after(last.last_sequence, 1));
+        Self {
+            epoch: producer.epoch,
+            next_sequence,
+            is_open: producer.open().is_some(),
+        }
     }
 }
 

@@ -35,7 +35,12 @@ pub(crate) struct RetentionState {
 impl Default for RetentionState {
     fn default() -> Self {
         let (bytes_seen, due, held) = (None, Monotonic::ZERO, PendingTrim::No);
-        Self { bytes_seen, due, held, reason: TrimReason::Asked }
+        Self {
+            bytes_seen,
+            due,
+            held,
+            reason: TrimReason::Asked,
+        }
     }
 }
 
@@ -71,15 +76,22 @@ pub(crate) enum CleanupScope {
 impl Partition {
     /// Returns when the partition next needs a retention or compaction check.
     pub fn cleanup_due(&self, group: &Group) -> Option<Monotonic> {
-        self.retention_due(group).into_iter().chain(self.compaction_due(group)).min()
+        self.retention_due(group)
+            .into_iter()
+            .chain(self.compaction_due(group))
+            .min()
     }
 
     /// Runs the retention and compaction checks that `look` selects.
     pub fn check_cleanup<P>(&mut self, look: CleanupScope, context: &mut Context<'_, '_, P>) {
         let now = context.now().monotonic;
-        let is_due = |at: Option<Monotonic>| at.is_some_and(|at| at <= now || look == CleanupScope::All);
+        let is_due =
+            |at: Option<Monotonic>| at.is_some_and(|at| at <= now || look == CleanupScope::All);
         let group = context.group();
-        let (retain, survey) = (is_due(self.retention_due(group)), is_due(self.compaction_due(group)));
+        let (retain, survey) = (
+            is_due(self.retention_due(group)),
+            is_due(self.compaction_due(group)),
+        );
         if retain {
             self.retain(context);
         }
@@ -96,7 +108,8 @@ impl Partition {
         let grown = self.retention.bytes_seen != Some(self.committed_bytes);
         let by_age = leads && self.settings.retention_ms.is_some();
         // Deleted records leave the disk only after growth seals their segment.
-        let by_growth = leads && self.settings.retention_bytes.is_some() || deleted_below(tail).is_some();
+        let by_growth =
+            leads && self.settings.retention_bytes.is_some() || deleted_below(tail).is_some();
         let again = match self.retention.held {
             PendingTrim::No => false,
             PendingTrim::ForSnapshot => leads,
@@ -117,12 +130,15 @@ impl Partition {
     pub fn schedule_recheck<P>(&mut self, context: &Context<'_, '_, P>) {
         if self.retention.held != PendingTrim::ForSnapshot {
             self.retention.held = PendingTrim::Recheck;
-            self.retention.due = context.now().monotonic + context.config().timings.retention_interval;
+            self.retention.due =
+                context.now().monotonic + context.config().timings.retention_interval;
         }
     }
 
     fn retain<P>(&mut self, context: &mut Context<'_, '_, P>) {
-        let Some(status) = context.status() else { return };
+        let Some(status) = context.status() else {
+            return;
+        };
         let (leads, commit) = (status.leads(), status.commit);
         let (group, now) = (context.id(), context.now());
         let settings = &self.settings;
@@ -137,21 +153,34 @@ impl Partition {
         if leads {
             // A clock that is days ahead would delete everything.
             let timings = &context.config().timings;
-            let by_age = settings
-                .retention_ms
-                .filter(|_| context.peers().is_clock_trusted(context.node(), now, timings));
+            let by_age = settings.retention_ms.filter(|_| {
+                context
+                    .peers()
+                    .is_clock_trusted(context.node(), now, timings)
+            });
             let older_than = by_age.map(|ms| Timestamp(now.wall.get().saturating_sub(ms)));
             let (bytes_max, up_to) = (settings.retention_bytes, commit.next());
             if older_than.is_some() || bytes_max.is_some() {
-                context.effect(Effect::FindExpired { group, older_than, bytes_max, up_to });
+                context.effect(Effect::FindExpired {
+                    group,
+                    older_than,
+                    bytes_max,
+                    up_to,
+                });
             }
         }
         self.trim_files(commit, context);
     }
 
     /// Proposes the deletion of the records that the executor found to be beyond the retention limits.
-    pub fn appraised<P>(&mut self, outlived: Option<ExpiredPrefix>, context: &mut Context<'_, '_, P>) {
-        let Some(ExpiredPrefix { below, reason }) = outlived else { return };
+    pub fn appraised<P>(
+        &mut self,
+        outlived: Option<ExpiredPrefix>,
+        context: &mut Context<'_, '_, P>,
+    ) {
+        let Some(ExpiredPrefix { below, reason }) = outlived else {
+            return;
+        };
         let trims = |entry: &TailEntry| match entry.body {
             TailBody::Command(Command::TrimTo { offset, .. }) => offset >= below,
             TailBody::Command(_)
@@ -168,7 +197,10 @@ impl Partition {
             && !tail.pending().any(trims);
         if is_news && may {
             // If the proposal fails as busy or during a leadership transfer, the next check retries it.
-            let trim = EntryBody::Command(Command::TrimTo { offset: below, reason });
+            let trim = EntryBody::Command(Command::TrimTo {
+                offset: below,
+                reason,
+            });
             let stands = self.producer_snapshot_above_offset(below, context);
             let _ = stands.and_then(|()| context.propose(trim, None));
             self.schedule_recheck(context);

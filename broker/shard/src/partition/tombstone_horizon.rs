@@ -44,7 +44,9 @@ impl TombstoneHorizon {
 
     /// Returns when the horizon can next move toward `index`, or `None` if a replica was offline or lacked that entry.
     pub fn next_step(&self, index: Index) -> Option<Monotonic> {
-        self.sample.filter(|_| self.latest >= index).map(|(_, recorded)| recorded)
+        self.sample
+            .filter(|_| self.latest >= index)
+            .map(|(_, recorded)| recorded)
     }
 }
 
@@ -60,13 +62,21 @@ mod tests {
 
     #[test]
     fn an_entry_after_the_sample_is_reached_in_two_steps() {
-        let (mut horizon, timings, start) =
-            (TombstoneHorizon::default(), Timings::default(), Monotonic::ZERO);
+        let (mut horizon, timings, start) = (
+            TombstoneHorizon::default(),
+            Timings::default(),
+            Monotonic::ZERO,
+        );
         horizon.advance(Some(Index(3)), start, &timings);
         assert_eq!(horizon.next_step(Index(9)), None, "a replica lags");
-        assert_eq!(horizon.advance(Some(Index(9)), start + Duration::from_secs(1), &timings), Index::ZERO);
+        assert_eq!(
+            horizon.advance(Some(Index(9)), start + Duration::from_secs(1), &timings),
+            Index::ZERO
+        );
         for reached in [Index(3), Index(9)] {
-            let at = horizon.next_step(Index(9)).expect("every replica holds the entry");
+            let at = horizon
+                .next_step(Index(9))
+                .expect("every replica holds the entry");
             assert_eq!(horizon.advance(Some(Index(9)), at, &timings), reached);
         }
     }

@@ -44,27 +44,44 @@ impl Partition {
     ) {
         let end = EntryId::new(context.term(), context.tail().last_index());
         let checked = match self.producers.head(producer.id) {
-            _ if !context.leads() => {
-                Err(ProduceError::NotLeader { leader: context.leader(), term: end.term })
-            }
+            _ if !context.leads() => Err(ProduceError::NotLeader {
+                leader: context.leader(),
+                term: end.term,
+            }),
             Some(head) if head.is_open && head.epoch == producer.epoch => Ok(None),
             Some(_) | None => Ok(Some(end)),
         };
-        context.effect(Effect::Reply { request, reply: Reply::TransactionChecked(checked) });
+        context.effect(Effect::Reply {
+            request,
+            reply: Reply::TransactionChecked(checked),
+        });
     }
 
     /// Answers with the committed state of all producers.
     pub fn describe_producers<P>(&self, request: RequestId, context: &mut Context<'_, '_, P>) {
         let describe = |state: &ProducerState| ProducerDescription {
-            producer: Producer { id: state.id, epoch: state.epoch },
+            producer: Producer {
+                id: state.id,
+                epoch: state.epoch,
+            },
             last_sequence: state.batches.last().map(|batch| batch.last_sequence),
             last_timestamp: state.last_write().1,
             coordinator_epoch: state.marker().map(|marker| marker.coordinator_epoch),
-            open: state.open().and_then(|start| self.transactions.open_at(start.offset)),
+            open: state
+                .open()
+                .and_then(|start| self.transactions.open_at(start.offset)),
         };
-        let described =
-            context.read_access().map(|_| self.producers.committed_states().iter().map(describe).collect());
-        context.effect(Effect::Reply { request, reply: Reply::Producers(described) });
+        let described = context.read_access().map(|_| {
+            self.producers
+                .committed_states()
+                .iter()
+                .map(describe)
+                .collect()
+        });
+        context.effect(Effect::Reply {
+            request,
+            reply: Reply::Producers(described),
+        });
     }
 
     /// Checks a batch of records, whose sequence is in order, against its producer's transaction.
@@ -74,14 +91,22 @@ impl Partition {
         precondition: Precondition,
         term: Term,
     ) -> Result<(), ProduceError> {
-        let open_in = self.producers.head(stamp.id).filter(|head| head.is_open).map(|head| head.epoch);
+        let open_in = self
+            .producers
+            .head(stamp.id)
+            .filter(|head| head.is_open)
+            .map(|head| head.epoch);
         if role == BatchRole::Plain {
             return open_in.map_or(Ok(()), |_| Err(ProduceError::TransactionState));
         }
         if open_in == Some(stamp.epoch) {
             return Ok(());
         }
-        let Precondition::Verified { since, starts_at_zero } = precondition else {
+        let Precondition::Verified {
+            since,
+            starts_at_zero,
+        } = precondition
+        else {
             return Err(ProduceError::Unverified);
         };
         let state = self.producers.current(stamp.id);
@@ -93,9 +118,14 @@ impl Partition {
             return Err(ProduceError::Unverified);
         }
         if starts_at_zero && state.is_none() && stamp.base_sequence != 0 {
-            return Err(ProduceError::OutOfOrderSequence { expected: 0, found: stamp.base_sequence });
+            return Err(ProduceError::OutOfOrderSequence {
+                expected: 0,
+                found: stamp.base_sequence,
+            });
         }
-        if self.transactions.open_count() + self.producers.pending_transactions() >= OPEN_TRANSACTIONS_MAX {
+        if self.transactions.open_count() + self.producers.pending_transactions()
+            >= OPEN_TRANSACTIONS_MAX
+        {
             return Err(ProduceError::Busy);
         }
         Ok(())
@@ -120,19 +150,27 @@ impl Partition {
                 None => Admission::Refused(ProduceError::TransactionState),
             };
         }
-        let Some(state) = state else { return Admission::Append };
+        let Some(state) = state else {
+            return Admission::Append;
+        };
         let is_new = match stamp.epoch.cmp(&state.epoch) {
             Ordering::Less => false,
             Ordering::Greater => true,
             Ordering::Equal => {
                 precondition != Precondition::RaisesEpoch
-                    && state.marker().is_none_or(|last| marker.serial.is_after(last.serial))
+                    && state
+                        .marker()
+                        .is_none_or(|last| marker.serial.is_after(last.serial))
             }
         };
         let (entry, max_timestamp) = state.last_write();
         match is_new {
             true => Admission::Append,
-            false => Admission::Known { entry, base_offset: Offset::ZERO, max_timestamp },
+            false => Admission::Known {
+                entry,
+                base_offset: Offset::ZERO,
+                max_timestamp,
+            },
         }
     }
 }

@@ -63,16 +63,26 @@ impl Shard {
         if self.drain.is_some() {
             return;
         }
-        let (limit, next) = (now.monotonic + self.config.timings.drain_limit, now.monotonic);
+        let (limit, next) = (
+            now.monotonic + self.config.timings.drain_limit,
+            now.monotonic,
+        );
         let untouched = Some(GroupId::COORDINATOR);
-        self.drain = Some(Drain::Waiting(Window { limit, next, under_way: Vec::new(), untouched }));
+        self.drain = Some(Drain::Waiting(Window {
+            limit,
+            next,
+            under_way: Vec::new(),
+            untouched,
+        }));
         self.tick_drain(now, effects);
     }
 
     /// Starts the leadership transfers that are due during shutdown, and stops waiting for transfers once the time
     /// limit is reached.
     pub(crate) fn tick_drain<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
-        let Some(Drain::Waiting(Window { limit, next, .. })) = self.drain else { return };
+        let Some(Drain::Waiting(Window { limit, next, .. })) = self.drain else {
+            return;
+        };
         if next.min(limit) <= now.monotonic {
             self.hand_over_next(now, effects);
         }
@@ -85,22 +95,36 @@ impl Shard {
     /// limit is near. After a full pass over the groups, the transfers are requested again, because Raft abandons a
     /// failed transfer after an election timeout.
     fn hand_over_next<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
-        let Some(Drain::Waiting(window)) = &mut self.drain else { return };
+        let Some(Drain::Waiting(window)) = &mut self.drain else {
+            return;
+        };
         if !window.has_capacity() {
             // The successors of these groups are slow, which need not delay the other groups.
             window.under_way.clear();
         }
-        let rest = self.groups.range(window.untouched.unwrap_or(GroupId::COORDINATOR)..);
-        let mut led = rest.clone().filter(|(_, replica)| replica.group.leading.is_some()).map(|(id, _)| *id);
+        let rest = self
+            .groups
+            .range(window.untouched.unwrap_or(GroupId::COORDINATOR)..);
+        let mut led = rest
+            .clone()
+            .filter(|(_, replica)| replica.group.leading.is_some())
+            .map(|(id, _)| *id);
         let is_late = now.monotonic + self.config.timings.election_max >= window.limit;
-        let room = if is_late { usize::MAX } else { DRAIN_WINDOW - window.under_way.len() };
+        let room = if is_late {
+            usize::MAX
+        } else {
+            DRAIN_WINDOW - window.under_way.len()
+        };
         window.under_way.extend(led.by_ref().take(room));
         let untouched = window.untouched.and(led.next());
         drop(led);
-        let ids: Vec<GroupId> = rest.map(|(id, _)| *id).take_while(|id| Some(*id) != untouched).collect();
+        let ids: Vec<GroupId> = rest
+            .map(|(id, _)| *id)
+            .take_while(|id| Some(*id) != untouched)
+            .collect();
         window.untouched = untouched;
-        window.next =
-            now.monotonic + untouched.map_or(self.config.timings.election_max, |_| DRAIN_WINDOW_WAIT);
+        window.next = now.monotonic
+            + untouched.map_or(self.config.timings.election_max, |_| DRAIN_WINDOW_WAIT);
         for id in ids {
             self.touch(now, id, effects, |replica, turn| {
                 replica.with_kind(turn, GroupKind::answer_readers);
@@ -114,16 +138,25 @@ impl Shard {
     /// Starts more leadership transfers if the concurrency limit allows, and reports the shard as ready to stop once
     /// nothing is left to wait for.
     pub(crate) fn end_drain<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
-        let Some(Drain::Waiting(window)) = &mut self.drain else { return };
+        let Some(Drain::Waiting(window)) = &mut self.drain else {
+            return;
+        };
         let alive = self.peers.alive();
         if window.untouched.is_some() {
-            window
-                .under_way
-                .retain(|id| self.groups.get(id).is_some_and(|replica| is_between_leaders(replica)));
+            window.under_way.retain(|id| {
+                self.groups
+                    .get(id)
+                    .is_some_and(|replica| is_between_leaders(replica))
+            });
             if window.has_capacity() {
                 window.next = now.monotonic;
             }
-        } else if !self.groups.values().rev().any(|replica| holds_up_drain(replica, alive)) {
+        } else if !self
+            .groups
+            .values()
+            .rev()
+            .any(|replica| holds_up_drain(replica, alive))
+        {
             // This runs in every turn, so the search starts with the last groups, which finish last.
             self.drained(effects);
         }
@@ -132,7 +165,10 @@ impl Shard {
     /// Returns the conditions, such as shutdown and free disk space, that determine whether the Raft group accepts
     /// writes.
     pub(crate) fn admission(&self, group: GroupId) -> WriteAdmission {
-        WriteAdmission { disk: self.disk, draining: self.drain.as_ref().is_some_and(|it| it.covers(group)) }
+        WriteAdmission {
+            disk: self.disk,
+            draining: self.drain.as_ref().is_some_and(|it| it.covers(group)),
+        }
     }
 
     fn drained<P>(&mut self, effects: &mut Vec<Effect<P>>) {
@@ -144,18 +180,23 @@ impl Shard {
 
 /// Returns whether this replica is still transferring leadership, or has stepped down and does not know its successor.
 fn is_between_leaders(replica: &Replica) -> bool {
-    replica.group.is_transferring() || replica.group.status().is_some_and(|status| status.leader().is_none())
+    replica.group.is_transferring()
+        || replica
+            .group
+            .status()
+            .is_some_and(|status| status.leader().is_none())
 }
 
 /// Returns whether the shutdown should wait for this replica. It should if stopping now would leave the other replicas
 /// without a leader for an election timeout, or would abandon a waiting write.
 fn holds_up_drain(replica: &Replica, alive: &BTreeSet<NodeId>) -> bool {
-    let Some(status) = replica.group.status() else { return false };
+    let Some(status) = replica.group.status() else {
+        return false;
+    };
     let has_heir = || {
-        status
-            .voting_followers()
-            .iter()
-            .any(|follower| alive.contains(&follower.node) && !replica.group.is_witness(follower.node))
+        status.voting_followers().iter().any(|follower| {
+            alive.contains(&follower.node) && !replica.group.is_witness(follower.node)
+        })
     };
     (status.leads() && has_heir()) || replica.kind.has_writers()
 }

@@ -8,7 +8,8 @@ use crate::partition::fetch::refuse_fetch;
 use crate::partition::produce::refuse;
 use crate::partition::{Partition, delete_records};
 use crate::types::{
-    ControllerError, DeleteError, Effect, Event, FetchError, LogRead, ProduceError, RepairOutcome, Reply,
+    ControllerError, DeleteError, Effect, Event, FetchError, LogRead, ProduceError, RepairOutcome,
+    Reply,
 };
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -23,11 +24,12 @@ impl Shard {
         match event {
             Event::Tick => self.tick(now, effects),
             Event::Produce { produce, payload } => {
-                let is_busy =
-                    self.produce_rate.count(now.monotonic) >= self.config.timings.busy_batches_per_second;
+                let is_busy = self.produce_rate.count(now.monotonic)
+                    >= self.config.timings.busy_batches_per_second;
                 // The followers of a state machine apply every commit.
-                let holds =
-                    is_busy && produce.in_term.is_none() && self.image.feature_level >= LAZY_WRITES_LEVEL;
+                let holds = is_busy
+                    && produce.in_term.is_none()
+                    && self.image.feature_level >= LAZY_WRITES_LEVEL;
                 let ask = |partition: &mut Partition, context: &mut Context<'_, '_, P>| {
                     partition.produce(produce, payload, context);
                     if holds {
@@ -49,7 +51,11 @@ impl Shard {
                     effects.push(refuse_fetch(fetch.request, FetchError::UnknownGroup));
                 }
             }
-            Event::ListOffset { request, group, query } => {
+            Event::ListOffset {
+                request,
+                group,
+                query,
+            } => {
                 if !self.with_partition(now, group, effects, |partition, context| {
                     partition.list_offset(request, query, context);
                 }) {
@@ -57,7 +63,11 @@ impl Shard {
                     effects.push(Effect::Reply { request, reply });
                 }
             }
-            Event::CheckTransaction { request, group, producer } => {
+            Event::CheckTransaction {
+                request,
+                group,
+                producer,
+            } => {
                 if !self.with_partition(now, group, effects, |partition, context| {
                     partition.check_transaction(request, producer, context);
                 }) {
@@ -73,15 +83,25 @@ impl Shard {
                     effects.push(Effect::Reply { request, reply });
                 }
             }
-            Event::PeekOffset { request, group, query } => {
+            Event::PeekOffset {
+                request,
+                group,
+                query,
+            } => {
                 if !self.with_partition(now, group, effects, |partition, context| {
                     partition.peek_offset(request, query, context);
                 }) {
-                    effects
-                        .push(Effect::Reply { request, reply: Reply::Offset(Err(FetchError::UnknownGroup)) });
+                    effects.push(Effect::Reply {
+                        request,
+                        reply: Reply::Offset(Err(FetchError::UnknownGroup)),
+                    });
                 }
             }
-            Event::Barrier { request, group, assurance } => {
+            Event::Barrier {
+                request,
+                group,
+                assurance,
+            } => {
                 if !self.touch(now, group, effects, |replica, turn| {
                     replica.group.barrier(request, assurance, turn)
                 }) {
@@ -91,11 +111,19 @@ impl Shard {
                     });
                 }
             }
-            Event::DeleteRecords { request, group, up_to, deadline } => {
+            Event::DeleteRecords {
+                request,
+                group,
+                up_to,
+                deadline,
+            } => {
                 if !self.with_partition(now, group, effects, |partition, context| {
                     partition.delete_records(request, up_to, deadline, context);
                 }) {
-                    effects.push(delete_records::answer(request, Err(DeleteError::UnknownGroup)));
+                    effects.push(delete_records::answer(
+                        request,
+                        Err(DeleteError::UnknownGroup),
+                    ));
                 }
             }
             Event::WriteSnapshot(write) => {
@@ -106,14 +134,25 @@ impl Shard {
                     effects.push(refuse(request, ProduceError::UnknownGroup));
                 }
             }
-            Event::ReadSnapshot { request, group, part } => {
+            Event::ReadSnapshot {
+                request,
+                group,
+                part,
+            } => {
                 if !self.with_partition(now, group, effects, |partition, context| {
                     partition.read_snapshot(request, part, context);
                 }) {
-                    effects.push(Effect::Reply { request, reply: Reply::NoSnapshot });
+                    effects.push(Effect::Reply {
+                        request,
+                        reply: Reply::NoSnapshot,
+                    });
                 }
             }
-            Event::ControllerCommand { request, command, deadline } => {
+            Event::ControllerCommand {
+                request,
+                command,
+                deadline,
+            } => {
                 let handle = |controller: &mut Controller, context: &mut Context<'_, '_, P>| {
                     controller.handle_command(request, &command, deadline, context);
                 };
@@ -128,54 +167,99 @@ impl Shard {
             }
             Event::Describe { request, group } => {
                 let described = self.describe(group);
-                effects.push(Effect::Reply { request, reply: Reply::Described(described.map(Box::new)) });
+                effects.push(Effect::Reply {
+                    request,
+                    reply: Reply::Described(described.map(Box::new)),
+                });
             }
-            Event::Transfer { request, group, to } => self.transfer(now, request, group, to, effects),
-            Event::Peer { from, group, message, entries, payload } => {
+            Event::Transfer { request, group, to } => {
+                self.transfer(now, request, group, to, effects)
+            }
+            Event::Peer {
+                from,
+                group,
+                message,
+                entries,
+                payload,
+            } => {
                 self.count_dropped(group, message.term());
                 self.touch(now, group, effects, |replica, turn| {
                     replica.message(from, message, entries, payload, turn);
                 });
             }
-            Event::Side { from, group, message, payload } => {
+            Event::Side {
+                from,
+                group,
+                message,
+                payload,
+            } => {
                 self.touch(now, group, effects, |replica, turn| {
                     replica.side_message(from, message, payload, turn)
                 });
             }
             Event::Liveness { peer, change } => self.follow_liveness(now, peer, change, effects),
-            Event::Replay { group, commit_hint, entries } => {
+            Event::Replay {
+                group,
+                commit_hint,
+                entries,
+            } => {
                 self.touch(now, group, effects, |replica, turn| {
                     replica.replay(&entries, commit_hint, turn);
                 });
             }
             Event::Opened { group, recovered } => {
-                self.touch(now, group, effects, |replica, turn| replica.opened(recovered, turn));
+                self.touch(now, group, effects, |replica, turn| {
+                    replica.opened(recovered, turn)
+                });
             }
-            Event::Failed { group, cause, reason } => {
-                self.touch(now, group, effects, |replica, turn| replica.close(cause, &reason, turn));
+            Event::Failed {
+                group,
+                cause,
+                reason,
+            } => {
+                self.touch(now, group, effects, |replica, turn| {
+                    replica.close(cause, &reason, turn)
+                });
             }
-            Event::Repaired { group, outcome: RepairOutcome::Done } => self.reopen(now, group, effects),
+            Event::Repaired {
+                group,
+                outcome: RepairOutcome::Done,
+            } => self.reopen(now, group, effects),
             Event::Repaired { group, outcome } => {
                 let wait = self.config.timings.election_max;
                 self.touch(now, group, effects, |replica, _| {
-                    replica.group.on_repair_outcome(outcome, now.monotonic, wait)
+                    replica
+                        .group
+                        .on_repair_outcome(outcome, now.monotonic, wait)
                 });
             }
             Event::Sealed { group, peer, found } => {
-                self.touch(now, group, effects, |replica, _| replica.group.on_sealed(peer, found));
+                self.touch(now, group, effects, |replica, _| {
+                    replica.group.on_sealed(peer, found)
+                });
             }
             Event::LogDurable { group, last } => {
                 let input = Input::LogDurable { last };
-                self.touch(now, group, effects, |replica, turn| replica.step(input, turn));
+                self.touch(now, group, effects, |replica, turn| {
+                    replica.step(input, turn)
+                });
             }
             Event::HardStateDurable { group, hard_state } => {
                 let input = Input::HardStateDurable { hard_state };
-                self.touch(now, group, effects, |replica, turn| replica.step(input, turn));
+                self.touch(now, group, effects, |replica, turn| {
+                    replica.step(input, turn)
+                });
             }
             Event::Replicated { group, replicated } => {
-                self.touch(now, group, effects, |replica, turn| replica.replicated(replicated, turn));
+                self.touch(now, group, effects, |replica, turn| {
+                    replica.replicated(replicated, turn)
+                });
             }
-            Event::AppendFailed { group, last, next_offset } => {
+            Event::AppendFailed {
+                group,
+                last,
+                next_offset,
+            } => {
                 self.touch(now, group, effects, |replica, turn| {
                     replica.append_failed(last, next_offset, turn);
                 });
@@ -195,7 +279,9 @@ impl Shard {
                 }
             }
             Event::Trimmed { group, start } => {
-                self.touch(now, group, effects, |replica, turn| replica.trimmed(start, turn));
+                self.touch(now, group, effects, |replica, turn| {
+                    replica.trimmed(start, turn)
+                });
             }
             Event::ExpiredFound { group, outlived } => {
                 self.partition_answered(now, group, effects, |partition, context| {
@@ -213,7 +299,9 @@ impl Shard {
                 });
             }
             Event::Compacted { group, rule } => {
-                self.partition_answered(now, group, effects, |partition, _| partition.compacted(rule));
+                self.partition_answered(now, group, effects, |partition, _| {
+                    partition.compacted(rule)
+                });
             }
             Event::CompactionFailed { group } => {
                 self.partition_answered(now, group, effects, |partition, context| {
@@ -221,7 +309,9 @@ impl Shard {
                 });
             }
             Event::CopiesVerified { group, assignment } => {
-                self.touch(now, group, effects, |replica, _| replica.group.copies_verified(assignment));
+                self.touch(now, group, effects, |replica, _| {
+                    replica.group.copies_verified(assignment)
+                });
             }
             Event::DiskSpace(disk) => self.disk_space(now, disk, effects),
             Event::Image(image) => self.follow_image(now, image, effects),

@@ -22,7 +22,12 @@ impl Shard {
     #[must_use]
     pub fn in_flight(&self) -> BTreeMap<NodeId, u64> {
         let mut bytes = BTreeMap::new();
-        for led in self.groups.values().filter_map(|replica| replica.group.status()).filter(|it| it.leads()) {
+        for led in self
+            .groups
+            .values()
+            .filter_map(|replica| replica.group.status())
+            .filter(|it| it.leads())
+        {
             for follower in led.followers() {
                 *bytes.entry(follower.node).or_default() += follower.in_flight_bytes;
             }
@@ -33,9 +38,12 @@ impl Shard {
     /// Returns, for each partition that this shard leads, since when its oldest open transaction has been open.
     #[must_use]
     pub fn oldest_transactions(&self) -> Vec<(GroupId, Monotonic)> {
-        let led =
-            self.groups.iter().filter(|(_, replica)| replica.group.status().is_some_and(|it| it.leads()));
-        led.filter_map(|(group, replica)| Some((*group, replica.kind.oldest_transaction()?.since))).collect()
+        let led = self
+            .groups
+            .iter()
+            .filter(|(_, replica)| replica.group.status().is_some_and(|it| it.leads()));
+        led.filter_map(|(group, replica)| Some((*group, replica.kind.oldest_transaction()?.since)))
+            .collect()
     }
 
     /// Returns the current sizes of the transient collections. Scans every group.
@@ -44,7 +52,9 @@ impl Shard {
         let groups = || self.groups.values();
         Footprint {
             requests: groups().map(|replica| replica.kind.footprint()).sum(),
-            entries: groups().map(|replica| replica.group.tail.pending().len()).sum(),
+            entries: groups()
+                .map(|replica| replica.group.tail.pending().len())
+                .sum(),
             timers: self.timers.len() + self.dirty.len() + self.found.len(),
         }
     }

@@ -29,8 +29,8 @@ impl Shard {
     /// Re-evaluates whether this broker should lead partitions, and starts transferring its leaderships away if it
     /// should not.
     pub(crate) fn update_shedding<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
-        let is_fit =
-            self.disk == DiskSpace::Enough && is_willing_to_lead(self.config.node, &self.image, &self.peers);
+        let is_fit = self.disk == DiskSpace::Enough
+            && is_willing_to_lead(self.config.node, &self.image, &self.peers);
         self.shedding_due = (!is_fit).then_some(now.monotonic);
         self.tick_shedding(now, effects);
     }
@@ -41,7 +41,10 @@ impl Shard {
             return;
         }
         self.shedding_due = Some(now.monotonic + self.config.timings.election_max);
-        let led = self.groups.iter().filter(|(_, replica)| replica.group.leading.is_some());
+        let led = self
+            .groups
+            .iter()
+            .filter(|(_, replica)| replica.group.leading.is_some());
         let led: Vec<GroupId> = led.map(|(id, _)| *id).collect();
         let image = Arc::clone(&self.image);
         for id in led {
@@ -64,7 +67,11 @@ fn successor<P>(
     let suits = |node: NodeId| {
         turn.peers.reaches(node, group.id)
             && turn.peers.has_disk_space(node)
-            && !turn.peers.conditions().get(&node).is_some_and(|it| it.stopping)
+            && !turn
+                .peers
+                .conditions()
+                .get(&node)
+                .is_some_and(|it| it.stopping)
             && !group.is_witness(node)
     };
     let status = group.status()?;
@@ -84,5 +91,9 @@ fn successor<P>(
 }
 
 fn is_willing_to_lead(node: NodeId, image: &MetadataImage, peers: &Peers) -> bool {
-    leader_priority(image, node) > 0 && peers.conditions().get(&node).is_none_or(|condition| !condition.slow)
+    leader_priority(image, node) > 0
+        && peers
+            .conditions()
+            .get(&node)
+            .is_none_or(|condition| !condition.slow)
 }

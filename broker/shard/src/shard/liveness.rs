@@ -20,7 +20,9 @@ impl Shard {
         let shared: Vec<GroupId> = self
             .groups
             .iter()
-            .filter(|(_, replica)| replica.group.has_member(node) || replica.group.counts_as_up(node))
+            .filter(|(_, replica)| {
+                replica.group.has_member(node) || replica.group.counts_as_up(node)
+            })
             .map(|(id, _)| *id)
             .collect();
         let was = self.peers.clone();
@@ -48,7 +50,11 @@ impl Shard {
                 (true, true, LivenessChange::Reset) => Input::PeerReset { node },
                 _ => {
                     // A read that waits for this broker's feature level can be sent now.
-                    if self.groups.get(&id).is_some_and(|replica| replica.group.has_waiting_reads()) {
+                    if self
+                        .groups
+                        .get(&id)
+                        .is_some_and(|replica| replica.group.has_waiting_reads())
+                    {
                         self.dirty.insert(id);
                     }
                     continue;

@@ -44,11 +44,16 @@ impl Shard {
     /// Schedules a check of whether to transfer a partition's leadership to its preferred leader, if this broker now
     /// leads the partition in its place.
     pub(crate) fn schedule_preferred_check(&mut self, now: Now, id: GroupId) {
-        let Some(after) = self.config.timings.preferred_after else { return };
+        let Some(after) = self.config.timings.preferred_after else {
+            return;
+        };
         let at = now.monotonic + after;
         // A later deadline belongs to other groups that are backing off, and must not delay this one.
         if self.preferred_transfers.due.is_none_or(|due| due > at)
-            && self.groups.get(&id).is_some_and(|replica| replica.displaced_leader().is_some())
+            && self
+                .groups
+                .get(&id)
+                .is_some_and(|replica| replica.displaced_leader().is_some())
         {
             self.preferred_transfers.check_by(at);
         }
@@ -64,20 +69,33 @@ impl Shard {
 
     /// Starts the transfers to preferred leaders that are due.
     pub(crate) fn tick_preferred<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
-        let Some(after) = self.config.timings.preferred_after else { return };
-        if self.preferred_transfers.due.take_if(|due| *due <= now.monotonic).is_none() || self.drain.is_some()
+        let Some(after) = self.config.timings.preferred_after else {
+            return;
+        };
+        if self
+            .preferred_transfers
+            .due
+            .take_if(|due| *due <= now.monotonic)
+            .is_none()
+            || self.drain.is_some()
         {
             return;
         }
-        let stand_ins =
-            self.groups.iter().filter_map(|(id, replica)| Some((*id, replica.displaced_leader()?)));
+        let stand_ins = self
+            .groups
+            .iter()
+            .filter_map(|(id, replica)| Some((*id, replica.displaced_leader()?)));
         let stand_ins: BTreeMap<GroupId, NodeId> = stand_ins.collect();
-        self.preferred_transfers.tried.retain(|id, _| stand_ins.contains_key(id));
+        self.preferred_transfers
+            .tried
+            .retain(|id, _| stand_ins.contains_key(id));
         let again = now.monotonic + after / PREFERRED_CHECKS_PER_WAIT;
         let mut begun = 0;
         for (id, preferred) in stand_ins {
             // An unhealthy broker triggers a new check when it recovers.
-            let Some(since) = self.peers.healthy_since(preferred) else { continue };
+            let Some(since) = self.peers.healthy_since(preferred) else {
+                continue;
+            };
             let tried = self.preferred_transfers.tried.get(&id).copied();
             let ready = tried.map_or(since + after, |(at, _)| at.max(since + after));
             if ready > now.monotonic {
@@ -85,14 +103,18 @@ impl Shard {
                 continue;
             }
             self.preferred_transfers.check_by(again);
-            let can_take_over =
-                self.groups.get(&id).is_some_and(|replica| replica.kind.is_in_sync(preferred));
+            let can_take_over = self
+                .groups
+                .get(&id)
+                .is_some_and(|replica| replica.kind.is_in_sync(preferred));
             if begun < PREFERRED_AT_ONCE && can_take_over {
                 self.touch(now, id, effects, |replica, turn| {
                     begun += usize::from(replica.hand_over(Some(preferred), turn));
                 });
                 let wait = tried.map_or(after, |(_, wait)| (wait * 2).min(after * WAITS_MAX));
-                self.preferred_transfers.tried.insert(id, (now.monotonic + wait, wait));
+                self.preferred_transfers
+                    .tried
+                    .insert(id, (now.monotonic + wait, wait));
             }
         }
     }

@@ -21,8 +21,11 @@ impl Shard {
     /// Publishes the cluster metadata to the rest of the broker if it changed, and updates this shard's replicas to
     /// match.
     pub(crate) fn publish_image<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
-        let Some(replica) = self.groups.get(&GroupId::COORDINATOR) else { return };
-        let (Some(image), Stage::Open(_) | Stage::Closed(_)) = (replica.kind.image(), &replica.group.stage)
+        let Some(replica) = self.groups.get(&GroupId::COORDINATOR) else {
+            return;
+        };
+        let (Some(image), Stage::Open(_) | Stage::Closed(_)) =
+            (replica.kind.image(), &replica.group.stage)
         else {
             // During the replay the image passes through old states, which would open topics that were deleted long
             // ago.
@@ -66,21 +69,40 @@ impl Shard {
         }
         if before.feature_level != image.feature_level {
             // Corrupt replicas may have been waiting for this level to request a rebuild.
-            self.dirty.extend(self.groups.iter().filter(|(_, it)| it.group.is_closed()).map(|(id, _)| *id));
+            self.dirty.extend(
+                self.groups
+                    .iter()
+                    .filter(|(_, it)| it.group.is_closed())
+                    .map(|(id, _)| *id),
+            );
         }
         let changed = image.topics.changed_since(&before.topics);
         for topic in changed.iter().filter_map(|id| before.topics.get(*id)) {
             // Between two images, a late or duplicate request may recreate a deleted topic with the same id. The new
             // topic has different groups, because group ids are never reused.
-            let first = |topic: &TopicImage| topic.partitions.first().map(|partition| partition.group);
-            if image.topics.get(topic.id).is_none_or(|topic_now| first(topic_now) != first(topic)) {
+            let first =
+                |topic: &TopicImage| topic.partitions.first().map(|partition| partition.group);
+            if image
+                .topics
+                .get(topic.id)
+                .is_none_or(|topic_now| first(topic_now) != first(topic))
+            {
                 self.delete_topic(now, topic, effects);
             }
         }
-        let own = |image: &MetadataImage| image.brokers.get(&self.config.node).map(|own| own.incarnation);
+        let own = |image: &MetadataImage| {
+            image
+                .brokers
+                .get(&self.config.node)
+                .map(|own| own.incarnation)
+        };
         if own(&before) == own(&image) && before.broker_configs == image.broker_configs {
             for topic in changed.iter().filter_map(|id| image.topics.get(*id)) {
-                if !before.topics.get(topic.id).is_some_and(|known| Arc::ptr_eq(known, topic)) {
+                if !before
+                    .topics
+                    .get(topic.id)
+                    .is_some_and(|known| Arc::ptr_eq(known, topic))
+                {
                     self.follow_topic(now, topic, effects);
                 }
             }
@@ -98,7 +120,9 @@ impl Shard {
     /// Restarts a replica that was offline and whose log has been repaired. The log is loaded in the same way as after
     /// a broker restart.
     pub(super) fn reopen<P>(&mut self, now: Now, id: GroupId, effects: &mut Vec<Effect<P>>) {
-        let Some(closed) = self.groups.remove(&id) else { return };
+        let Some(closed) = self.groups.remove(&id) else {
+            return;
+        };
         self.timers.rearm(id, closed.group.armed, None);
         let image = Arc::clone(&self.image);
         match &closed.kind {
@@ -118,9 +142,18 @@ impl Shard {
     }
 
     /// Replaces the local replica of a partition with an empty one.
-    pub(super) fn replace_with_empty<P>(&mut self, now: Now, id: GroupId, effects: &mut Vec<Effect<P>>) {
-        let partition = self.groups.get(&id).and_then(|replica| replica.kind.partition());
-        if let Some(topic) = partition.and_then(|(topic, _)| self.image.topics.get(topic).cloned()) {
+    pub(super) fn replace_with_empty<P>(
+        &mut self,
+        now: Now,
+        id: GroupId,
+        effects: &mut Vec<Effect<P>>,
+    ) {
+        let partition = self
+            .groups
+            .get(&id)
+            .and_then(|replica| replica.kind.partition());
+        if let Some(topic) = partition.and_then(|(topic, _)| self.image.topics.get(topic).cloned())
+        {
             self.delete_group(now, id, effects);
             self.follow_topic(now, &topic, effects);
         }
@@ -157,7 +190,10 @@ impl Shard {
         if let Some(removed) = self.groups.remove(&group) {
             self.timers.rearm(group, removed.group.armed, None);
         }
-        effects.push(Effect::Delete { group, followed: self.image.applied });
+        effects.push(Effect::Delete {
+            group,
+            followed: self.image.applied,
+        });
     }
 
     /// Deletes the files found at startup that belong to deleted topics. Only a committed deletion counts: the files of
@@ -166,7 +202,10 @@ impl Shard {
         let deleted = &image.deleted_groups;
         self.found.retain(|group| {
             if deleted.contains(*group) {
-                effects.push(Effect::Delete { group: *group, followed: image.applied });
+                effects.push(Effect::Delete {
+                    group: *group,
+                    followed: image.applied,
+                });
             }
             !deleted.contains(*group)
         });
@@ -188,7 +227,10 @@ impl Shard {
         self.delete_group(now, group, effects);
         // The previous process stopped before it deleted the files.
         if self.found.remove(&group) {
-            effects.push(Effect::Delete { group, followed: self.image.applied });
+            effects.push(Effect::Delete {
+                group,
+                followed: self.image.applied,
+            });
         }
     }
 
@@ -202,8 +244,13 @@ impl Shard {
         partition: &PartitionRecord,
     ) -> Option<Effect<P>> {
         let (node, wish) = (self.config.node, partition.changes.as_ref()?.wish);
-        let report =
-            RebuildStep { id: topic.id, index, node, assignment_epoch: wish, fate: ReplicaFate::Gone };
+        let report = RebuildStep {
+            id: topic.id,
+            index,
+            node,
+            assignment_epoch: wish,
+            fate: ReplicaFate::Gone,
+        };
         partition
             .may_rebuild_on(node)
             .then(|| Effect::Report(Box::new(ControllerCommand::ReportReplica(report))))
@@ -235,17 +282,23 @@ impl Shard {
                     // 1. The partition moves away from this broker, and back.
                     // 2. The new replica acknowledges records.
                     // 3. A restart that knows only the first move would delete them.
-                    effects.push(Effect::Followed { through: self.image.applied });
+                    effects.push(Effect::Followed {
+                        through: self.image.applied,
+                    });
                 }
                 let mut new = Partition::new(topic.id, index, settings);
                 new.place(partition, self.image.feature_level);
                 let kind = GroupKind::Partition(Box::new(new));
-                self.add(Group::of(partition, preferred, self.config.node, config), kind);
+                self.add(
+                    Group::of(partition, preferred, self.config.node, config),
+                    kind,
+                );
                 effects.push(Effect::Open { group: id, config });
                 continue;
             };
             if replica.kind.configure(settings) {
-                self.timers.schedule_retention(now.monotonic + self.config.timings.retention_interval);
+                self.timers
+                    .schedule_retention(now.monotonic + self.config.timings.retention_interval);
             }
             let group = &mut replica.group;
             if group.place(partition, preferred) {
@@ -274,7 +327,10 @@ mod tests {
     /// metadata log starts with a snapshot.
     #[test]
     fn a_replica_removed_while_the_broker_was_down_is_deleted_at_startup() {
-        let changes = |former| ReplicaChanges { former, ..ReplicaChanges::default() };
+        let changes = |former| ReplicaChanges {
+            former,
+            ..ReplicaChanges::default()
+        };
         for (former, is_let_go) in [(vec![NodeId(1)], true), (vec![NodeId(3)], false)] {
             let mut shard = Shard::new(ShardConfig::alone(NodeId(1)));
             shard.found([GroupId(7)], Index::ZERO);
@@ -284,11 +340,22 @@ mod tests {
                 changes: Some(Box::new(changes(former))),
             };
             let topic = TopicImage::new(TopicId(1), "t".into(), vec![partition], BTreeMap::new());
-            let mut image = MetadataImage { applied: Index(5), ..MetadataImage::default() };
+            let mut image = MetadataImage {
+                applied: Index(5),
+                ..MetadataImage::default()
+            };
             image.topics.insert(Arc::new(topic));
             let mut effects: Vec<Effect<()>> = Vec::new();
             shard.follow_image(Now::default(), Arc::new(image), &mut effects);
-            let deleted = |effect: &Effect<()>| matches!(effect, Effect::Delete { group: GroupId(7), .. });
+            let deleted = |effect: &Effect<()>| {
+                matches!(
+                    effect,
+                    Effect::Delete {
+                        group: GroupId(7),
+                        ..
+                    }
+                )
+            };
             assert_eq!(effects.iter().any(deleted), is_let_go, "{effects:?}");
         }
     }

@@ -30,7 +30,13 @@ impl Timers {
     pub fn first(&self) -> Option<Monotonic> {
         let group = self.groups.first().map(|(deadline, _)| *deadline);
         let queued = self.queued.first().map(|_| self.stagger.0);
-        group.into_iter().chain(queued).chain(self.note_at).chain(self.retention_at).chain(self.look_at).min()
+        group
+            .into_iter()
+            .chain(queued)
+            .chain(self.note_at)
+            .chain(self.retention_at)
+            .chain(self.look_at)
+            .min()
     }
 
     /// Returns the number of scheduled items, for leak checks.

@@ -39,24 +39,45 @@ impl RegionMap {
     /// Reads the map from a table's configs.
     #[must_use]
     pub fn of(configs: &BTreeMap<String, String>) -> Self {
-        let start = |text: &str| Some((text.trim_end_matches('+').parse().ok()?, text.ends_with('+')));
+        let start = |text: &str| {
+            Some((
+                text.trim_end_matches('+').parse().ok()?,
+                text.ends_with('+'),
+            ))
+        };
         let text = configs.get(RAFTLINE_TABLE_REGIONS.name);
         let starts: Option<Vec<_>> = text.and_then(|text| text.split(',').map(start).collect());
-        starts.filter(|it| it.contains(&(0, false))).map_or_else(|| Self::even(1), |it| Self::of_starts(&it))
+        starts
+            .filter(|it| it.contains(&(0, false)))
+            .map_or_else(|| Self::even(1), |it| Self::of_starts(&it))
     }
 
     /// Divides the slots evenly among `count` regions.
     #[must_use]
     pub fn even(count: u16) -> Self {
         let first = |nth| u16::try_from(nth * u32::from(SLOTS) / u32::from(count)).unwrap_or(SLOTS);
-        Self::of_starts(&(0..count.into()).map(|nth| (first(nth), false)).collect::<Vec<_>>())
+        Self::of_starts(
+            &(0..count.into())
+                .map(|nth| (first(nth), false))
+                .collect::<Vec<_>>(),
+        )
     }
 
     /// Writes the map into a table's configs.
     pub fn store(&self, configs: &mut BTreeMap<String, String>) {
-        let owners = self.regions.iter().map(|it| (it.partition, format!("{}", it.slots.start)));
-        let targets = self.splits.iter().map(|it| (it.target, format!("{}+", it.slots.start)));
-        let starts: Vec<_> = owners.chain(targets).collect::<BTreeMap<_, _>>().into_values().collect();
+        let owners = self
+            .regions
+            .iter()
+            .map(|it| (it.partition, format!("{}", it.slots.start)));
+        let targets = self
+            .splits
+            .iter()
+            .map(|it| (it.target, format!("{}+", it.slots.start)));
+        let starts: Vec<_> = owners
+            .chain(targets)
+            .collect::<BTreeMap<_, _>>()
+            .into_values()
+            .collect();
         configs.insert(RAFTLINE_TABLE_REGIONS.name.to_owned(), starts.join(","));
     }
 
@@ -71,13 +92,19 @@ impl RegionMap {
     /// Returns the region that owns a slot.
     #[must_use]
     pub fn owner(&self, slot: u16) -> &RegionSlots {
-        &self.regions[self.regions.partition_point(|region| region.slots.start <= slot) - 1]
+        &self.regions[self
+            .regions
+            .partition_point(|region| region.slots.start <= slot)
+            - 1]
     }
 
     /// Returns a partition's slots, or `None` while a split is filling it.
     #[must_use]
     pub fn slots_of(&self, partition: PartitionIndex) -> Option<Range<u16>> {
-        self.regions.iter().find(|region| region.partition == partition).map(|region| region.slots.clone())
+        self.regions
+            .iter()
+            .find(|region| region.partition == partition)
+            .map(|region| region.slots.clone())
     }
 
     /// Returns the running split of a region.
@@ -88,38 +115,67 @@ impl RegionMap {
 
     /// Adds a split at `slot`, whose target is the next partition.
     pub(crate) fn begin_split(&mut self, slot: u16) {
-        let target =
-            PartitionIndex(u32::try_from(self.regions.len() + self.splits.len()).unwrap_or(u32::MAX));
+        let target = PartitionIndex(
+            u32::try_from(self.regions.len() + self.splits.len()).unwrap_or(u32::MAX),
+        );
         self.add_split(target, slot);
     }
 
     /// Makes the target of the split at `slot` the owner of its slots.
     pub(crate) fn commit_split(&mut self, slot: u16) {
-        let Some(at) = self.splits.iter().position(|split| split.slots.start == slot) else { return };
+        let Some(at) = self
+            .splits
+            .iter()
+            .position(|split| split.slots.start == slot)
+        else {
+            return;
+        };
         let Split { target, slots, .. } = self.splits.remove(at);
-        let next = self.regions.partition_point(|region| region.slots.start < slot);
+        let next = self
+            .regions
+            .partition_point(|region| region.slots.start < slot);
         self.regions[next - 1].slots.end = slot;
-        self.regions.insert(next, RegionSlots { partition: target, slots });
+        self.regions.insert(
+            next,
+            RegionSlots {
+                partition: target,
+                slots,
+            },
+        );
     }
 
     fn add_split(&mut self, target: PartitionIndex, slot: u16) {
         let owner = self.owner(slot);
-        self.splits.push(Split { source: owner.partition, target, slots: slot..owner.slots.end });
+        self.splits.push(Split {
+            source: owner.partition,
+            target,
+            slots: slot..owner.slots.end,
+        });
     }
 
     /// Builds the map from each partition's first slot, and whether a split is filling that partition.
     fn of_starts(starts: &[(u16, bool)]) -> Self {
         let numbered = |is_filling| {
-            (0..).map(PartitionIndex).zip(starts).filter(move |(_, (_, flag))| *flag == is_filling)
+            (0..)
+                .map(PartitionIndex)
+                .zip(starts)
+                .filter(move |(_, (_, flag))| *flag == is_filling)
         };
-        let owners: BTreeMap<_, _> =
-            numbered(false).map(|(partition, (slot, _))| (*slot, partition)).collect();
+        let owners: BTreeMap<_, _> = numbered(false)
+            .map(|(partition, (slot, _))| (*slot, partition))
+            .collect();
         let ends = owners.keys().copied().skip(1).chain([SLOTS]);
         let regions = owners
             .iter()
             .zip(ends)
-            .map(|((from, it), end)| RegionSlots { partition: *it, slots: *from..end });
-        let mut map = Self { regions: regions.collect(), splits: Vec::new() };
+            .map(|((from, it), end)| RegionSlots {
+                partition: *it,
+                slots: *from..end,
+            });
+        let mut map = Self {
+            regions: regions.collect(),
+            splits: Vec::new(),
+        };
         numbered(true).for_each(|(target, (slot, _))| map.add_split(target, *slot));
         map
     }
@@ -142,16 +198,29 @@ mod tests {
     fn slots_change_owner_only_when_the_split_commits() {
         let mut map = RegionMap::even(2);
         map.begin_split(4096);
-        assert_eq!((&*stored(&map), map.owner(5000).partition), ("0,8192,4096+", PartitionIndex(0)));
-        assert_eq!(map.split_of(PartitionIndex(0)).map(|split| split.slots.clone()), Some(4096..8192));
+        assert_eq!(
+            (&*stored(&map), map.owner(5000).partition),
+            ("0,8192,4096+", PartitionIndex(0))
+        );
+        assert_eq!(
+            map.split_of(PartitionIndex(0))
+                .map(|split| split.slots.clone()),
+            Some(4096..8192)
+        );
         map.commit_split(4096);
-        assert_eq!((&*stored(&map), map.owner(5000).partition), ("0,8192,4096", PartitionIndex(2)));
+        assert_eq!(
+            (&*stored(&map), map.owner(5000).partition),
+            ("0,8192,4096", PartitionIndex(2))
+        );
         assert_eq!(map.slots_of(PartitionIndex(0)), Some(0..4096));
     }
 
     #[test]
     fn the_largest_map_fits_a_config_value() {
         assert!(usize::from(REGIONS_MAX) * "16383+,".len() <= TEXT_BYTES_MAX);
-        assert_eq!(stored(&RegionMap::even(REGIONS_MAX)).split(',').count(), usize::from(REGIONS_MAX));
+        assert_eq!(
+            stored(&RegionMap::even(REGIONS_MAX)).split(',').count(),
+            usize::from(REGIONS_MAX)
+        );
     }
 }

@@ -13,7 +13,13 @@ const fn key(
     values: ValidValues,
     documentation: &'static str,
 ) -> ConfigKey {
-    ConfigKey { name, kind, default, values, documentation }
+    ConfigKey {
+        name,
+        kind,
+        default,
+        values,
+        documentation,
+    }
 }
 
 /// Defines a config that accepts only one value.
@@ -31,7 +37,10 @@ pub(crate) const MAX_MESSAGE_BYTES: ConfigKey = key(
     "max.message.bytes",
     Int,
     Value("1048588"),
-    Integer { min: 1, max: BATCH_BYTES_MAX as i64 },
+    Integer {
+        min: 1,
+        max: BATCH_BYTES_MAX as i64,
+    },
     "The maximum size of a record batch, in bytes. For a compressed batch, the compressed size counts.",
 );
 
@@ -48,7 +57,10 @@ pub(super) const MESSAGE_TIMESTAMP_AFTER_MAX_MS: ConfigKey = key(
     "message.timestamp.after.max.ms",
     Long,
     Value("9223372036854775807"),
-    Integer { min: 0, max: i64::MAX },
+    Integer {
+        min: 0,
+        max: i64::MAX,
+    },
     "The broker rejects a batch if a record's timestamp is more than this many milliseconds ahead of the \
      broker's clock. Ignored with message.timestamp.type=LogAppendTime.",
 );
@@ -57,7 +69,10 @@ pub(super) const MESSAGE_TIMESTAMP_BEFORE_MAX_MS: ConfigKey = key(
     "message.timestamp.before.max.ms",
     Long,
     Value("9223372036854775807"),
-    Integer { min: 0, max: i64::MAX },
+    Integer {
+        min: 0,
+        max: i64::MAX,
+    },
     "The broker rejects a batch if a record's timestamp is more than this many milliseconds behind the \
      broker's clock. Ignored with message.timestamp.type=LogAppendTime.",
 );
@@ -76,7 +91,10 @@ pub(super) const DELETE_RETENTION_MS: ConfigKey = key(
     "delete.retention.ms",
     Long,
     Value("86400000"),
-    Integer { min: 0, max: i64::MAX },
+    Integer {
+        min: 0,
+        max: i64::MAX,
+    },
     "How many milliseconds tombstones (records with a key and no value) are kept after their first \
      compaction. Applies only to compacted topics.",
 );
@@ -94,7 +112,10 @@ pub(super) const MAX_COMPACTION_LAG_MS: ConfigKey = key(
     "max.compaction.lag.ms",
     Long,
     Value("9223372036854775807"),
-    Integer { min: 1, max: i64::MAX },
+    Integer {
+        min: 1,
+        max: i64::MAX,
+    },
     "The maximum time that a record waits for compaction, in milliseconds since its timestamp. After this \
      time, compaction starts even if min.cleanable.dirty.ratio is not reached. Applies only to compacted \
      topics.",
@@ -104,7 +125,10 @@ pub(super) const MIN_COMPACTION_LAG_MS: ConfigKey = key(
     "min.compaction.lag.ms",
     Long,
     Value("0"),
-    Integer { min: 0, max: i64::MAX },
+    Integer {
+        min: 0,
+        max: i64::MAX,
+    },
     "A record is not compacted until at least this many milliseconds after it was committed. Applies only to \
      compacted topics.",
 );
@@ -160,7 +184,10 @@ pub(super) const MIN_INSYNC_REPLICAS: ConfigKey = key(
     "min.insync.replicas",
     Int,
     ReplicasAwaited,
-    Integer { min: 1, max: VOTERS_MAX as i64 },
+    Integer {
+        min: 1,
+        max: VOTERS_MAX as i64,
+    },
     "The minimum number of replicas that must have a record before an acks=all request is acknowledged. By \
      default, Raftline waits for a majority of the replicas: a lower value changes nothing, and a higher one \
      is rejected. If raftline.durability is leader or none, only 1 is accepted.",
@@ -199,7 +226,10 @@ pub(super) const RAFTLINE_TABLE_QUOTA_BYTES: ConfigKey = key(
     "raftline.table.quota.bytes",
     Long,
     Value("1073741824"),
-    Integer { min: 1, max: i64::MAX },
+    Integer {
+        min: 1,
+        max: i64::MAX,
+    },
     "The maximum size in bytes of a key-value table (see raftline.table), or of each partition of a \
      sharded table. Writes that would exceed it are rejected. Each key and each etcd lease counts 100 \
      extra bytes. Topics that are not tables ignore this config.",
@@ -209,7 +239,10 @@ pub(super) const RAFTLINE_TABLE_REGION_BYTES: ConfigKey = key(
     "raftline.table.region.bytes",
     Long,
     Value("268435456"),
-    Integer { min: 1 << 16, max: i64::MAX },
+    Integer {
+        min: 1 << 16,
+        max: i64::MAX,
+    },
     "The size above which a region (partition) of a sharded Redis table splits automatically. Keep it well \
      below raftline.table.quota.bytes. Other topics ignore it.",
 );
@@ -237,7 +270,10 @@ pub(super) const RETENTION_BYTES: ConfigKey = key(
     "retention.bytes",
     Long,
     Value("-1"),
-    Integer { min: -1, max: i64::MAX },
+    Integer {
+        min: -1,
+        max: i64::MAX,
+    },
     "The amount of data to retain per partition, in bytes; -1 means no limit. The oldest segment is deleted \
      when the other segments together exceed this size.",
 );
@@ -246,7 +282,10 @@ pub(super) const RETENTION_MS: ConfigKey = key(
     "retention.ms",
     Long,
     Value("604800000"),
-    Integer { min: -1, max: i64::MAX },
+    Integer {
+        min: -1,
+        max: i64::MAX,
+    },
     "How long records are retained, in milliseconds; -1 means no limit. A segment is deleted when its newest \
      record is older than this.",
 );
@@ -255,7 +294,10 @@ pub(super) const SEGMENT_BYTES: ConfigKey = key(
     "segment.bytes",
     Int,
     Value("67108864"),
-    Integer { min: 4096, max: 1 << 30 },
+    Integer {
+        min: 4096,
+        max: 1 << 30,
+    },
     "The size in bytes at which a partition's log rolls to a new segment file. Retention deletes whole \
      segments.",
 );
@@ -264,7 +306,10 @@ pub(super) const SEGMENT_MS: ConfigKey = key(
     "segment.ms",
     Long,
     Value("604800000"),
-    Integer { min: 1, max: i64::MAX },
+    Integer {
+        min: 1,
+        max: i64::MAX,
+    },
     "The time in milliseconds after which a partition's log rolls to a new segment file. The time is \
      measured by record timestamps, from the segment's first batch to the batch being appended.",
 );
@@ -297,7 +342,10 @@ pub const CONFIG_KEYS: [ConfigKey; 44] = [
         "compression.zstd.level",
         Int,
         Value("3"),
-        Integer { min: -131072, max: 22 },
+        Integer {
+            min: -131072,
+            max: 22,
+        },
         "Accepted but has no effect: batches are stored with the producer's compression.",
     ),
     CONFLUENT_KEY_SCHEMA_VALIDATION,
@@ -310,14 +358,20 @@ pub const CONFIG_KEYS: [ConfigKey; 44] = [
         "file.delete.delay.ms",
         Long,
         Value("60000"),
-        Integer { min: 0, max: i64::MAX },
+        Integer {
+            min: 0,
+            max: i64::MAX,
+        },
         "Accepted but has no effect: a deleted segment's file is removed immediately.",
     ),
     key(
         "flush.messages",
         Long,
         Value("1"),
-        Integer { min: 1, max: i64::MAX },
+        Integer {
+            min: 1,
+            max: i64::MAX,
+        },
         "Has no effect, and is accepted for compatibility with Kafka. Raftline starts an fsync after every \
          write.",
     ),
@@ -325,7 +379,10 @@ pub const CONFIG_KEYS: [ConfigKey; 44] = [
         "flush.ms",
         Long,
         Value("0"),
-        Integer { min: 0, max: i64::MAX },
+        Integer {
+            min: 0,
+            max: i64::MAX,
+        },
         "Has no effect, and is accepted for compatibility with Kafka. Raftline starts an fsync after every \
          write.",
     ),
@@ -340,7 +397,10 @@ pub const CONFIG_KEYS: [ConfigKey; 44] = [
         "index.interval.bytes",
         Int,
         Value("4096"),
-        Integer { min: 0, max: i32::MAX as i64 },
+        Integer {
+            min: 0,
+            max: i32::MAX as i64,
+        },
         "Accepted but has no effect: a segment's index always has one entry per 16 KiB of data.",
     ),
     key(
@@ -413,14 +473,20 @@ pub const CONFIG_KEYS: [ConfigKey; 44] = [
         "segment.index.bytes",
         Int,
         Value("10485760"),
-        Integer { min: 4, max: i32::MAX as i64 },
+        Integer {
+            min: 4,
+            max: i32::MAX as i64,
+        },
         "Accepted but has no effect: Raftline keeps segment indexes in memory and has no index files.",
     ),
     key(
         "segment.jitter.ms",
         Long,
         Value("0"),
-        Integer { min: 0, max: i64::MAX },
+        Integer {
+            min: 0,
+            max: i64::MAX,
+        },
         "Accepted but has no effect: Raftline applies no random jitter to segment.ms.",
     ),
     SEGMENT_MS,

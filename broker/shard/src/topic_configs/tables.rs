@@ -3,8 +3,8 @@
 
 use super::regions::RegionMap;
 use super::table::{
-    CLEANUP_POLICY, MAX_MESSAGE_BYTES, MIN_COMPACTION_LAG_MS, RAFTLINE_TABLE, RAFTLINE_TABLE_QUOTA_BYTES,
-    RAFTLINE_TABLE_REGION_BYTES, RAFTLINE_TABLE_REGIONS,
+    CLEANUP_POLICY, MAX_MESSAGE_BYTES, MIN_COMPACTION_LAG_MS, RAFTLINE_TABLE,
+    RAFTLINE_TABLE_QUOTA_BYTES, RAFTLINE_TABLE_REGION_BYTES, RAFTLINE_TABLE_REGIONS,
 };
 use super::{ConfigKey, invalid};
 use crate::limits::{REDIS_LEVEL, REGIONS_MAX, TABLES_LEVEL};
@@ -32,7 +32,9 @@ impl TableKind {
     #[must_use]
     pub fn of(configs: &Configs) -> Option<Self> {
         let word = configs.get(RAFTLINE_TABLE.name)?.trim();
-        [Self::Etcd, Self::Redis, Self::ShardedRedis].into_iter().find(|kind| kind.word() == word)
+        [Self::Etcd, Self::Redis, Self::ShardedRedis]
+            .into_iter()
+            .find(|kind| kind.word() == word)
     }
 
     /// Returns the one config that makes a new topic such a table.
@@ -65,13 +67,19 @@ pub fn is_table(configs: &Configs) -> bool {
 /// Returns the size above which a region splits.
 #[must_use]
 pub fn region_bytes(configs: &Configs) -> u64 {
-    RAFTLINE_TABLE_REGION_BYTES.integer(configs).unwrap_or_default().unsigned_abs()
+    RAFTLINE_TABLE_REGION_BYTES
+        .integer(configs)
+        .unwrap_or_default()
+        .unsigned_abs()
 }
 
 /// Returns the size limit of a table's contents.
 #[must_use]
 pub fn quota_bytes(configs: &Configs) -> u64 {
-    RAFTLINE_TABLE_QUOTA_BYTES.integer(configs).unwrap_or_default().unsigned_abs()
+    RAFTLINE_TABLE_QUOTA_BYTES
+        .integer(configs)
+        .unwrap_or_default()
+        .unsigned_abs()
 }
 
 /// Returns the configs that a new topic is stored with. A table gets its required configs, and keeps five minutes of
@@ -86,20 +94,39 @@ pub(crate) fn completed(
 ) -> Result<Configs, ControllerError> {
     check_regions_unchanged(&Configs::new(), configs)?;
     let mut configs = configs.clone();
-    let Some(kind) = TableKind::of(&configs) else { return Ok(configs) };
-    let level = if kind.is_redis() { REDIS_LEVEL } else { TABLES_LEVEL };
+    let Some(kind) = TableKind::of(&configs) else {
+        return Ok(configs);
+    };
+    let level = if kind.is_redis() {
+        REDIS_LEVEL
+    } else {
+        TABLES_LEVEL
+    };
     if feature_level < level {
-        return Err(refusal(&RAFTLINE_TABLE, &configs, upgrade_hint(level, feature_level)));
+        return Err(refusal(
+            &RAFTLINE_TABLE,
+            &configs,
+            upgrade_hint(level, feature_level),
+        ));
     }
     if kind == TableKind::ShardedRedis {
-        let too_many =
-            ControllerError::InvalidPartitions { asked: partitions, min: 1, max: REGIONS_MAX.into() };
-        let count = u16::try_from(partitions).ok().filter(|count| *count <= REGIONS_MAX).ok_or(too_many)?;
+        let too_many = ControllerError::InvalidPartitions {
+            asked: partitions,
+            min: 1,
+            max: REGIONS_MAX.into(),
+        };
+        let count = u16::try_from(partitions)
+            .ok()
+            .filter(|count| *count <= REGIONS_MAX)
+            .ok_or(too_many)?;
         RegionMap::even(count).store(&mut configs);
     } else {
         check_partitions(&configs, partitions)?;
     }
-    for (key, value) in required().into_iter().chain([(MIN_COMPACTION_LAG_MS, "300000".to_owned())]) {
+    for (key, value) in required()
+        .into_iter()
+        .chain([(MIN_COMPACTION_LAG_MS, "300000".to_owned())])
+    {
         configs.entry(key.name.to_owned()).or_insert(value);
     }
     check_altered(&configs, &configs)?;
@@ -117,8 +144,13 @@ pub(crate) fn check_altered(before: &Configs, after: &Configs) -> Result<(), Con
             instead";
         return Err(refusal(&RAFTLINE_TABLE, after, why.to_owned()));
     }
-    let differs = |(key, value): &(ConfigKey, String)| after.get(key.name).map(|it| it.trim()) != Some(value);
-    match required().into_iter().find(differs).filter(|_| is_table(after)) {
+    let differs =
+        |(key, value): &(ConfigKey, String)| after.get(key.name).map(|it| it.trim()) != Some(value);
+    match required()
+        .into_iter()
+        .find(differs)
+        .filter(|_| is_table(after))
+    {
         Some((key, value)) => Err(refusal(
             &key,
             after,
@@ -145,22 +177,38 @@ pub(crate) fn check_partitions(configs: &Configs, partitions: u32) -> Result<(),
         "this topic is a key-value table, and a table has exactly one partition so that all its changes \
          are ordered. To spread the load, create more tables instead"
     };
-    Err(ControllerError::InvalidAssignment { why: why.to_owned() })
+    Err(ControllerError::InvalidAssignment {
+        why: why.to_owned(),
+    })
 }
 
 fn check_regions_unchanged(before: &Configs, after: &Configs) -> Result<(), ControllerError> {
-    let [old, new] = [before, after].map(|it| it.get(RAFTLINE_TABLE_REGIONS.name).map_or("", String::as_str));
+    let [old, new] = [before, after].map(|it| {
+        it.get(RAFTLINE_TABLE_REGIONS.name)
+            .map_or("", String::as_str)
+    });
     let why = "the controller maintains this config. To add a region (a range of hash slots) to a Redis \
         table, use `raftline table split`";
-    if old == new { Ok(()) } else { Err(refusal(&RAFTLINE_TABLE_REGIONS, after, why.to_owned())) }
+    if old == new {
+        Ok(())
+    } else {
+        Err(refusal(&RAFTLINE_TABLE_REGIONS, after, why.to_owned()))
+    }
 }
 
 fn required() -> [(ConfigKey, String); 2] {
-    [(CLEANUP_POLICY, "compact".to_owned()), (MAX_MESSAGE_BYTES, BATCH_BYTES_MAX.to_string())]
+    [
+        (CLEANUP_POLICY, "compact".to_owned()),
+        (MAX_MESSAGE_BYTES, BATCH_BYTES_MAX.to_string()),
+    ]
 }
 
 fn refusal(key: &ConfigKey, configs: &Configs, why: String) -> ControllerError {
-    invalid(key.name, configs.get(key.name).map_or("(default)", String::as_str), ConfigFault::Value(why))
+    invalid(
+        key.name,
+        configs.get(key.name).map_or("(default)", String::as_str),
+        ConfigFault::Value(why),
+    )
 }
 
 #[cfg(test)]
@@ -174,11 +222,22 @@ mod tests {
 
     #[test]
     fn a_table_needs_its_feature_level_one_partition_and_compaction() {
-        let refused =
-            |configs, partitions, level| completed(&configs, partitions, level).unwrap_err().to_string();
-        assert!(refused(TableKind::Etcd.configs(), 1, TABLES_LEVEL - 1).contains("upgrade finalize"));
-        assert!(refused(TableKind::Etcd.configs(), 2, TABLES_LEVEL).contains("exactly one partition"));
-        let deleting = with(TableKind::Etcd.configs(), "cleanup.policy", "compact,delete");
+        let refused = |configs, partitions, level| {
+            completed(&configs, partitions, level)
+                .unwrap_err()
+                .to_string()
+        };
+        assert!(
+            refused(TableKind::Etcd.configs(), 1, TABLES_LEVEL - 1).contains("upgrade finalize")
+        );
+        assert!(
+            refused(TableKind::Etcd.configs(), 2, TABLES_LEVEL).contains("exactly one partition")
+        );
+        let deleting = with(
+            TableKind::Etcd.configs(),
+            "cleanup.policy",
+            "compact,delete",
+        );
         assert!(refused(deleting, 1, TABLES_LEVEL).contains("a table needs the value compact"));
         let plain = with(Configs::new(), "raftline.table", "none");
         assert_eq!(completed(&plain, 6, 1), Ok(plain));
@@ -187,12 +246,26 @@ mod tests {
     #[test]
     fn a_table_stays_a_compacted_table() {
         let table = completed(&TableKind::Etcd.configs(), 1, TABLES_LEVEL).unwrap();
-        assert_eq!(check_altered(&table, &with(table.clone(), "raftline.table.quota.bytes", "5")), Ok(()));
-        for (name, value) in
-            [("raftline.table", "none"), ("cleanup.policy", "delete"), ("max.message.bytes", "9")]
-        {
-            assert!(check_altered(&table, &with(table.clone(), name, value)).is_err(), "{name}");
+        assert_eq!(
+            check_altered(
+                &table,
+                &with(table.clone(), "raftline.table.quota.bytes", "5")
+            ),
+            Ok(())
+        );
+        for (name, value) in [
+            ("raftline.table", "none"),
+            ("cleanup.policy", "delete"),
+            ("max.message.bytes", "9"),
+        ] {
+            assert!(
+                check_altered(&table, &with(table.clone(), name, value)).is_err(),
+                "{name}"
+            );
         }
-        assert!(check_altered(&Configs::new(), &table).is_err(), "an existing topic cannot become a table");
+        assert!(
+            check_altered(&Configs::new(), &table).is_err(),
+            "an existing topic cannot become a table"
+        );
     }
 }

@@ -385,7 +385,9 @@ impl ReplicaDescription {
     /// Returns the offset below which every transaction has ended.
     #[must_use]
     pub fn last_stable_offset(&self) -> Offset {
-        self.oldest_transaction.map_or(self.high_watermark, |open| open.start.offset.max(self.start_offset))
+        self.oldest_transaction.map_or(self.high_watermark, |open| {
+            open.start.offset.max(self.start_offset)
+        })
     }
 }
 

@@ -8,7 +8,9 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt::{self, Write as _};
 use raftline_proto::access::AccessRecord;
-use raftline_proto::ids::{Incarnation, Index, NodeId, PartitionIndex, ProducerId, SchemaId, Term, TopicId};
+use raftline_proto::ids::{
+    Incarnation, Index, NodeId, PartitionIndex, ProducerId, SchemaId, Term, TopicId,
+};
 use raftline_proto::metadata::{BrokerRecord, Schema};
 
 /// A request for the controller to change or confirm the metadata.
@@ -27,9 +29,15 @@ pub enum ControllerCommand {
     /// Asks whether a broker with an empty disk may start and register.
     AdmitBroker { node: NodeId },
     /// Sets (`Some`) or resets (`None`) configs of a broker.
-    AlterBroker { node: NodeId, configs: BTreeMap<String, Option<String>> },
+    AlterBroker {
+        node: NodeId,
+        configs: BTreeMap<String, Option<String>>,
+    },
     /// Sets configs of a share group, or resets those that are `None`.
-    AlterGroup { group: String, configs: BTreeMap<String, Option<String>> },
+    AlterGroup {
+        group: String,
+        configs: BTreeMap<String, Option<String>>,
+    },
     /// Sets and removes users, ACLs and quotas, atomically.
     ChangeAccess(Vec<AccessRecord>),
     /// Changes the number of brokers that are voters of the metadata group.
@@ -59,7 +67,10 @@ pub enum ControllerCommand {
         id: Option<TopicId>,
     },
     /// Sets (`Some`) or resets (`None`) configs of a topic.
-    AlterTopic { name: String, configs: BTreeMap<String, Option<String>> },
+    AlterTopic {
+        name: String,
+        configs: BTreeMap<String, Option<String>>,
+    },
     /// Adds partitions to a topic.
     AddPartitions {
         name: String,
@@ -218,7 +229,10 @@ pub enum SchemaChange {
     /// Deletes versions permanently. Deleting the last one also deletes the subject's settings.
     Remove { subject: String, versions: Vec<u32> },
     /// Replaces a subject's settings.
-    Configure { subject: String, configs: BTreeMap<String, String> },
+    Configure {
+        subject: String,
+        configs: BTreeMap<String, String>,
+    },
 }
 
 /// The result of a successful controller command.
@@ -321,7 +335,11 @@ pub enum ControllerError {
         why: String,
     },
     /// A config's name or value is invalid.
-    InvalidConfig { name: String, value: String, fault: ConfigFault },
+    InvalidConfig {
+        name: String,
+        value: String,
+        fault: ConfigFault,
+    },
     /// A broker would exceed its replica limit.
     BrokerFull {
         node: NodeId,
@@ -355,7 +373,10 @@ pub enum ControllerError {
     UnknownBroker { node: NodeId },
     /// The broker was removed from the cluster while it had this data directory, so it cannot register with that
     /// directory again.
-    DiskRemoved { node: NodeId, incarnation: Incarnation },
+    DiskRemoved {
+        node: NodeId,
+        incarnation: Incarnation,
+    },
     /// A broker cannot be removed.
     InvalidRemoval {
         node: NodeId,
@@ -570,6 +591,10 @@ impl fmt::Display for DisplayName<'_> {
         for character in characters.by_ref().take(CHARACTERS_MAX) {
             write!(formatter, "{}", character.escape_default())?;
         }
-        if characters.next().is_some() { formatter.write_char('…') } else { Ok(()) }
+        if characters.next().is_some() {
+            formatter.write_char('…')
+        } else {
+            Ok(())
+        }
     }
 }

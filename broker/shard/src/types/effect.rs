@@ -3,8 +3,8 @@
 #[cfg(doc)]
 use super::Event;
 use super::{
-    CompactionRule, ControllerCommand, FindBy, LogConfig, LogRead, RepairOrder, Reply, RequestId, ShardAlarm,
-    ShipOrder, SideMessage, Trim,
+    CompactionRule, ControllerCommand, FindBy, LogConfig, LogRead, RepairOrder, Reply, RequestId,
+    ShardAlarm, ShipOrder, SideMessage, Trim,
 };
 use crate::image::MetadataImage;
 use alloc::boxed::Box;
@@ -48,7 +48,10 @@ pub enum Effect<P> {
         followed: Index,
     },
     /// Save the Raft term and vote with the next batch of fsyncs; answer [`Event::HardStateDurable`].
-    SaveHardState { group: GroupId, hard_state: HardState },
+    SaveHardState {
+        group: GroupId,
+        hard_state: HardState,
+    },
     /// Save the commit index with any later batch of fsyncs, so that a restart knows which entries were committed.
     /// There is no answer.
     NoteCommit {
@@ -113,13 +116,29 @@ pub enum Effect<P> {
     /// A successful [`AppendReply`](Message::AppendReply) tells the leader that the entries of all earlier effects are
     /// in the log. The executor must therefore write those entries, though it need not fsync them, before it sends the
     /// reply. It must drop the reply if the disk rejected them.
-    Send { group: GroupId, to: NodeId, message: Message, urgency: Urgency },
+    Send {
+        group: GroupId,
+        to: NodeId,
+        message: Message,
+        urgency: Urgency,
+    },
     /// Send a non-Raft message, for a read, a repair or a segment copy, to a peer's replica of the group.
-    SendSide { group: GroupId, to: NodeId, message: SideMessage },
+    SendSide {
+        group: GroupId,
+        to: NodeId,
+        message: SideMessage,
+    },
     /// Perform one step of the repair of a corrupt log.
-    Repair { group: GroupId, order: RepairOrder<P> },
+    Repair {
+        group: GroupId,
+        order: RepairOrder<P>,
+    },
     /// Perform one step of copying segment files to or from a peer.
-    Ship { group: GroupId, peer: NodeId, order: ShipOrder<P> },
+    Ship {
+        group: GroupId,
+        peer: NodeId,
+        order: ShipOrder<P>,
+    },
     /// Send a reply to a client's request.
     Reply { request: RequestId, reply: Reply },
     /// Answer a fetch with whole entries, from the entry that holds offset `from` through the last entry that ends at
@@ -209,7 +228,10 @@ pub enum Effect<P> {
         nodes: Vec<NodeId>,
     },
     /// Reports, for operators, how many entries each lagging follower of this leader lacks.
-    Behind { group: GroupId, nodes: Vec<(NodeId, u64)> },
+    Behind {
+        group: GroupId,
+        nodes: Vec<(NodeId, u64)>,
+    },
     /// Send a command to the controller, on whichever broker it runs, and retry until the controller accepts or rejects
     /// it. The shard does not wait for the reply.
     Report(Box<ControllerCommand>),

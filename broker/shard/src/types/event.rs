@@ -3,16 +3,18 @@
 #[cfg(doc)]
 use super::Effect;
 use super::{
-    Assurance, CompactionFacts, CompactionRule, ControllerCommand, DeleteUpTo, DiskSpace, ExpiredPrefix,
-    FetchRequest, LivenessChange, LogRead, OffsetQuery, OpenedGroup, ProduceRequest, RepairOutcome,
-    RequestId, SideMessage, SnapshotWrite,
+    Assurance, CompactionFacts, CompactionRule, ControllerCommand, DeleteUpTo, DiskSpace,
+    ExpiredPrefix, FetchRequest, LivenessChange, LogRead, OffsetQuery, OpenedGroup, ProduceRequest,
+    RepairOutcome, RequestId, SideMessage, SnapshotWrite,
 };
 use crate::image::MetadataImage;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use raftline_proto::entry::EntryInfo;
-use raftline_proto::ids::{EntryId, EntryRange, GroupId, HardState, Index, NodeId, Offset, SealedSegment};
+use raftline_proto::ids::{
+    EntryId, EntryRange, GroupId, HardState, Index, NodeId, Offset, SealedSegment,
+};
 use raftline_proto::time::Monotonic;
 use raftline_proto::transactions::Producer;
 use raftline_raft::types::{LogStart, Message, Replicated};
@@ -39,9 +41,17 @@ pub enum Event<P> {
         query: OffsetQuery,
     },
     /// An offset query that is answered from this replica's local state, even on a follower.
-    PeekOffset { request: RequestId, group: GroupId, query: OffsetQuery },
+    PeekOffset {
+        request: RequestId,
+        group: GroupId,
+        query: OffsetQuery,
+    },
     /// A query whether a producer's next transactional batch needs the coordinator's verification.
-    CheckTransaction { request: RequestId, group: GroupId, producer: Producer },
+    CheckTransaction {
+        request: RequestId,
+        group: GroupId,
+        producer: Producer,
+    },
     /// A query for the state of the partition's producers, which a follower also answers.
     DescribeProducers { request: RequestId, group: GroupId },
     /// A read barrier. Answered with [`Reply::Assured`](super::Reply::Assured) once this replica has applied every
@@ -109,9 +119,17 @@ pub enum Event<P> {
         payload: Option<P>,
     },
     /// A non-Raft message from another replica.
-    Side { from: NodeId, group: GroupId, message: SideMessage, payload: Option<P> },
+    Side {
+        from: NodeId,
+        group: GroupId,
+        message: SideMessage,
+        payload: Option<P>,
+    },
     /// A liveness change that this broker's [`crate::heartbeat::HeartbeatMonitor`] detected. Every shard receives it.
-    Liveness { peer: NodeId, change: LivenessChange },
+    Liveness {
+        peer: NodeId,
+        change: LivenessChange,
+    },
     /// Answer to [`Effect::Open`], after all its [`Event::Replay`]s.
     Opened {
         group: GroupId,
@@ -141,7 +159,10 @@ pub enum Event<P> {
         last: EntryId,
     },
     /// An fsync completed, and this hard state is durable.
-    HardStateDurable { group: GroupId, hard_state: HardState },
+    HardStateDurable {
+        group: GroupId,
+        hard_state: HardState,
+    },
     /// Answer to [`Effect::Replicate`].
     Replicated {
         group: GroupId,
@@ -167,12 +188,22 @@ pub enum Event<P> {
         bytes: u64,
     },
     /// Answer to [`Effect::Repair`].
-    Repaired { group: GroupId, outcome: RepairOutcome },
+    Repaired {
+        group: GroupId,
+        outcome: RepairOutcome,
+    },
     /// Answer to [`Effect::Ship`]: the sealed segment files to copy to that peer, and the range of entries that they
     /// hold. `None` if copying files is not worthwhile.
-    Sealed { group: GroupId, peer: NodeId, found: Option<(EntryRange, Vec<SealedSegment>)> },
+    Sealed {
+        group: GroupId,
+        peer: NodeId,
+        found: Option<(EntryRange, Vec<SealedSegment>)>,
+    },
     /// Answer to [`Effect::Survey`].
-    Surveyed { group: GroupId, facts: CompactionFacts },
+    Surveyed {
+        group: GroupId,
+        facts: CompactionFacts,
+    },
     /// Answer to [`Effect::Compact`]: the log was compacted.
     Compacted {
         group: GroupId,

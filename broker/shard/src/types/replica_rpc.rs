@@ -55,7 +55,11 @@ pub enum ShipOrder<P> {
     Send { chunk: SegmentChunk, bytes_max: u64 },
     /// Finish the copying: send a [`SideMessage::Install`], which tells the follower to replace its log with the copied
     /// segments.
-    Conclude { term: Term, range: EntryRange, segments: Vec<SealedSegment> },
+    Conclude {
+        term: Term,
+        range: EntryRange,
+        segments: Vec<SealedSegment>,
+    },
     /// On a follower, store a chunk of a segment file from the leader, and acknowledge it.
     Store { chunk: SegmentChunk, bytes: P },
 }

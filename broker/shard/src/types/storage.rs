@@ -104,7 +104,10 @@ impl DiskSpace {
     #[must_use]
     pub const fn for_group_coordinators(self) -> Self {
         match self {
-            Self::Low { free_bytes, reserve_bytes } if free_bytes >= reserve_bytes / 2 => Self::Enough,
+            Self::Low {
+                free_bytes,
+                reserve_bytes,
+            } if free_bytes >= reserve_bytes / 2 => Self::Enough,
             Self::Low { .. } | Self::Enough => self,
         }
     }
@@ -170,18 +173,24 @@ impl fmt::Display for ShardAlarm {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Raft(alarm) => alarm.fmt(formatter),
-            Self::OffsetGap { entry, expected, found } => write!(
+            Self::OffsetGap {
+                entry,
+                expected,
+                found,
+            } => write!(
                 formatter,
                 "log entry {} of term {} begins at offset {found}, but the previous entry ends at offset \
                  {expected}. Consumers may see wrong offsets there. Check the disk, keep the partition's \
                  files, and report it with `raftline debug bundle`",
                 entry.index, entry.term
             ),
-            Self::RecordIgnored { entry, reason } if *reason == Self::NEWER_FEATURE_LEVEL => write!(
-                formatter,
-                "this broker skipped a metadata change in log entry {} of term {}, because {reason}",
-                entry.index, entry.term
-            ),
+            Self::RecordIgnored { entry, reason } if *reason == Self::NEWER_FEATURE_LEVEL => {
+                write!(
+                    formatter,
+                    "this broker skipped a metadata change in log entry {} of term {}, because {reason}",
+                    entry.index, entry.term
+                )
+            }
             Self::RecordIgnored { entry, reason } => write!(
                 formatter,
                 "all brokers skipped an invalid metadata change. This is a bug in Raftline: keep this \
@@ -208,30 +217,75 @@ mod tests {
 
     #[test]
     fn alarms_are_displayed_as_plain_sentences() {
-        let entry = |index| EntryId { term: Term(3), index: Index(index) };
+        let entry = |index| EntryId {
+            term: Term(3),
+            index: Index(index),
+        };
         let raft = [
-            Alarm::TwoLeaders { term: Term(3), known: NodeId(1), other: NodeId(2) },
-            Alarm::TruncateCommitted { from: Index(4), commit: Index(9) },
-            Alarm::MatchPastEnd { node: NodeId(2), claimed: Index(9), last: Index(4) },
-            Alarm::Lost { leader: NodeId(2), vouched: entry(9), last: entry(4) },
-            Alarm::Torn { leader: NodeId(2), vouched: entry(9), last: entry(4) },
+            Alarm::TwoLeaders {
+                term: Term(3),
+                known: NodeId(1),
+                other: NodeId(2),
+            },
+            Alarm::TruncateCommitted {
+                from: Index(4),
+                commit: Index(9),
+            },
+            Alarm::MatchPastEnd {
+                node: NodeId(2),
+                claimed: Index(9),
+                last: Index(4),
+            },
+            Alarm::Lost {
+                leader: NodeId(2),
+                vouched: entry(9),
+                last: entry(4),
+            },
+            Alarm::Torn {
+                leader: NodeId(2),
+                vouched: entry(9),
+                last: entry(4),
+            },
             Alarm::NoTermLeft { term: Term(3) },
-            Alarm::MalformedAppend { from: NodeId(2), entry: entry(9) },
+            Alarm::MalformedAppend {
+                from: NodeId(2),
+                entry: entry(9),
+            },
         ];
         let own = [
-            ShardAlarm::OffsetGap { entry: entry(9), expected: Offset(4), found: Offset(5) },
-            ShardAlarm::RecordIgnored { entry: entry(9), reason: "the topic is there" },
+            ShardAlarm::OffsetGap {
+                entry: entry(9),
+                expected: Offset(4),
+                found: Offset(5),
+            },
+            ShardAlarm::RecordIgnored {
+                entry: entry(9),
+                reason: "the topic is there",
+            },
             ShardAlarm::Unexpected("an entry of another group"),
         ];
         for alarm in raft.map(ShardAlarm::Raft).into_iter().chain(own) {
             let text = alarm.to_string();
-            assert!(!text.contains(['{', '(']) || text.contains("(the topic"), "no Rust: {text}");
             assert!(
-                text.contains(" is ") || text.contains("Check the disk") || text.contains("see that"),
+                !text.contains(['{', '(']) || text.contains("(the topic"),
+                "no Rust: {text}"
+            );
+            assert!(
+                text.contains(" is ")
+                    || text.contains("Check the disk")
+                    || text.contains("see that"),
                 "{text}"
             );
         }
-        let lost = ShardAlarm::Raft(Alarm::Lost { leader: NodeId(2), vouched: entry(9), last: entry(4) });
-        assert!(lost.to_string().contains("the disk lost acknowledged entries"), "{lost}");
+        let lost = ShardAlarm::Raft(Alarm::Lost {
+            leader: NodeId(2),
+            vouched: entry(9),
+            last: entry(4),
+        });
+        assert!(
+            lost.to_string()
+                .contains("the disk lost acknowledged entries"),
+            "{lost}"
+        );
     }
 }

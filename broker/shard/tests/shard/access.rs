@@ -3,8 +3,8 @@
 
 use proptest::prelude::*;
 use raftline_proto::access::{
-    AccessRecord, Acl, Operation, Permission, QuotaEntity, QuotaKind, QuotaRate, Resource, ResourceType,
-    ScramCredential, ScramMechanism,
+    AccessRecord, Acl, Operation, Permission, QuotaEntity, QuotaKind, QuotaRate, Resource,
+    ResourceType, ScramCredential, ScramMechanism,
 };
 use raftline_proto::ids::ClusterId;
 use raftline_shard::config::TopicDefaults;
@@ -19,7 +19,8 @@ use raftline_shard::types::ControllerCommand;
 
 /// Parses `PERMISSION USER OPERATION TOPIC HOST`. A topic that ends in `+` is a prefix.
 fn acl(line: &str) -> AccessRecord {
-    let [permission, user, operation, name, host] = line.split(' ').collect::<Vec<_>>().try_into().unwrap();
+    let [permission, user, operation, name, host] =
+        line.split(' ').collect::<Vec<_>>().try_into().unwrap();
     let pattern_type = if name.ends_with('+') { 4 } else { 3 };
     let codes = [
         2,
@@ -28,8 +29,11 @@ fn acl(line: &str) -> AccessRecord {
         permission.parse::<Permission>().unwrap().code(),
     ];
     AccessRecord::AclCreated(
-        Acl::from_parts(codes.map(i32::from), [name.trim_end_matches('+'), &format!("User:{user}"), host])
-            .unwrap(),
+        Acl::from_parts(
+            codes.map(i32::from),
+            [name.trim_end_matches('+'), &format!("User:{user}"), host],
+        )
+        .unwrap(),
     )
 }
 
@@ -44,16 +48,25 @@ fn acls_follow_kafkas_semantics() {
     for (acls, allowed) in [
         ("allow a read orders *", "read describe"),
         ("allow * write ord+ 10.0.0.0/8", "write describe"),
-        ("allow a alter-configs * 10.0.0.1", "describe-configs alter-configs"),
+        (
+            "allow a alter-configs * 10.0.0.1",
+            "describe-configs alter-configs",
+        ),
         ("allow a create orders+ *", "create"),
         (
             "allow a all orders *, deny * read * *",
             "write create delete alter describe describe-configs alter-configs",
         ),
         ("allow a delete orders *, deny a describe o+ *", "delete"),
-        ("allow a alter orders *, deny a all orders 10.0.0.2", "alter describe"),
+        (
+            "allow a alter orders *, deny a all orders 10.0.0.2",
+            "alter describe",
+        ),
         ("allow a all orders *, deny a all o+ 10.0.0.0/31", ""),
-        ("allow b all * *, allow a all ord *, allow a all *+ *, allow a all orders2+ *, allow A all * *", ""),
+        (
+            "allow b all * *, allow a all ord *, allow a all *+ *, allow a all orders2+ *, allow A all * *",
+            "",
+        ),
     ] {
         let access = with(acls);
         let found = ResourceType::Topic.operations().iter().filter(|operation| {
@@ -65,7 +78,14 @@ fn acls_follow_kafkas_semantics() {
             );
             matches!(ruling, Ruling::By(acl) if acl.permission == Permission::Allow)
         });
-        assert_eq!(found.map(|operation| operation.name()).collect::<Vec<_>>().join(" "), allowed, "{acls}");
+        assert_eq!(
+            found
+                .map(|operation| operation.name())
+                .collect::<Vec<_>>()
+                .join(" "),
+            allowed,
+            "{acls}"
+        );
     }
 }
 
@@ -81,7 +101,9 @@ fn writing_to_some_topic_is_allowed_unless_denials_cover_every_allowance() {
         ("allow a write * *, deny * write * *", false),
     ] {
         assert_eq!(
-            with(acls).acls.allow_some("User:a", None, Operation::Write, ResourceType::Topic),
+            with(acls)
+                .acls
+                .allow_some("User:a", None, Operation::Write, ResourceType::Topic),
             expected,
             "{acls}"
         );
@@ -117,11 +139,25 @@ proptest! {
 
 fn change(image: &mut MetadataImage, changes: &[AccessRecord]) -> Result<(), String> {
     let (alive, conditions, quorum) = Default::default();
-    let defaults = TopicDefaults { partitions: 1, replication: 1 };
-    let situation = Situation { image, alive: &alive, conditions: &conditions, defaults, quorum };
-    let (records, _) = plan(situation, &ControllerCommand::ChangeAccess(changes.to_vec()))
-        .map_err(|error| error.to_string())?;
-    records.iter().for_each(|record| apply(image, record).unwrap());
+    let defaults = TopicDefaults {
+        partitions: 1,
+        replication: 1,
+    };
+    let situation = Situation {
+        image,
+        alive: &alive,
+        conditions: &conditions,
+        defaults,
+        quorum,
+    };
+    let (records, _) = plan(
+        situation,
+        &ControllerCommand::ChangeAccess(changes.to_vec()),
+    )
+    .map_err(|error| error.to_string())?;
+    records
+        .iter()
+        .for_each(|record| apply(image, record).unwrap());
     Ok(())
 }
 
@@ -149,8 +185,16 @@ fn access_changes_need_their_feature_level_are_validated_and_survive_snapshots()
         quota("user", QuotaKind::Fetch),
     ];
     let cluster = Some((ClusterId(1), "c".to_owned()));
-    let mut image = MetadataImage { cluster, feature_level: ACCESS_LEVEL - 1, ..MetadataImage::default() };
-    assert!(change(&mut image, &good).unwrap_err().contains("upgrade finalize"));
+    let mut image = MetadataImage {
+        cluster,
+        feature_level: ACCESS_LEVEL - 1,
+        ..MetadataImage::default()
+    };
+    assert!(
+        change(&mut image, &good)
+            .unwrap_err()
+            .contains("upgrade finalize")
+    );
     image.feature_level = ACCESS_LEVEL;
     for (bad, why) in [
         (user("a", 4095), "iterations"),
@@ -160,7 +204,12 @@ fn access_changes_need_their_feature_level_are_validated_and_survive_snapshots()
         (quota("ip", QuotaKind::Fetch), "not for an ip"),
         (quota("user", QuotaKind::Connections), "is for an ip"),
     ] {
-        assert!(change(&mut image, &[good[0].clone(), bad]).unwrap_err().contains(why), "{why}");
+        assert!(
+            change(&mut image, &[good[0].clone(), bad])
+                .unwrap_err()
+                .contains(why),
+            "{why}"
+        );
     }
     change(&mut image, &good).unwrap();
     let restored = restored(&MetadataImage::default(), &parts(&image)).unwrap();

@@ -6,9 +6,15 @@ use std::collections::BTreeMap;
 #[test]
 fn the_page_lists_every_group_config() {
     let rows = GROUP_CONFIG_KEYS.map(|key| {
-        let default = Some(key.default_for(&BTreeMap::new(), 1)).filter(|default| !default.is_empty());
+        let default =
+            Some(key.default_for(&BTreeMap::new(), 1)).filter(|default| !default.is_empty());
         let default = default.unwrap_or("–".to_owned());
-        format!("| `{}` | {default} | {} | {} |\n", key.name, key.values.text(), key.documentation)
+        format!(
+            "| `{}` | {default} | {} | {} |\n",
+            key.name,
+            key.values.text(),
+            key.documentation
+        )
     });
     let table = rows.concat();
     assert!(

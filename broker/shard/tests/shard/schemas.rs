@@ -28,13 +28,24 @@ type Decided = Result<ControllerReply, ControllerError>;
 impl World {
     fn new(feature_level: u32) -> Self {
         let mut image = MetadataImage::default();
-        let cluster = MetadataRecord::Cluster { id: ClusterId(1), name: "c".into(), feature_level };
+        let cluster = MetadataRecord::Cluster {
+            id: ClusterId(1),
+            name: "c".into(),
+            feature_level,
+        };
         apply(&mut image, &cluster).unwrap();
-        Self { image, given: BTreeMap::new() }
+        Self {
+            image,
+            given: BTreeMap::new(),
+        }
     }
 
     fn subject(&self, name: &str) -> SubjectImage {
-        self.image.schemas.subject(name).map(|subject| (**subject).clone()).unwrap_or_default()
+        self.image
+            .schemas
+            .subject(name)
+            .map(|subject| (**subject).clone())
+            .unwrap_or_default()
     }
 
     /// Plans and applies a change that was validated against the subject's current state.
@@ -55,12 +66,28 @@ impl World {
         // An import from another registry specifies the schemas' ids.
         let is_copied = matches!(change, SchemaChange::Register { id: Some(_), .. });
         let (image, quorum) = (&self.image, Quorum::default());
-        let situation = Situation { image, alive: &alive, conditions: &conditions, defaults, quorum };
-        let (records, reply) =
-            plan(situation, &ControllerCommand::ChangeSchemas { expected_subjects: judged, change })?;
+        let situation = Situation {
+            image,
+            alive: &alive,
+            conditions: &conditions,
+            defaults,
+            quorum,
+        };
+        let (records, reply) = plan(
+            situation,
+            &ControllerCommand::ChangeSchemas {
+                expected_subjects: judged,
+                change,
+            },
+        )?;
         for record in &records {
             apply(&mut self.image, record).unwrap_or_else(|error| panic!("{record:?}: {error}"));
-            if let MetadataRecord::Schema { context, id, schema } = record {
+            if let MetadataRecord::Schema {
+                context,
+                id,
+                schema,
+            } = record
+            {
                 let before = self.given.insert((context.clone(), *id), schema.digest);
                 let is_free = is_copied || before.is_none_or(|before| before == schema.digest);
                 assert!(is_free, "{id} was another schema's");
@@ -76,17 +103,36 @@ impl World {
         for (name, subject) in schemas.subjects("") {
             let context = context_of(name);
             for (number, version) in &subject.versions {
-                assert!(schemas.schema(context, version.id).is_some(), "{name} {number}");
-                assert!(schemas.versions_of(context, version.id).any(|found| found == (name, *number)));
+                assert!(
+                    schemas.schema(context, version.id).is_some(),
+                    "{name} {number}"
+                );
+                assert!(
+                    schemas
+                        .versions_of(context, version.id)
+                        .any(|found| found == (name, *number))
+                );
                 used.insert((context, version.id));
             }
         }
-        assert_eq!(schemas.len(), used.len(), "a schema is removed with its last version");
-        assert_eq!(restored(&self.image, &parts(&self.image)).as_ref(), Ok(&self.image));
+        assert_eq!(
+            schemas.len(),
+            used.len(),
+            "a schema is removed with its last version"
+        );
+        assert_eq!(
+            restored(&self.image, &parts(&self.image)).as_ref(),
+            Ok(&self.image)
+        );
     }
 
     fn register(&mut self, subject: &str, schema: &Arc<Schema>) -> Decided {
-        let version = self.subject(subject).versions.keys().next_back().map_or(1, |last| last + 1);
+        let version = self
+            .subject(subject)
+            .versions
+            .keys()
+            .next_back()
+            .map_or(1, |last| last + 1);
         self.change(SchemaChange::Register {
             subject: subject.into(),
             version,
@@ -97,7 +143,11 @@ impl World {
 
     fn versions(&self, subject: &str) -> Vec<(u32, u32, bool)> {
         let subject = self.subject(subject);
-        subject.versions.iter().map(|(number, version)| (*number, version.id.0, version.is_deleted)).collect()
+        subject
+            .versions
+            .iter()
+            .map(|(number, version)| (*number, version.id.0, version.is_deleted))
+            .collect()
     }
 }
 
@@ -121,11 +171,17 @@ fn registered(id: u32) -> Decided {
 }
 
 fn delete(subject: &str, versions: &[u32]) -> SchemaChange {
-    SchemaChange::Delete { subject: subject.into(), versions: versions.into() }
+    SchemaChange::Delete {
+        subject: subject.into(),
+        versions: versions.into(),
+    }
 }
 
 fn remove(subject: &str, versions: &[u32]) -> SchemaChange {
-    SchemaChange::Remove { subject: subject.into(), versions: versions.into() }
+    SchemaChange::Remove {
+        subject: subject.into(),
+        versions: versions.into(),
+    }
 }
 
 #[test]
@@ -134,7 +190,11 @@ fn a_schema_has_one_id_in_its_context() {
     assert_eq!(world.register("a", &schema(1, &[])), registered(1));
     assert_eq!(world.register("a", &schema(2, &[])), registered(2));
     assert_eq!(world.register("b", &schema(2, &[])), registered(2));
-    assert_eq!(world.register(":.other:a", &schema(2, &[])), registered(1), "each context has its own ids");
+    assert_eq!(
+        world.register(":.other:a", &schema(2, &[])),
+        registered(1),
+        "each context has its own ids"
+    );
     assert_eq!(world.versions("a"), [(1, 1, false), (2, 2, false)]);
     assert_eq!(world.versions("b"), [(1, 2, false)]);
 }
@@ -142,8 +202,10 @@ fn a_schema_has_one_id_in_its_context() {
 #[test]
 fn a_change_validated_against_stale_subjects_is_rejected() {
     let mut world = World::new(SCHEMAS_LEVEL);
-    let judged =
-        BTreeMap::from([("a".to_owned(), SubjectImage::default()), (String::new(), SubjectImage::default())]);
+    let judged = BTreeMap::from([
+        ("a".to_owned(), SubjectImage::default()),
+        (String::new(), SubjectImage::default()),
+    ]);
     let first = |number| SchemaChange::Register {
         subject: "a".into(),
         version: 1,
@@ -151,27 +213,51 @@ fn a_change_validated_against_stale_subjects_is_rejected() {
         schema: schema(number, &[]),
     };
     assert_eq!(world.decide(judged.clone(), first(1)), registered(1));
-    assert_eq!(world.decide(judged.clone(), first(2)), Err(ControllerError::SchemasChanged));
+    assert_eq!(
+        world.decide(judged.clone(), first(2)),
+        Err(ControllerError::SchemasChanged)
+    );
     assert_eq!(world.versions("a"), [(1, 1, false)]);
     // A change of the global settings counts too.
     let configs = BTreeMap::from([("compatibility".to_owned(), "NONE".to_owned())]);
-    world.change(SchemaChange::Configure { subject: String::new(), configs }).unwrap();
+    world
+        .change(SchemaChange::Configure {
+            subject: String::new(),
+            configs,
+        })
+        .unwrap();
     let judged = BTreeMap::from([(String::new(), SubjectImage::default())]);
-    assert_eq!(world.decide(judged, first(1)), Err(ControllerError::SchemasChanged));
+    assert_eq!(
+        world.decide(judged, first(1)),
+        Err(ControllerError::SchemasChanged)
+    );
 }
 
 #[test]
 fn referenced_schemas_cannot_be_deleted() {
     let mut world = World::new(SCHEMAS_LEVEL);
-    let unknown = ControllerError::UnknownReference { subject: "user".into(), version: 1 };
-    assert_eq!(world.register("order", &schema(2, &[("user", 1)])), Err(unknown));
+    let unknown = ControllerError::UnknownReference {
+        subject: "user".into(),
+        version: 1,
+    };
+    assert_eq!(
+        world.register("order", &schema(2, &[("user", 1)])),
+        Err(unknown)
+    );
     world.register("user", &schema(1, &[])).unwrap();
     world.register("order", &schema(2, &[("user", 1)])).unwrap();
-    let named = Err(ControllerError::SchemaReferenced { subject: "user".into(), version: 1 });
+    let named = Err(ControllerError::SchemaReferenced {
+        subject: "user".into(),
+        version: 1,
+    });
     assert_eq!(world.change(delete("user", &[1])), named);
     world.change(delete("order", &[1])).unwrap();
     world.change(delete("user", &[1])).unwrap();
-    assert_eq!(world.change(remove("user", &[1])), named, "a soft-deleted schema references it");
+    assert_eq!(
+        world.change(remove("user", &[1])),
+        named,
+        "a soft-deleted schema references it"
+    );
     world.change(remove("order", &[1])).unwrap();
     world.change(remove("user", &[1])).unwrap();
     assert!(world.image.schemas.is_empty() && world.image.schemas.bytes() == 0);
@@ -182,8 +268,16 @@ fn schema_ids_are_never_reused() {
     let mut world = World::new(SCHEMAS_LEVEL);
     world.register("a", &schema(1, &[])).unwrap();
     world.change(delete("a", &[1])).unwrap();
-    assert_eq!(world.register("a", &schema(1, &[])), registered(1), "the soft-deleted schema keeps its id");
-    assert_eq!(world.versions("a"), [(2, 1, false)], "the soft-deleted version is replaced");
+    assert_eq!(
+        world.register("a", &schema(1, &[])),
+        registered(1),
+        "the soft-deleted schema keeps its id"
+    );
+    assert_eq!(
+        world.versions("a"),
+        [(2, 1, false)],
+        "the soft-deleted version is replaced"
+    );
     world.change(delete("a", &[2])).unwrap();
     world.change(remove("a", &[2])).unwrap();
     assert_eq!(world.register("a", &schema(3, &[])), registered(2));
@@ -194,15 +288,23 @@ fn schemas_require_their_feature_level() {
     let mut world = World::new(SCHEMAS_LEVEL - 1);
     let refused = world.register("a", &schema(1, &[])).unwrap_err();
     let told = format!("{refused}");
-    assert!(told.starts_with("schemas cannot be stored yet: feature level"), "{told}");
+    assert!(
+        told.starts_with("schemas cannot be stored yet: feature level"),
+        "{told}"
+    );
     assert!(told.contains("raftline cluster upgrade finalize"), "{told}");
 }
 
 #[test]
 fn subject_names_resolve_to_their_context() {
-    for (name, context) in
-        [("a", ""), (":.c:a", ":.c:"), (":.c:", ":.c:"), (":a:b", ""), (":.c", ""), ("", "")]
-    {
+    for (name, context) in [
+        ("a", ""),
+        (":.c:a", ":.c:"),
+        (":.c:", ":.c:"),
+        (":a:b", ""),
+        (":.c", ""),
+        ("", ""),
+    ] {
         assert_eq!(context_of(name), context, "{name}");
     }
     assert_eq!(qualified(":.c:", "a"), ":.c:a");
@@ -216,8 +318,17 @@ impl World {
         let context = context_of(subject);
         let id = self.image.schemas.next_id(context);
         let records = [
-            MetadataRecord::Schema { context: context.into(), id, schema: schema.clone() },
-            MetadataRecord::SubjectVersion { subject: subject.into(), version: 1, id, is_deleted: false },
+            MetadataRecord::Schema {
+                context: context.into(),
+                id,
+                schema: schema.clone(),
+            },
+            MetadataRecord::SubjectVersion {
+                subject: subject.into(),
+                version: 1,
+                id,
+                is_deleted: false,
+            },
         ];
         for record in &records {
             apply(&mut self.image, record).unwrap();
@@ -225,8 +336,14 @@ impl World {
     }
 
     fn configure(&mut self, subject: &str, settings: &[(&str, &str)]) -> Decided {
-        let configs = settings.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
-        self.change(SchemaChange::Configure { subject: subject.into(), configs })
+        let configs = settings
+            .iter()
+            .map(|(key, value)| ((*key).into(), (*value).into()))
+            .collect();
+        self.change(SchemaChange::Configure {
+            subject: subject.into(),
+            configs,
+        })
     }
 }
 
@@ -240,14 +357,30 @@ fn exceeded_limit(decided: Decided) -> u64 {
 #[test]
 fn metadata_counts_toward_the_memory_limit_and_a_full_registry_can_shrink() {
     let mut world = World::new(SCHEMAS_LEVEL);
-    let large = Arc::new(Schema { details: "x".repeat(63_000), ..(*schema(1, &[])).clone() });
+    let large = Arc::new(Schema {
+        details: "x".repeat(63_000),
+        ..(*schema(1, &[])).clone()
+    });
     for nth in 0..5_200 {
         world.load(&format!("s{nth}"), &large);
     }
-    assert_eq!(exceeded_limit(world.register("new", &schema(2, &[]))), SCHEMAS_BYTES_MAX);
-    assert_eq!(exceeded_limit(world.register("new", &large)), SCHEMAS_BYTES_MAX, "a known schema");
-    assert_eq!(exceeded_limit(world.configure("new", &[("normalize", "true")])), SCHEMAS_BYTES_MAX);
-    assert_eq!(exceeded_limit(world.configure("s0", &[("normalize", "true")])), SCHEMAS_BYTES_MAX);
+    assert_eq!(
+        exceeded_limit(world.register("new", &schema(2, &[]))),
+        SCHEMAS_BYTES_MAX
+    );
+    assert_eq!(
+        exceeded_limit(world.register("new", &large)),
+        SCHEMAS_BYTES_MAX,
+        "a known schema"
+    );
+    assert_eq!(
+        exceeded_limit(world.configure("new", &[("normalize", "true")])),
+        SCHEMAS_BYTES_MAX
+    );
+    assert_eq!(
+        exceeded_limit(world.configure("s0", &[("normalize", "true")])),
+        SCHEMAS_BYTES_MAX
+    );
     world.configure("", &[("compatibility", "NONE")]).unwrap();
     world.configure("s0", &[("mode", "READWRITE")]).unwrap();
     let before = world.image.schemas.bytes();
@@ -279,7 +412,10 @@ fn the_number_of_contexts_is_limited() {
         world.load(&format!(":.c{nth}:s"), &schema(1, &[]));
     }
     world.register(":.last:s", &schema(1, &[])).unwrap();
-    assert_eq!(exceeded_limit(world.register(":.extra:s", &schema(1, &[]))), SCHEMA_CONTEXTS_MAX as u64);
+    assert_eq!(
+        exceeded_limit(world.register(":.extra:s", &schema(1, &[]))),
+        SCHEMA_CONTEXTS_MAX as u64
+    );
     world.register(":.last:other", &schema(1, &[])).unwrap();
     world.register("default", &schema(1, &[])).unwrap();
 }
@@ -289,19 +425,38 @@ fn the_number_of_subjects_is_limited() {
     let mut world = World::new(SCHEMAS_LEVEL);
     let configs = BTreeMap::from([("normalize".to_owned(), "true".to_owned())]);
     for nth in 0..SUBJECTS_MAX {
-        let record =
-            MetadataRecord::SubjectConfigured { subject: format!("s{nth}"), configs: configs.clone() };
+        let record = MetadataRecord::SubjectConfigured {
+            subject: format!("s{nth}"),
+            configs: configs.clone(),
+        };
         apply(&mut world.image, &record).unwrap();
     }
-    assert_eq!(exceeded_limit(world.register("extra", &schema(1, &[]))), SUBJECTS_MAX as u64);
-    assert_eq!(exceeded_limit(world.configure("extra", &[("mode", "IMPORT")])), SUBJECTS_MAX as u64);
+    assert_eq!(
+        exceeded_limit(world.register("extra", &schema(1, &[]))),
+        SUBJECTS_MAX as u64
+    );
+    assert_eq!(
+        exceeded_limit(world.configure("extra", &[("mode", "IMPORT")])),
+        SUBJECTS_MAX as u64
+    );
 }
 
 #[derive(Clone, Debug)]
 enum Step {
-    Register { subject: usize, schema: u8, named: Option<(u8, u8)>, id: Option<u32> },
-    Delete { subject: usize, version: u32 },
-    Remove { subject: usize, version: u32 },
+    Register {
+        subject: usize,
+        schema: u8,
+        named: Option<(u8, u8)>,
+        id: Option<u32>,
+    },
+    Delete {
+        subject: usize,
+        version: u32,
+    },
+    Remove {
+        subject: usize,
+        version: u32,
+    },
 }
 
 const SUBJECTS: [&str; 4] = ["a", "b", ":.c:a", ":.c:b"];

@@ -7,7 +7,9 @@ const PAGE: &str = include_str!("../../../../docs/topic-configs.md");
 /// Returns the cells of the page's table rows that start with a name in backticks.
 fn rows() -> Vec<Vec<&'static str>> {
     let lines = PAGE.lines().filter(|line| line.starts_with("| `"));
-    lines.map(|line| line.trim_matches('|').split(" | ").map(str::trim).collect()).collect()
+    lines
+        .map(|line| line.trim_matches('|').split(" | ").map(str::trim).collect())
+        .collect()
 }
 
 #[test]
@@ -31,10 +33,26 @@ fn the_docs_page_matches_the_config_table() {
         let cells = cells.map(str::to_owned);
         expected.push([vec![format!("`{}`", key.name)], cells.to_vec()].concat());
     }
-    let found: Vec<_> = rows().into_iter().filter(|cells| cells.len() == 6).collect();
+    let found: Vec<_> = rows()
+        .into_iter()
+        .filter(|cells| cells.len() == 6)
+        .collect();
     for (found, expected) in found.iter().zip(&expected) {
-        assert_eq!(found[..5], expected[..], "update the page:\n| {} | … |\n", expected.join(" | "));
-        assert!(!found[5].is_empty(), "{}: the difference from Kafka is missing", found[0]);
+        assert_eq!(
+            found[..5],
+            expected[..],
+            "update the page:\n| {} | … |\n",
+            expected.join(" | ")
+        );
+        assert!(
+            !found[5].is_empty(),
+            "{}: the difference from Kafka is missing",
+            found[0]
+        );
     }
-    assert_eq!(found.len(), expected.len(), "the page has as many rows as the table");
+    assert_eq!(
+        found.len(),
+        expected.len(),
+        "the page has as many rows as the table"
+    );
 }

@@ -49,14 +49,31 @@ pub(super) struct KeyInfo {
 impl Cell {
     /// Creates a cell whose payload is the concatenation of `parts`.
     pub fn new(position: u64, name: &[u8], parts: [&[u8]; 2]) -> Self {
-        let length = u32::try_from(name.len()).expect("a command has at most 8 MiB").to_le_bytes();
-        Self { position, data: [&length, name, parts[0], parts[1]].concat().into() }
+        let length = u32::try_from(name.len())
+            .expect("a command has at most 8 MiB")
+            .to_le_bytes();
+        Self {
+            position,
+            data: [&length, name, parts[0], parts[1]].concat().into(),
+        }
     }
 
     pub fn key(name: &[u8], info: KeyInfo, value: &[u8]) -> Self {
-        let KeyInfo { collection, expires_at, epoch } = info;
-        let numbers = [collection.map_or(0, |id| id.0), expires_at.unwrap_or(0).cast_unsigned(), epoch];
-        Self::new(key_position(name), name, [numbers.map(u64::to_le_bytes).as_flattened(), value])
+        let KeyInfo {
+            collection,
+            expires_at,
+            epoch,
+        } = info;
+        let numbers = [
+            collection.map_or(0, |id| id.0),
+            expires_at.unwrap_or(0).cast_unsigned(),
+            epoch,
+        ];
+        Self::new(
+            key_position(name),
+            name,
+            [numbers.map(u64::to_le_bytes).as_flattened(), value],
+        )
     }
 
     /// Builds a cell from the log or from another broker. Returns `None` if it is malformed. A deletion has no payload.
@@ -66,8 +83,14 @@ impl Cell {
             Some(Kind::SortedSet) => parse_score(payload).is_some(),
             Some(Kind::Hash | Kind::Set | Kind::List) => true,
         };
-        let position = collection.position_of(name).filter(|_| payload.is_none_or(is_valid))?;
-        Some(Self::new(position, name, [payload.unwrap_or_default(), &[]]))
+        let position = collection
+            .position_of(name)
+            .filter(|_| payload.is_none_or(is_valid))?;
+        Some(Self::new(
+            position,
+            name,
+            [payload.unwrap_or_default(), &[]],
+        ))
     }
 
     pub fn name(&self) -> &[u8] {
@@ -100,7 +123,10 @@ impl Cell {
 
     /// Returns the same cell for an index that is sorted by another number.
     pub fn at(&self, position: u64) -> Self {
-        Self { position, data: Arc::clone(&self.data) }
+        Self {
+            position,
+            data: Arc::clone(&self.data),
+        }
     }
 
     /// Returns the bytes that the cell counts against the quota.
@@ -113,7 +139,10 @@ impl Cell {
     }
 
     fn parts(&self) -> (&[u8], &[u8]) {
-        let (length, rest) = self.data.split_first_chunk().expect("every cell starts with a length");
+        let (length, rest) = self
+            .data
+            .split_first_chunk()
+            .expect("every cell starts with a length");
         rest.split_at(u32::from_le_bytes(*length) as usize)
     }
 }
@@ -172,7 +201,9 @@ impl Kind {
 
 impl KeyInfo {
     pub fn type_name(&self) -> &'static str {
-        self.collection.and_then(CollectionId::kind).map_or("string", Kind::name)
+        self.collection
+            .and_then(CollectionId::kind)
+            .map_or("string", Kind::name)
     }
 }
 
@@ -200,13 +231,19 @@ pub fn first_position(slot: u16) -> u64 {
 /// Returns the slot at which a SCAN with this cursor continues, or `None` if it is past the last slot.
 #[must_use]
 pub fn slot_of_cursor(cursor: u64) -> Option<u16> {
-    u16::try_from(cursor >> KEY_SLOT_SHIFT).ok().filter(|slot| *slot < SLOTS)
+    u16::try_from(cursor >> KEY_SLOT_SHIFT)
+        .ok()
+        .filter(|slot| *slot < SLOTS)
 }
 
 /// Maps a score to an integer with the same order. Both zeros are equal.
 pub(super) fn score_position(score: f64) -> u64 {
     let bits = (score + 0.0).to_bits();
-    if bits >> 63 == 0 { bits | 1 << 63 } else { !bits }
+    if bits >> 63 == 0 {
+        bits | 1 << 63
+    } else {
+        !bits
+    }
 }
 
 /// Hashes bytes. Cursors and the digests in the log depend on this function, so it must never change.
@@ -219,17 +256,29 @@ pub(super) fn hash(seed: u64, bytes: &[u8]) -> u64 {
     let mut last = [0; 8];
     last[..rest.len()].copy_from_slice(rest);
     let ending = [last, (bytes.len() as u64).to_le_bytes(), [0x55; 8]];
-    words.iter().copied().chain(ending).fold(mix(1, seed.to_le_bytes()), mix)
+    words
+        .iter()
+        .copied()
+        .chain(ending)
+        .fold(mix(1, seed.to_le_bytes()), mix)
 }
 
 /// Sorts the elements of a small collection for a reply: integers by value, and then the other names.
 pub(super) fn sort_by_name(cells: &mut [&Cell]) {
-    cells
-        .sort_by_cached_key(|cell| (raftline_proto::resp::parse_integer(cell.name()).ok_or(()), cell.name()));
+    cells.sort_by_cached_key(|cell| {
+        (
+            raftline_proto::resp::parse_integer(cell.name()).ok_or(()),
+            cell.name(),
+        )
+    });
 }
 
 fn parse_score(text: &[u8]) -> Option<f64> {
-    str::from_utf8(text).ok()?.parse().ok().filter(|score: &f64| !score.is_nan())
+    str::from_utf8(text)
+        .ok()?
+        .parse()
+        .ok()
+        .filter(|score: &f64| !score.is_nan())
 }
 
 const KEY_INFO_BYTES: usize = 24;

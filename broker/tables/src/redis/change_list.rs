@@ -48,7 +48,9 @@ impl ChangeList {
 
     /// Returns the cost of the changes after a sequence number.
     pub fn bytes_after(&self, sequence: u64) -> u64 {
-        self.after(sequence).next().map_or(0, |first| self.total_bytes - first.bytes_before)
+        self.after(sequence)
+            .next()
+            .map_or(0, |first| self.total_bytes - first.bytes_before)
     }
 
     /// Returns whether the list has all changes after a sequence number.
@@ -57,7 +59,10 @@ impl ChangeList {
     }
 
     pub fn after(&self, sequence: u64) -> impl Iterator<Item = &ListedChange> {
-        self.changes.range(self.changes.partition_point(|change| change.sequence <= sequence)..)
+        self.changes.range(
+            self.changes
+                .partition_point(|change| change.sequence <= sequence)..,
+        )
     }
 
     /// Chooses the slots whose changes are kept from now on.
@@ -78,7 +83,10 @@ impl ChangeList {
             RegionUpdate::Summary(_) => {}
             RegionUpdate::Change(change) => {
                 self.sequence += 1;
-                if self.slots.as_ref().is_some_and(|it| it.contains(&change.collection.slot_of(&change.cell)))
+                if self
+                    .slots
+                    .as_ref()
+                    .is_some_and(|it| it.contains(&change.collection.slot_of(&change.cell)))
                 {
                     self.list(change.collection, change.cell.clone());
                 }
@@ -91,16 +99,25 @@ impl ChangeList {
     }
 
     pub fn clear(&mut self) {
-        *self = Self { slots: self.slots.take(), ..Self::default() };
+        *self = Self {
+            slots: self.slots.take(),
+            ..Self::default()
+        };
     }
 
     fn list(&mut self, collection: CollectionId, cell: Cell) {
         let bytes_before = self.total_bytes;
         self.total_bytes += cell.cost();
-        self.changes.push_back(ListedChange { sequence: self.sequence, collection, cell, bytes_before });
+        self.changes.push_back(ListedChange {
+            sequence: self.sequence,
+            collection,
+            cell,
+            bytes_before,
+        });
         let total = self.total_bytes;
-        while let Some(old) =
-            self.changes.pop_front_if(|old| total - old.bytes_before > CHANGE_LIST_BYTES_MAX)
+        while let Some(old) = self
+            .changes
+            .pop_front_if(|old| total - old.bytes_before > CHANGE_LIST_BYTES_MAX)
         {
             self.complete_after = old.sequence;
         }

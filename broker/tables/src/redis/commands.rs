@@ -82,35 +82,61 @@ pub(super) struct CommandCall<'a> {
 type Done = Result<(), Failure>;
 
 /// The command that returns a stamp for each key. The connection keeps the stamps, and answers its client with `OK`.
-pub const WATCH: CommandSpec =
-    spec("watch", -2, Access::Read, KeySpec::Every, |CommandCall { db, args, out }| {
-        let stamp =
-            |name: &&[u8]| db.watches.watch(key_position(name), db.store.key(name).is_some()).to_le_bytes();
+pub const WATCH: CommandSpec = spec(
+    "watch",
+    -2,
+    Access::Read,
+    KeySpec::Every,
+    |CommandCall { db, args, out }| {
+        let stamp = |name: &&[u8]| {
+            db.watches
+                .watch(key_position(name), db.store.key(name).is_some())
+                .to_le_bytes()
+        };
         out.strings(args[1..].iter().map(stamp));
         Ok(())
-    });
+    },
+);
 
 /// The start of a transaction, whose arguments are the watched keys and their stamps.
-pub(super) const EXEC: CommandSpec =
-    spec("exec", -1, Access::Read, KeySpec::Pairs, |_| Err(arguments::SYNTAX));
+pub(super) const EXEC: CommandSpec = spec("exec", -1, Access::Read, KeySpec::Pairs, |_| {
+    Err(arguments::SYNTAX)
+});
 
 /// The command that returns its argument as an encoded reply.
-pub(super) const REPLY: CommandSpec =
-    spec("reply", 2, Access::Read, KeySpec::None, |CommandCall { args, out, .. }| {
+pub(super) const REPLY: CommandSpec = spec(
+    "reply",
+    2,
+    Access::Read,
+    KeySpec::None,
+    |CommandCall { args, out, .. }| {
         out.raw(args[1]);
         Ok(())
-    });
+    },
+);
 
 /// Looks up one of [`COMMANDS`] by its name in any case.
 #[must_use]
 pub fn find(name: &[u8]) -> Option<&'static CommandSpec> {
-    let compare = |command: &CommandSpec| command.name.bytes().cmp(name.iter().map(u8::to_ascii_lowercase));
-    COMMANDS.binary_search_by(compare).ok().map(|at| &COMMANDS[at])
+    let compare = |command: &CommandSpec| {
+        command
+            .name
+            .bytes()
+            .cmp(name.iter().map(u8::to_ascii_lowercase))
+    };
+    COMMANDS
+        .binary_search_by(compare)
+        .ok()
+        .map(|at| &COMMANDS[at])
 }
 
 /// Looks up a command, which may also be one that only brokers send.
 pub(super) fn find_any(name: &[u8]) -> Option<&'static CommandSpec> {
-    find(name).or_else(|| [&WATCH, &EXEC, &REPLY].into_iter().find(|it| arguments::is(name, it.name)))
+    find(name).or_else(|| {
+        [&WATCH, &EXEC, &REPLY]
+            .into_iter()
+            .find(|it| arguments::is(name, it.name))
+    })
 }
 
 /// Returns whether a command with this arity may have `count` arguments, including its name.
@@ -131,7 +157,9 @@ impl CommandSpec {
     pub fn keys<'a>(&self, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let counted = |at: usize| {
             let count = parse_integer(args[at]).and_then(|count| usize::try_from(count).ok());
-            count.and_then(|count| args[at + 1..].get(..count)).unwrap_or_default()
+            count
+                .and_then(|count| args[at + 1..].get(..count))
+                .unwrap_or_default()
         };
         let (first, rest, step): (&[_], &[_], _) = match self.key_spec {
             KeySpec::None | KeySpec::All => (&[], &[], 1),
@@ -165,7 +193,13 @@ const fn spec(
     key_spec: KeySpec,
     run: fn(CommandCall<'_>) -> Done,
 ) -> CommandSpec {
-    CommandSpec { name, arity, access, key_spec, run }
+    CommandSpec {
+        name,
+        arity,
+        access,
+        key_spec,
+        run,
+    }
 }
 
 #[cfg(test)]
@@ -175,7 +209,10 @@ mod tests {
     #[test]
     fn every_command_is_found_in_any_case_but_internal_ones_are_not() {
         for command in COMMANDS {
-            assert_eq!(find(command.name.to_uppercase().as_bytes()).map(|it| it.name), Some(command.name));
+            assert_eq!(
+                find(command.name.to_uppercase().as_bytes()).map(|it| it.name),
+                Some(command.name)
+            );
         }
         assert!(find(b"reply").is_none() && find(b"exec").is_none());
     }

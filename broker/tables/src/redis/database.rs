@@ -85,16 +85,32 @@ impl Database {
     }
 
     pub fn open<'a>(&self, name: &'a [u8], kind: Kind) -> Result<OpenCollection<'a>, Failure> {
-        let with_id =
-            |key: &Cell| Some((key.clone(), key.info().collection.filter(|id| id.kind() == Some(kind))?));
-        let key = self.store.key(name).map(|key| with_id(key).ok_or(WRONG_TYPE)).transpose()?;
+        let with_id = |key: &Cell| {
+            Some((
+                key.clone(),
+                key.info().collection.filter(|id| id.kind() == Some(kind))?,
+            ))
+        };
+        let key = self
+            .store
+            .key(name)
+            .map(|key| with_id(key).ok_or(WRONG_TYPE))
+            .transpose()?;
         Ok(OpenCollection { name, kind, key })
     }
 
     /// Deletes a key of any type, and opens a new collection under its name.
-    pub fn replace<'a>(&mut self, name: &'a [u8], kind: Kind) -> Result<OpenCollection<'a>, Failure> {
+    pub fn replace<'a>(
+        &mut self,
+        name: &'a [u8],
+        kind: Kind,
+    ) -> Result<OpenCollection<'a>, Failure> {
         self.delete(name)?;
-        Ok(OpenCollection { name, kind, key: None })
+        Ok(OpenCollection {
+            name,
+            kind,
+            key: None,
+        })
     }
 
     pub fn content(&self, open: &OpenCollection<'_>) -> &Collection {
@@ -110,22 +126,38 @@ impl Database {
     ) -> Result<bool, Failure> {
         let (key, id) = match &open.key {
             Some(key) => key.clone(),
-            None => open.key.insert(self.create_collection(open.name, open.kind)?).clone(),
+            None => open
+                .key
+                .insert(self.create_collection(open.name, open.kind)?)
+                .clone(),
         };
-        let cell =
-            Cell::new(id.position_of(name).expect("list items are named by position"), name, [payload, &[]]);
+        let cell = Cell::new(
+            id.position_of(name)
+                .expect("list items are named by position"),
+            name,
+            [payload, &[]],
+        );
         Ok(!self.change_within_limit(CellChange::write(id, cell, Cause::ElementOf(key)))?)
     }
 
     /// Deletes an element, and returns true if it existed.
     pub fn remove(&mut self, open: &mut OpenCollection<'_>, name: &[u8]) -> Result<bool, Failure> {
-        let Some((key, id)) = open.key.clone() else { return Ok(false) };
+        let Some((key, id)) = open.key.clone() else {
+            return Ok(false);
+        };
         let cells = self.store.cells(id);
-        let Some(cell) = id.position_of(name).and_then(|position| cells.get(position, name)) else {
+        let Some(cell) = id
+            .position_of(name)
+            .and_then(|position| cells.get(position, name))
+        else {
             return Ok(false);
         };
         let is_last = cells.len() == 1;
-        self.change_within_limit(CellChange::deletion(id, cell.clone(), Cause::ElementOf(key)))?;
+        self.change_within_limit(CellChange::deletion(
+            id,
+            cell.clone(),
+            Cause::ElementOf(key),
+        ))?;
         if is_last {
             open.key = None;
             self.delete(open.name)?;
@@ -134,26 +166,53 @@ impl Database {
     }
 
     /// Deletes distinct elements that exist. If they are the whole collection, only its key is deleted now.
-    pub fn remove_all(&mut self, open: &mut OpenCollection<'_>, cells: &[Cell]) -> Result<(), Failure> {
+    pub fn remove_all(
+        &mut self,
+        open: &mut OpenCollection<'_>,
+        cells: &[Cell],
+    ) -> Result<(), Failure> {
         if cells.len() == self.content(open).len() {
             open.key = None;
             return self.delete(open.name).map(drop);
         }
-        cells.iter().try_for_each(|cell| self.remove(open, cell.name()).map(drop))
+        cells
+            .iter()
+            .try_for_each(|cell| self.remove(open, cell.name()).map(drop))
     }
 
-    pub fn set_string(&mut self, name: &[u8], value: &[u8], expires_at: Option<i64>) -> Result<(), Failure> {
-        self.set_key(name, KeyInfo { collection: None, expires_at, epoch: self.store.summary.epoch }, value)
+    pub fn set_string(
+        &mut self,
+        name: &[u8],
+        value: &[u8],
+        expires_at: Option<i64>,
+    ) -> Result<(), Failure> {
+        self.set_key(
+            name,
+            KeyInfo {
+                collection: None,
+                expires_at,
+                epoch: self.store.summary.epoch,
+            },
+            value,
+        )
     }
 
     /// Replaces a string's value, and keeps its time to live.
     pub fn update_string(&mut self, name: &[u8], value: &[u8]) -> Result<(), Failure> {
-        self.set_string(name, value, self.store.key(name).and_then(|key| key.info().expires_at))
+        self.set_string(
+            name,
+            value,
+            self.store.key(name).and_then(|key| key.info().expires_at),
+        )
     }
 
     /// Writes a key, or deletes it if it gets an expiry time that has passed.
     pub fn set_key(&mut self, name: &[u8], info: KeyInfo, value: &[u8]) -> Result<(), Failure> {
-        let is_new_time = || self.store.key(name).is_none_or(|key| key.info().expires_at != info.expires_at);
+        let is_new_time = || {
+            self.store
+                .key(name)
+                .is_none_or(|key| key.info().expires_at != info.expires_at)
+        };
         if info.expires_at.is_some_and(|at| at <= self.now.max(0)) && is_new_time() {
             return self.delete(name).map(drop);
         }
@@ -167,7 +226,9 @@ impl Database {
 
     /// Deletes a key, and returns true if it existed.
     pub fn delete(&mut self, name: &[u8]) -> Result<bool, Failure> {
-        let Some(key) = self.store.key(name).cloned() else { return Ok(false) };
+        let Some(key) = self.store.key(name).cloned() else {
+            return Ok(false);
+        };
         self.change_within_limit(CellChange::deletion(CollectionId::KEYS, key, Cause::Key))
     }
 
@@ -192,7 +253,9 @@ impl Database {
 
     /// Makes the random numbers and the stamps of watches unique to one leadership.
     pub fn reseed(&mut self, numbers: &[u64]) {
-        self.random = numbers.iter().fold(0, |seed, number| hash(seed, &number.to_le_bytes()));
+        self.random = numbers
+            .iter()
+            .fold(0, |seed, number| hash(seed, &number.to_le_bytes()));
         self.watches = Watches::new(self.random);
     }
 
@@ -213,15 +276,28 @@ impl Database {
         }
     }
 
-    pub fn undo(&mut self, Savepoint { changes, cost, summary }: Savepoint) {
-        self.pending.inverses.drain(changes..).rev().for_each(|inverse| drop(self.store.apply(&inverse)));
+    pub fn undo(
+        &mut self,
+        Savepoint {
+            changes,
+            cost,
+            summary,
+        }: Savepoint,
+    ) {
+        self.pending
+            .inverses
+            .drain(changes..)
+            .rev()
+            .for_each(|inverse| drop(self.store.apply(&inverse)));
         self.pending.changes.truncate(changes);
         (self.pending.cost, self.store.summary) = (cost, summary);
     }
 
     /// Fails the transactions that watch a key which has changed since the savepoint.
     pub fn notify_watches(&mut self, since: &Savepoint) {
-        let keys = self.pending.changes[since.changes..].iter().filter_map(CellChange::key);
+        let keys = self.pending.changes[since.changes..]
+            .iter()
+            .filter_map(CellChange::key);
         keys.for_each(|key| self.watches.touch(key.position));
         if self.store.summary.epoch != since.summary.epoch {
             self.watches.touch_existing();
@@ -239,7 +315,11 @@ impl Database {
         let before = mem::replace(&mut self.sealed, summary.clone());
         let affects_all_keys = before.epoch != summary.epoch || before.slots != summary.slots;
         self.step_start = 0;
-        Some(ChangeSet { summary: summary.clone(), affects_all_keys, ..mem::take(&mut self.pending) })
+        Some(ChangeSet {
+            summary: summary.clone(),
+            affects_all_keys,
+            ..mem::take(&mut self.pending)
+        })
     }
 
     /// Sets the summary to one from the log.
@@ -255,15 +335,27 @@ impl Database {
         Ok(self.change(change))
     }
 
-    fn create_collection(&mut self, name: &[u8], kind: Kind) -> Result<(Cell, CollectionId), Failure> {
+    fn create_collection(
+        &mut self,
+        name: &[u8],
+        kind: Kind,
+    ) -> Result<(Cell, CollectionId), Failure> {
         self.store.summary.collections += 1;
         let id = CollectionId::new(name, self.store.summary.collections, kind);
         let key = Cell::key(
             name,
-            KeyInfo { collection: Some(id), expires_at: None, epoch: self.store.summary.epoch },
+            KeyInfo {
+                collection: Some(id),
+                expires_at: None,
+                epoch: self.store.summary.epoch,
+            },
             &[],
         );
-        self.change_within_limit(CellChange::write(CollectionId::KEYS, key.clone(), Cause::Key))?;
+        self.change_within_limit(CellChange::write(
+            CollectionId::KEYS,
+            key.clone(),
+            Cause::Key,
+        ))?;
         Ok((key, id))
     }
 }

@@ -21,7 +21,12 @@ pub const TRANSACTION_END: &[u8] = b"*0\r\n";
 #[must_use]
 pub fn transaction_start(watched: &[(Vec<u8>, Vec<u8>)]) -> Vec<u8> {
     let pairs = watched.iter().flat_map(|(key, stamp)| [&key[..], stamp]);
-    encode_command(&[commands::EXEC.name.as_bytes()].into_iter().chain(pairs).collect::<Vec<_>>())
+    encode_command(
+        &[commands::EXEC.name.as_bytes()]
+            .into_iter()
+            .chain(pairs)
+            .collect::<Vec<_>>(),
+    )
 }
 
 /// Encodes a command of a transaction whose reply the connection already knows, such as `PING`.
@@ -43,7 +48,11 @@ impl Region {
             return Err(TableError::Unavailable);
         }
         self.db.now = now.wall.get();
-        let protocol = if request.is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
+        let protocol = if request.is_resp3 {
+            Protocol::Resp3
+        } else {
+            Protocol::Resp2
+        };
         let mut out = ReplyWriter::bounded(protocol, REPLY_BYTES_MAX);
         let (mut rest, mut arguments, mut ends) = (&request.steps[..], Vec::new(), Vec::new());
         while out.position() < REQUEST_OUTPUT_BYTES
@@ -55,7 +64,11 @@ impl Region {
                 Some(start) if start.0.name == commands::EXEC.name => {
                     let queued = split_transaction(&mut rest);
                     let queued = queued.iter().map(|arguments| invocation(arguments));
-                    match [Some(start)].into_iter().chain(queued).collect::<Option<Vec<_>>>() {
+                    match [Some(start)]
+                        .into_iter()
+                        .chain(queued)
+                        .collect::<Option<Vec<_>>>()
+                    {
                         Some(step) => self.run_step(request, &step, &mut out)?,
                         None => out.error(OTHER_VERSION),
                     }
@@ -65,7 +78,10 @@ impl Region {
             }
             ends.push(u32::try_from(out.position()).unwrap_or(u32::MAX));
         }
-        Ok(Replies { replies: out.into_bytes().into(), ends })
+        Ok(Replies {
+            replies: out.into_bytes().into(),
+            ends,
+        })
     }
 
     fn run_step(
@@ -77,13 +93,16 @@ impl Region {
         if !self.prepare(request, step)? {
             return Ok(());
         }
-        let (savepoint, bytes_before, start) = (self.db.savepoint(), self.db.store.bytes(), out.position());
+        let (savepoint, bytes_before, start) =
+            (self.db.savepoint(), self.db.store.bytes(), out.position());
         self.db.begin_step();
         let done = match step {
             [(first, watched), queued @ ..] if first.name == commands::EXEC.name => {
                 self.run_transaction(&watched[1..], queued, out)
             }
-            _ => step.iter().try_for_each(|command| self.run_command(*command, out)),
+            _ => step
+                .iter()
+                .try_for_each(|command| self.run_command(*command, out)),
         };
         match done.and_then(|()| self.check_size(bytes_before, out)) {
             Ok(()) => self.db.notify_watches(&savepoint),
@@ -100,24 +119,39 @@ impl Region {
     /// to handle them.
     fn prepare(&mut self, request: &Commands, step: &[Invocation<'_>]) -> Result<bool, TableError> {
         let owned = self.db.store.owned();
-        let keys = || step.iter().flat_map(|(command, arguments)| command.keys(arguments));
+        let keys = || {
+            step.iter()
+                .flat_map(|(command, arguments)| command.keys(arguments))
+        };
         for position in keys().map(key_position) {
             if !slot_of_cursor(position).is_some_and(|slot| owned.contains(&slot)) {
                 return Ok(false);
             }
-            self.leader.iter_mut().for_each(|leader| leader.note_read(Some(position)));
+            self.leader
+                .iter_mut()
+                .for_each(|leader| leader.note_read(Some(position)));
         }
-        let reads_all_keys = step.iter().any(|(command, _)| command.key_spec == KeySpec::All);
+        let reads_all_keys = step
+            .iter()
+            .any(|(command, _)| command.key_spec == KeySpec::All);
         if reads_all_keys {
             if request.slots != Some(slots_message(&owned)) {
                 return Ok(false);
             }
-            self.leader.iter_mut().for_each(|leader| leader.note_read(None));
+            self.leader
+                .iter_mut()
+                .for_each(|leader| leader.note_read(None));
         }
         let mut expired = Vec::new();
         if self.has_expired_keys() {
-            let named = keys().filter_map(|name| self.db.store.key(name)).filter(|key| self.has_expired(key));
-            expired.extend(named.chain(self.expired_keys().take_while(|_| reads_all_keys)).cloned());
+            let named = keys()
+                .filter_map(|name| self.db.store.key(name))
+                .filter(|key| self.has_expired(key));
+            expired.extend(
+                named
+                    .chain(self.expired_keys().take_while(|_| reads_all_keys))
+                    .cloned(),
+            );
         }
         // A key may appear absent only once its deletion commits. Otherwise a leader with a slower clock could revive it.
         let needs_leader = |(command, _): &Invocation<'_>| command.access != Access::Read;
@@ -127,8 +161,16 @@ impl Region {
         Ok(self.expire(expired))
     }
 
-    fn run_command(&mut self, (command, args): Invocation<'_>, out: &mut ReplyWriter) -> Result<(), Failure> {
-        (command.run)(CommandCall { db: &mut self.db, args, out })
+    fn run_command(
+        &mut self,
+        (command, args): Invocation<'_>,
+        out: &mut ReplyWriter,
+    ) -> Result<(), Failure> {
+        (command.run)(CommandCall {
+            db: &mut self.db,
+            args,
+            out,
+        })
     }
 
     /// Runs the commands of a transaction. As in Redis, an error of one command does not affect the others.
@@ -139,7 +181,10 @@ impl Region {
         out: &mut ReplyWriter,
     ) -> Result<(), Failure> {
         let is_unchanged = |[key, stamp]: &[&[u8]; 2]| {
-            self.db.watches.stamp(key_position(key)).is_some_and(|current| current.to_le_bytes() == **stamp)
+            self.db
+                .watches
+                .stamp(key_position(key))
+                .is_some_and(|current| current.to_le_bytes() == **stamp)
         };
         if !watched.as_chunks().0.iter().all(is_unchanged) {
             out.null_array();
@@ -180,7 +225,8 @@ impl Region {
 }
 
 fn invocation<'a>(arguments: &'a [&'a [u8]]) -> Option<Invocation<'a>> {
-    let command = commands::find_any(arguments.first()?).filter(|it| it.accepts(arguments.len()))?;
+    let command =
+        commands::find_any(arguments.first()?).filter(|it| it.accepts(arguments.len()))?;
     Some((command, arguments))
 }
 
@@ -194,5 +240,4 @@ fn split_transaction<'a>(rest: &mut &'a [u8]) -> Vec<Vec<&'a [u8]>> {
     core::iter::from_fn(next).collect()
 }
 
-const OTHER_VERSION: &str =
-    "ERR the broker that holds the key does not know this command. Upgrade all brokers to the same version";
+const OTHER_VERSION: &str = "ERR the broker that holds the key does not know this command. Upgrade all brokers to the same version";

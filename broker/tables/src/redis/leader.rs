@@ -85,15 +85,26 @@ impl RegionLeader {
 
     /// Notes that the current request reads the key at a position, or all keys for `None`.
     pub fn note_read(&mut self, position: Option<u64>) {
-        let last_change =
-            position.map_or(self.last_planned(), |position| self.last_changes[key_hash(position)]);
+        let last_change = position.map_or(self.last_planned(), |position| {
+            self.last_changes[key_hash(position)]
+        });
         self.seen = self.seen.max(last_change).max(self.last_global_change);
     }
 
     /// Registers a change set, and returns its records.
     pub fn plan(&mut self, set: ChangeSet) -> Vec<RegionRecord> {
-        let ChangeSet { changes, inverses, cost, summary, affects_all_keys } = set;
-        self.planned.push_back(PlannedSet { inverses, cost, held: Vec::new() });
+        let ChangeSet {
+            changes,
+            inverses,
+            cost,
+            summary,
+            affects_all_keys,
+        } = set;
+        self.planned.push_back(PlannedSet {
+            inverses,
+            cost,
+            held: Vec::new(),
+        });
         self.planned_bytes += cost;
         let number = self.last_planned();
         changes
@@ -120,8 +131,14 @@ impl RegionLeader {
         outputs: &mut RegionOutputs,
     ) {
         let seen = core::mem::take(&mut self.seen);
-        let awaited = if proof == Proof::Confirmed { seen } else { self.last_planned() };
-        let index = awaited.checked_sub(self.settled + 1).and_then(|index| usize::try_from(index).ok());
+        let awaited = if proof == Proof::Confirmed {
+            seen
+        } else {
+            self.last_planned()
+        };
+        let index = awaited
+            .checked_sub(self.settled + 1)
+            .and_then(|index| usize::try_from(index).ok());
         match index.and_then(|index| self.planned.get_mut(index)) {
             Some(set) => {
                 set.held.push((request, answer, proof));
@@ -133,7 +150,9 @@ impl RegionLeader {
 
     /// Completes the oldest change set.
     pub fn commit(&mut self, summary: &RegionSummary, outputs: &mut RegionOutputs) {
-        let Some(PlannedSet { cost, held, .. }) = self.planned.pop_front() else { return };
+        let Some(PlannedSet { cost, held, .. }) = self.planned.pop_front() else {
+            return;
+        };
         self.committed.clone_from(summary);
         self.settled += 1;
         self.planned_bytes -= cost;
@@ -145,14 +164,20 @@ impl RegionLeader {
     pub fn abort(&mut self, abort: Abort, db: &mut Database, outputs: &mut RegionOutputs) {
         (self.settled, self.planned_bytes, self.held_answers) = (self.last_planned(), 0, 0);
         for PlannedSet { inverses, held, .. } in self.planned.drain(..).rev() {
-            inverses.iter().rev().for_each(|inverse| drop(db.store.apply(inverse)));
+            inverses
+                .iter()
+                .rev()
+                .for_each(|inverse| drop(db.store.apply(inverse)));
             outputs.extend(held.into_iter().map(|(request, _, proof)| {
                 let error = match (abort, proof) {
                     (Abort::Unknown, Proof::OwnCommit) => TableError::OutcomeUnknown,
                     (Abort::DiskFull, Proof::OwnCommit) => TableError::DiskFull,
                     _ => TableError::Unavailable,
                 };
-                Output::Respond { request, answer: Err(error) }
+                Output::Respond {
+                    request,
+                    answer: Err(error),
+                }
             }));
         }
         db.set_summary(self.committed.clone());

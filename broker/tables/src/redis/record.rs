@@ -66,11 +66,21 @@ pub(super) struct RegionSummary {
 
 impl CellChange {
     pub const fn write(collection: CollectionId, cell: Cell, cause: Cause) -> Self {
-        Self { collection, cell, is_deletion: false, cause }
+        Self {
+            collection,
+            cell,
+            is_deletion: false,
+            cause,
+        }
     }
 
     pub const fn deletion(collection: CollectionId, cell: Cell, cause: Cause) -> Self {
-        Self { collection, cell, is_deletion: true, cause }
+        Self {
+            collection,
+            cell,
+            is_deletion: true,
+            cause,
+        }
     }
 
     /// Returns the key whose value clients see change, if there is one.
@@ -89,7 +99,12 @@ impl CellChange {
         } else {
             self.cell.cost()
         };
-        of_cell + if let Cause::ElementOf(key) = &self.cause { key.name().len() as u64 } else { 0 }
+        of_cell
+            + if let Cause::ElementOf(key) = &self.cause {
+                key.name().len() as u64
+            } else {
+                0
+            }
     }
 }
 
@@ -104,7 +119,14 @@ impl RegionRecord {
     pub(super) fn encode(&self) -> EncodedRecord {
         match &self.0 {
             RegionUpdate::Change(change) => encode_change(change),
-            RegionUpdate::Summary(RegionSummary { slots, cursor, epoch, collections, sequence, digest }) => {
+            RegionUpdate::Summary(RegionSummary {
+                slots,
+                cursor,
+                epoch,
+                collections,
+                sequence,
+                digest,
+            }) => {
                 let (slots, cursor) = (slots.clone().unwrap_or(0..0), cursor.unwrap_or_default());
                 let values = [
                     slots.start.into(),
@@ -118,7 +140,11 @@ impl RegionRecord {
                     cursor.position,
                 ];
                 let headers = number_headers(SUMMARY_HEADERS, values);
-                EncodedRecord { key: SUMMARY.to_vec(), value: Some(Vec::new()), headers }
+                EncodedRecord {
+                    key: SUMMARY.to_vec(),
+                    value: Some(Vec::new()),
+                    headers,
+                }
             }
         }
     }
@@ -146,20 +172,39 @@ const SUMMARY_HEADERS: [&str; 9] = [
     "copy_position",
 ];
 
-fn encode_change(CellChange { collection, cell, is_deletion, cause }: &CellChange) -> EncodedRecord {
+fn encode_change(
+    CellChange {
+        collection,
+        cell,
+        is_deletion,
+        cause,
+    }: &CellChange,
+) -> EncodedRecord {
     let (name, mut headers) = (cell.name(), vec![]);
     let (key, value) = if let Some(kind) = collection.kind() {
         let prefix = format!("{}/{}/", kind.name(), collection.0);
-        ([RESERVED, prefix.as_bytes(), name].concat(), (!is_deletion).then(|| cell.payload()))
+        (
+            [RESERVED, prefix.as_bytes(), name].concat(),
+            (!is_deletion).then(|| cell.payload()),
+        )
     } else {
         if let Some(info) = (!is_deletion).then(|| cell.info()) {
             let expires_at = info.expires_at.map_or(0, i64::cast_unsigned);
-            headers =
-                number_headers(KEY_HEADERS, [info.collection.map_or(0, |id| id.0), expires_at, info.epoch]);
+            headers = number_headers(
+                KEY_HEADERS,
+                [info.collection.map_or(0, |id| id.0), expires_at, info.epoch],
+            );
             headers.extend(info.collection.map(|_| ("type", info.type_name().into())));
         }
-        let prefix = if name.starts_with(RESERVED) { ESCAPED } else { &[] };
-        ([prefix, name].concat(), (!is_deletion).then(|| cell.value()))
+        let prefix = if name.starts_with(RESERVED) {
+            ESCAPED
+        } else {
+            &[]
+        };
+        (
+            [prefix, name].concat(),
+            (!is_deletion).then(|| cell.value()),
+        )
     };
     headers.extend(match cause {
         Cause::Key => None,
@@ -167,7 +212,11 @@ fn encode_change(CellChange { collection, cell, is_deletion, cause }: &CellChang
         Cause::Garbage => Some(("cause", b"cleanup".to_vec())),
         Cause::Split => Some(("cause", b"split".to_vec())),
     });
-    EncodedRecord { key, value: value.map(<[u8]>::to_vec), headers }
+    EncodedRecord {
+        key,
+        value: value.map(<[u8]>::to_vec),
+        headers,
+    }
 }
 
 fn decode(record: &Record<'_>) -> Option<RegionUpdate> {
@@ -181,15 +230,30 @@ fn decode(record: &Record<'_>) -> Option<RegionUpdate> {
         (None, Some(rest)) => {
             let mut parts = rest.splitn(3, |byte| *byte == b'/');
             let (kind, id) = (parts.next()?, CollectionId(number(parts.next()?)?));
-            (id.kind().filter(|it| it.name().as_bytes() == kind).map(|_| id)?, parts.next()?)
+            (
+                id.kind()
+                    .filter(|it| it.name().as_bytes() == kind)
+                    .map(|_| id)?,
+                parts.next()?,
+            )
         }
     };
     let cell = match record.value {
         Some(value) if collection == CollectionId::KEYS => {
             let [id, at, epoch] = numbers(record, KEY_HEADERS)?;
-            let (collection, expires_at) =
-                ((id != 0).then_some(CollectionId(id)), Some(i64::try_from(at).ok()?));
-            Cell::key(name, KeyInfo { collection, expires_at, epoch }, value)
+            let (collection, expires_at) = (
+                (id != 0).then_some(CollectionId(id)),
+                Some(i64::try_from(at).ok()?),
+            );
+            Cell::key(
+                name,
+                KeyInfo {
+                    collection,
+                    expires_at,
+                    epoch,
+                },
+                value,
+            )
         }
         payload => Cell::checked(collection, name, payload)?,
     };
@@ -202,12 +266,25 @@ fn decode(record: &Record<'_>) -> Option<RegionUpdate> {
 }
 
 fn decode_summary(record: &Record<'_>) -> Option<RegionSummary> {
-    let [from, up_to, epoch, collections, sequence, digest, copied, collection, position] =
-        numbers(record, SUMMARY_HEADERS)?;
+    let [
+        from,
+        up_to,
+        epoch,
+        collections,
+        sequence,
+        digest,
+        copied,
+        collection,
+        position,
+    ] = numbers(record, SUMMARY_HEADERS)?;
     let slots = u16::try_from(from).ok()?..u16::try_from(up_to).ok().filter(|end| *end <= SLOTS)?;
     // A copy never starts at slot 0, so its cursor is never all zeros.
-    let cursor =
-        Some(Cursor { sequence: copied, collection, position }).filter(|it| *it != Cursor::default());
+    let cursor = Some(Cursor {
+        sequence: copied,
+        collection,
+        position,
+    })
+    .filter(|it| *it != Cursor::default());
     Some(RegionSummary {
         slots: (!slots.is_empty()).then_some(slots),
         cursor,
@@ -220,18 +297,25 @@ fn decode_summary(record: &Record<'_>) -> Option<RegionSummary> {
 
 /// Builds a header for each number that is not 0.
 fn number_headers<const N: usize>(names: [&'static str; N], values: [u64; N]) -> RecordHeaders {
-    let set = names.into_iter().zip(values).filter(|(_, value)| *value != 0);
-    set.map(|(name, value)| (name, value.to_string().into_bytes())).collect()
+    let set = names
+        .into_iter()
+        .zip(values)
+        .filter(|(_, value)| *value != 0);
+    set.map(|(name, value)| (name, value.to_string().into_bytes()))
+        .collect()
 }
 
 /// Parses the named headers. A missing header means 0, and other headers are ignored.
 fn numbers<const N: usize>(record: &Record<'_>, names: [&str; N]) -> Option<[u64; N]> {
-    record.headers.into_iter().try_fold([0; N], |mut values, header| {
-        if let Some(at) = names.iter().position(|name| name.as_bytes() == header.name) {
-            values[at] = number(header.value?)?;
-        }
-        Some(values)
-    })
+    record
+        .headers
+        .into_iter()
+        .try_fold([0; N], |mut values, header| {
+            if let Some(at) = names.iter().position(|name| name.as_bytes() == header.name) {
+                values[at] = number(header.value?)?;
+            }
+            Some(values)
+        })
 }
 
 fn number(text: &[u8]) -> Option<u64> {

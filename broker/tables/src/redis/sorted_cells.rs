@@ -17,7 +17,10 @@ pub(super) struct SortedCells {
 
 impl SortedCells {
     pub const fn new() -> Self {
-        Self { chunks: Vec::new(), len: 0 }
+        Self {
+            chunks: Vec::new(),
+            len: 0,
+        }
     }
 
     pub const fn len(&self) -> usize {
@@ -44,7 +47,9 @@ impl SortedCells {
     /// Adds a cell, and returns the one that it replaces.
     pub fn insert(&mut self, cell: Cell) -> Option<Cell> {
         let (chunk, index) = match self.find(cell.position, cell.name()) {
-            Ok((chunk, index)) => return Some(core::mem::replace(&mut self.chunks[chunk][index], cell)),
+            Ok((chunk, index)) => {
+                return Some(core::mem::replace(&mut self.chunks[chunk][index], cell));
+            }
             Err(place) => place,
         };
         self.len += 1;
@@ -68,7 +73,11 @@ impl SortedCells {
         let left = self.chunks[chunk].len();
         if left == 0 {
             self.chunks.remove(chunk);
-        } else if self.chunks.get(chunk + 1).is_some_and(|next| left + next.len() < CHUNK_CELLS_MAX / 2) {
+        } else if self
+            .chunks
+            .get(chunk + 1)
+            .is_some_and(|next| left + next.len() < CHUNK_CELLS_MAX / 2)
+        {
             let next = self.chunks.remove(chunk + 1);
             self.chunks[chunk].extend(next);
         }
@@ -93,11 +102,17 @@ impl SortedCells {
 
     /// Returns the cells with these ranks. Ranks past the end are ignored.
     pub fn range(&self, ranks: Range<usize>) -> impl DoubleEndedIterator<Item = &Cell> {
-        let ((first, from), (last, up_to)) =
-            (self.place_of(ranks.start), self.place_of(ranks.end.max(ranks.start)));
+        let ((first, from), (last, up_to)) = (
+            self.place_of(ranks.start),
+            self.place_of(ranks.end.max(ranks.start)),
+        );
         (first..self.chunks.len().min(last + 1)).flat_map(move |chunk| {
             let cells = &self.chunks[chunk];
-            &cells[if chunk == first { from } else { 0 }..if chunk == last { up_to } else { cells.len() }]
+            &cells[if chunk == first { from } else { 0 }..if chunk == last {
+                up_to
+            } else {
+                cells.len()
+            }]
         })
     }
 
@@ -108,7 +123,8 @@ impl SortedCells {
 
     /// Returns the cells with many ranks, all of which must exist.
     pub fn pick(&self, ranks: impl Iterator<Item = usize>) -> Vec<&Cell> {
-        let start = |sum: &mut usize, cells: &Vec<Cell>| Some(core::mem::replace(sum, *sum + cells.len()));
+        let start =
+            |sum: &mut usize, cells: &Vec<Cell>| Some(core::mem::replace(sum, *sum + cells.len()));
         let starts: Vec<usize> = self.chunks.iter().scan(0, start).collect();
         let cell = |rank| {
             let chunk = starts.partition_point(|start| *start <= rank) - 1;
@@ -119,29 +135,44 @@ impl SortedCells {
 
     /// Returns the chunk and index of a cell, or those at which to insert it.
     fn find(&self, position: u64, name: &[u8]) -> Result<(usize, usize), (usize, usize)> {
-        let (chunk, index) =
-            self.locate(|cell| cell.position < position || (cell.position == position && cell.name() < name));
+        let (chunk, index) = self.locate(|cell| {
+            cell.position < position || (cell.position == position && cell.name() < name)
+        });
         let found = self.chunks.get(chunk).and_then(|cells| cells.get(index));
         let is_found = found.is_some_and(|cell| cell.position == position && cell.name() == name);
-        if is_found { Ok((chunk, index)) } else { Err((chunk, index)) }
+        if is_found {
+            Ok((chunk, index))
+        } else {
+            Err((chunk, index))
+        }
     }
 
     /// Returns the chunk and index of the first cell for which `is_before` fails, or the end of the last chunk.
     fn locate(&self, is_before: impl Fn(&Cell) -> bool) -> (usize, usize) {
-        let Some((_, leading)) = self.chunks.split_last() else { return (0, 0) };
+        let Some((_, leading)) = self.chunks.split_last() else {
+            return (0, 0);
+        };
         let chunk = leading.partition_point(|cells| cells.last().is_some_and(&is_before));
         (chunk, self.chunks[chunk].partition_point(is_before))
     }
 
     /// Returns the chunk and index of a rank. It counts from the nearer end, so both ends of a list are cheap.
     fn place_of(&self, rank: usize) -> (usize, usize) {
-        let (mut chunk, mut start) = if rank < self.len / 2 { (0, 0) } else { (self.chunks.len(), self.len) };
+        let (mut chunk, mut start) = if rank < self.len / 2 {
+            (0, 0)
+        } else {
+            (self.chunks.len(), self.len)
+        };
         let rank = rank.min(self.len);
         while start > rank {
             chunk -= 1;
             start -= self.chunks[chunk].len();
         }
-        while let Some(cells) = self.chunks.get(chunk).filter(|cells| start + cells.len() <= rank) {
+        while let Some(cells) = self
+            .chunks
+            .get(chunk)
+            .filter(|cells| start + cells.len() <= rank)
+        {
             (chunk, start) = (chunk + 1, start + cells.len());
         }
         (chunk, rank - start)
@@ -161,19 +192,43 @@ mod tests {
         let (mut cells, mut model) = (SortedCells::new(), BTreeSet::new());
         for step in 0..40_000 {
             let [low, high, name, roll, ..] = hash(step, b"seed").to_le_bytes();
-            let (position, name) = (u64::from(u16::from_le_bytes([low, high]) % 1000), [name % 3]);
+            let (position, name) = (
+                u64::from(u16::from_le_bytes([low, high]) % 1000),
+                [name % 3],
+            );
             if roll < if step < 15_000 { 200 } else { 5 } {
                 let replaced = cells.insert(Cell::new(position, &name, [&[], &[]]));
                 assert_eq!(replaced.is_none(), model.insert((position, name)));
             } else {
-                assert_eq!(cells.remove(position, &name).is_some(), model.remove(&(position, name)));
+                assert_eq!(
+                    cells.remove(position, &name).is_some(),
+                    model.remove(&(position, name))
+                );
             }
             if step % 97 == 0 {
                 let rank = cells.rank(|cell| cell.position < position);
                 assert_eq!(rank, model.range(..(position, [0])).count());
-                let expected = || model.iter().skip(rank).take(300).map(|(position, _)| *position);
-                assert!(cells.range(rank..rank + 300).rev().map(|cell| cell.position).eq(expected().rev()));
-                assert!(cells.starting_at(position).take(300).map(|cell| cell.position).eq(expected()));
+                let expected = || {
+                    model
+                        .iter()
+                        .skip(rank)
+                        .take(300)
+                        .map(|(position, _)| *position)
+                };
+                assert!(
+                    cells
+                        .range(rank..rank + 300)
+                        .rev()
+                        .map(|cell| cell.position)
+                        .eq(expected().rev())
+                );
+                assert!(
+                    cells
+                        .starting_at(position)
+                        .take(300)
+                        .map(|cell| cell.position)
+                        .eq(expected())
+                );
                 assert_eq!(cells.pick(0..cells.len()), cells.iter().collect::<Vec<_>>());
             }
         }

@@ -1,6 +1,8 @@
 //! A region's cells in memory, with the indexes and totals that are derived from them.
 
-use super::cell::{Cell, CollectionId, Kind, element_position, first_position, key_position, score_position};
+use super::cell::{
+    Cell, CollectionId, Kind, element_position, first_position, key_position, score_position,
+};
 use super::record::{CellChange, RegionSummary};
 use super::sorted_cells::SortedCells;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -54,7 +56,9 @@ impl Collection {
 impl RegionStore {
     /// Returns a key's cell, unless it was flushed.
     pub fn key(&self, name: &[u8]) -> Option<&Cell> {
-        self.keys.get(key_position(name), name).filter(|key| self.is_current(key))
+        self.keys
+            .get(key_position(name), name)
+            .filter(|key| self.is_current(key))
     }
 
     /// Returns whether a key was written after the last flush.
@@ -64,18 +68,30 @@ impl RegionStore {
 
     /// Returns the cells of a collection, or all keys including garbage for [`CollectionId::KEYS`].
     pub fn cells(&self, id: CollectionId) -> &SortedCells {
-        if id == CollectionId::KEYS { &self.keys } else { &self.collection(Some(id)).elements }
+        if id == CollectionId::KEYS {
+            &self.keys
+        } else {
+            &self.collection(Some(id)).elements
+        }
     }
 
     /// Returns a collection. A missing one is empty.
     pub fn collection(&self, id: Option<CollectionId>) -> &Collection {
-        static EMPTY: Collection =
-            Collection { elements: SortedCells::new(), by_score: SortedCells::new(), keys: 0 };
-        id.and_then(|id| self.collections.get(&id)).unwrap_or(&EMPTY)
+        static EMPTY: Collection = Collection {
+            elements: SortedCells::new(),
+            by_score: SortedCells::new(),
+            keys: 0,
+        };
+        id.and_then(|id| self.collections.get(&id))
+            .unwrap_or(&EMPTY)
     }
 
     /// Returns the keys of some slots at or after a position, including flushed ones.
-    pub fn keys_of(&self, slots: &Range<u16>, position: u64) -> impl Iterator<Item = &Cell> + use<'_> {
+    pub fn keys_of(
+        &self,
+        slots: &Range<u16>,
+        position: u64,
+    ) -> impl Iterator<Item = &Cell> + use<'_> {
         let end = first_position(slots.end);
         self.keys
             .starting_at(position.max(first_position(slots.start)))
@@ -88,12 +104,27 @@ impl RegionStore {
         slots: &Range<u16>,
         (first, position): (CollectionId, u64),
     ) -> impl Iterator<Item = (CollectionId, &Cell)> + use<'_> {
-        let keys = self.keys_of(slots, if first == CollectionId::KEYS { position } else { u64::MAX });
+        let keys = self.keys_of(
+            slots,
+            if first == CollectionId::KEYS {
+                position
+            } else {
+                u64::MAX
+            },
+        );
         let end = CollectionId::first_of(slots.end);
-        let collections = self.collections.range(first.max(CollectionId::first_of(slots.start))..);
-        let elements = collections.take_while(move |(id, _)| **id < end).flat_map(move |(id, collection)| {
-            collection.elements.starting_at(if *id == first { position } else { 0 }).map(|cell| (*id, cell))
-        });
+        let collections = self
+            .collections
+            .range(first.max(CollectionId::first_of(slots.start))..);
+        let elements =
+            collections
+                .take_while(move |(id, _)| **id < end)
+                .flat_map(move |(id, collection)| {
+                    collection
+                        .elements
+                        .starting_at(if *id == first { position } else { 0 })
+                        .map(|cell| (*id, cell))
+                });
         keys.map(|key| (CollectionId::KEYS, key)).chain(elements)
     }
 
@@ -103,7 +134,9 @@ impl RegionStore {
 
     /// Returns the elements of the collections that no key refers to.
     pub fn orphans(&self) -> impl Iterator<Item = (CollectionId, &Cell)> {
-        self.orphans.iter().flat_map(|id| self.cells(*id).iter().map(|cell| (*id, cell)))
+        self.orphans
+            .iter()
+            .flat_map(|id| self.cells(*id).iter().map(|cell| (*id, cell)))
     }
 
     /// Returns the slots that this region serves.
@@ -117,7 +150,9 @@ impl RegionStore {
         if !self.has_foreign_cells() {
             self.epochs.get(&self.summary.epoch).copied().unwrap_or(0)
         } else if self.has_flushed_keys() {
-            self.keys_of(&owned, 0).filter(|key| self.is_current(key)).count()
+            self.keys_of(&owned, 0)
+                .filter(|key| self.is_current(key))
+                .count()
         } else {
             let rank = |slot| self.keys.rank(|key| key.position < first_position(slot));
             rank(owned.end) - rank(owned.start)
@@ -125,7 +160,10 @@ impl RegionStore {
     }
 
     pub fn has_flushed_keys(&self) -> bool {
-        self.epochs.keys().next().is_some_and(|epoch| *epoch < self.summary.epoch)
+        self.epochs
+            .keys()
+            .next()
+            .is_some_and(|epoch| *epoch < self.summary.epoch)
     }
 
     pub fn has_foreign_cells(&self) -> bool {
@@ -142,16 +180,22 @@ impl RegionStore {
     }
 
     pub fn digest_of(&self, slots: Range<u16>) -> u64 {
-        self.slots.range(slots).fold(0, |sum, (_, totals)| sum.wrapping_add(totals.digest))
+        self.slots
+            .range(slots)
+            .fold(0, |sum, (_, totals)| sum.wrapping_add(totals.digest))
     }
 
     /// Returns the slot at which a split divides the bytes most evenly, if at least two slots have cells.
     pub fn middle_slot(&self) -> Option<u16> {
         let slots = || self.slots.range(self.owned());
         let total: u64 = slots().map(|(_, totals)| totals.bytes).sum();
-        let below =
-            slots().scan(0, |sum, (slot, it)| Some((*slot, core::mem::replace(sum, *sum + it.bytes))));
-        below.skip(1).min_by_key(|(_, below)| (below * 2).abs_diff(total)).map(|(slot, _)| slot)
+        let below = slots().scan(0, |sum, (slot, it)| {
+            Some((*slot, core::mem::replace(sum, *sum + it.bytes)))
+        });
+        below
+            .skip(1)
+            .min_by_key(|(_, below)| (below * 2).abs_diff(total))
+            .map(|(slot, _)| slot)
     }
 
     /// Writes or deletes a cell, and returns the cell that was there.
@@ -179,7 +223,13 @@ impl RegionStore {
     }
 
     fn index(&mut self, id: CollectionId, cell: &Cell, indexing: Indexing) {
-        let (slot, totals) = (id.slot_of(cell), Totals { bytes: cell.cost(), digest: cell.digest(id) });
+        let (slot, totals) = (
+            id.slot_of(cell),
+            Totals {
+                bytes: cell.cost(),
+                digest: cell.digest(id),
+            },
+        );
         indexing.count(&mut self.totals, totals);
         let of_slot = self.slots.entry(slot).or_default();
         indexing.count(of_slot, totals);
@@ -238,8 +288,14 @@ enum Indexing {
 impl Indexing {
     const fn count(self, sum: &mut Totals, Totals { bytes, digest }: Totals) {
         *sum = match self {
-            Self::Add => Totals { bytes: sum.bytes + bytes, digest: sum.digest.wrapping_add(digest) },
-            Self::Remove => Totals { bytes: sum.bytes - bytes, digest: sum.digest.wrapping_sub(digest) },
+            Self::Add => Totals {
+                bytes: sum.bytes + bytes,
+                digest: sum.digest.wrapping_add(digest),
+            },
+            Self::Remove => Totals {
+                bytes: sum.bytes - bytes,
+                digest: sum.digest.wrapping_sub(digest),
+            },
         };
     }
 

@@ -25,12 +25,22 @@ impl Region {
     /// The next page that catches up is then the last.
     pub(super) fn export(&mut self, now: Now, request: &Export) -> Result<Page, TableError> {
         let (owned, summary) = (self.db.store.owned(), &self.db.store.summary);
-        let slots = self.changes.slots().filter(|slots| Some(slots_message(slots)) == request.slots).cloned();
-        let slots =
-            slots.filter(|it| owned.end == it.end || owned.end == it.start).ok_or(TableError::Unavailable)?;
+        let slots = self
+            .changes
+            .slots()
+            .filter(|slots| Some(slots_message(slots)) == request.slots)
+            .cloned();
+        let slots = slots
+            .filter(|it| owned.end == it.end || owned.end == it.start)
+            .ok_or(TableError::Unavailable)?;
         let (epoch, collections) = (summary.epoch, summary.collections);
-        let mut page =
-            Page { slots: request.slots, after: request.after, epoch, collections, ..Page::default() };
+        let mut page = Page {
+            slots: request.slots,
+            after: request.after,
+            epoch,
+            collections,
+            ..Page::default()
+        };
         let start = Cursor {
             sequence: self.changes.sequence(),
             collection: 0,
@@ -46,14 +56,19 @@ impl Region {
         let leader = self.leader.as_mut().ok_or(TableError::Unavailable)?;
         leader.exported = Some((now.monotonic, cursor.sequence));
         // The target must have accepted a page before the fence, and little must be left to copy after it.
-        let had_scan = request.after.is_some_and(|after| after.collection == SCAN_ENDED);
+        let had_scan = request
+            .after
+            .is_some_and(|after| after.collection == SCAN_ENDED);
         if had_scan && cursor.sequence == self.changes.sequence() {
             if leader.committed().slots == Some(owned.start..slots.start) {
                 page.digest = Some(self.db.store.digest_of(slots.clone()));
             }
             self.db.store.summary.slots = Some(owned.start..slots.start);
         }
-        Ok(Page { next: Some(cursor), ..page })
+        Ok(Page {
+            next: Some(cursor),
+            ..page
+        })
     }
 
     /// Applies a page if it follows this target's cursor, and returns the progress.
@@ -63,7 +78,9 @@ impl Region {
             page.filter(|page| progress.phase() == Phase::Copying && page.after == progress.cursor)
         {
             // Once the scan has ended, the source may be fenced, and only finishing the copy ends that pause.
-            let is_scanning = page.after.is_none_or(|after| after.collection != SCAN_ENDED);
+            let is_scanning = page
+                .after
+                .is_none_or(|after| after.collection != SCAN_ENDED);
             if is_scanning && !self.memory.allows(self.db.store.bytes() + self.page_bytes) {
                 return Err(TableError::MemoryFull);
             }
@@ -74,9 +91,13 @@ impl Region {
 
     /// Returns whether clients write faster than a running copy can follow.
     pub(super) fn delays_writes_for_copy(&self, now: Now) -> bool {
-        self.leader.as_ref().and_then(|leader| leader.exported).is_some_and(|(at, sequence)| {
-            now.monotonic < at + COPY_IDLE && self.changes.bytes_after(sequence) > COPY_BACKLOG_BYTES_MAX
-        })
+        self.leader
+            .as_ref()
+            .and_then(|leader| leader.exported)
+            .is_some_and(|(at, sequence)| {
+                now.monotonic < at + COPY_IDLE
+                    && self.changes.bytes_after(sequence) > COPY_BACKLOG_BYTES_MAX
+            })
     }
 
     /// Adds the cells that changed after the cursor. Returns false if the page became full first.
@@ -118,7 +139,12 @@ impl Region {
         let change = |cell: &page::Cell| {
             let (collection, payload) = (CollectionId(cell.collection), cell.payload.as_deref());
             let cell = Cell::checked(collection, &cell.name, payload)?;
-            Some(CellChange { collection, cell, is_deletion: payload.is_none(), cause: Cause::Split })
+            Some(CellChange {
+                collection,
+                cell,
+                is_deletion: payload.is_none(),
+                cause: Cause::Split,
+            })
         };
         for change in page.cells.iter().map(change).collect::<Option<Vec<_>>>()? {
             self.db.change(change);
@@ -148,13 +174,20 @@ impl Region {
             None if cursor.is_none() && store.bytes() > 0 => Phase::Clearing,
             None => Phase::Copying,
         };
-        Progress { phase: phase.into(), cursor }
+        Progress {
+            phase: phase.into(),
+            cursor,
+        }
     }
 }
 
 fn message(id: CollectionId, name: &[u8], current: Option<&Cell>) -> page::Cell {
     let payload = current.map(|cell| Bytes::copy_from_slice(cell.payload()));
-    page::Cell { collection: id.0, name: Bytes::copy_from_slice(name), payload }
+    page::Cell {
+        collection: id.0,
+        name: Bytes::copy_from_slice(name),
+        payload,
+    }
 }
 
 /// The cause in the notice about a split whose copy failed verification. The simulator treats it as a bug.

@@ -23,14 +23,22 @@ impl Region {
     /// Logs the slots of a new table's region. After an unsafe recovery has lost the end of a split, this also makes
     /// the log agree with the metadata again.
     pub(super) fn adopt_routed_slots(&mut self) {
-        let (Some(routed), summary) = (self.routed.clone(), &mut self.db.store.summary) else { return };
-        if summary.slots.as_ref().is_none_or(|owned| owned.end > routed.end) {
+        let (Some(routed), summary) = (self.routed.clone(), &mut self.db.store.summary) else {
+            return;
+        };
+        if summary
+            .slots
+            .as_ref()
+            .is_none_or(|owned| owned.end > routed.end)
+        {
             (summary.slots, summary.cursor) = (Some(routed), None);
         }
     }
 
     pub(super) fn run_upkeep(&mut self) {
-        let Some(leader) = &mut self.leader else { return };
+        let Some(leader) = &mut self.leader else {
+            return;
+        };
         leader.upkeep_at = None;
         // Clients' writes have priority.
         let is_busy = leader.planned_bytes() > REQUEST_OUTPUT_BYTES as u64;
@@ -73,17 +81,27 @@ impl Region {
     }
 
     pub(super) fn has_expired(&self, key: &Cell) -> bool {
-        key.info().expires_at.is_some_and(|at| at <= self.expiry_horizon)
+        key.info()
+            .expires_at
+            .is_some_and(|at| at <= self.expiry_horizon)
     }
 
     pub(super) fn has_expired_keys(&self) -> bool {
-        self.db.store.expiries().first().is_some_and(|key| self.has_expired(key))
+        self.db
+            .store
+            .expiries()
+            .first()
+            .is_some_and(|key| self.has_expired(key))
     }
 
     /// Returns the first of this region's keys that have expired.
     pub(super) fn expired_keys(&self) -> impl Iterator<Item = &Cell> {
         let store = &self.db.store;
-        let due = store.expiries().iter().take(UPKEEP_CELLS_MAX).take_while(|key| self.has_expired(key));
+        let due = store
+            .expiries()
+            .iter()
+            .take(UPKEEP_CELLS_MAX)
+            .take_while(|key| self.has_expired(key));
         due.filter_map(|key| store.key(key.name()))
             .filter(|key| store.owned().contains(&CollectionId::KEYS.slot_of(key)))
     }
@@ -94,7 +112,9 @@ impl Region {
             return true;
         }
         let savepoint = self.db.savepoint();
-        let deletions = keys.into_iter().map(|key| CellChange::deletion(CollectionId::KEYS, key, Cause::Key));
+        let deletions = keys
+            .into_iter()
+            .map(|key| CellChange::deletion(CollectionId::KEYS, key, Cause::Key));
         let is_complete = self.delete_some(deletions.collect());
         self.db.notify_watches(&savepoint);
         // A very long key leaves no space in the batch for a command.
@@ -113,14 +133,26 @@ impl Region {
     }
 
     fn delete_flushed_keys(&mut self) {
-        let (Some(leader), store) = (&mut self.leader, &self.db.store) else { return };
+        let (Some(leader), store) = (&mut self.leader, &self.db.store) else {
+            return;
+        };
         if !store.has_flushed_keys() {
             return;
         }
-        let mut keys = store.cells(CollectionId::KEYS).starting_at(leader.flush_cursor);
-        let flushed = keys.by_ref().take(UPKEEP_CELLS_MAX).filter(|key| !store.is_current(key));
-        let deletions = deletions(flushed.map(|key| (CollectionId::KEYS, key)), &Cause::Garbage);
-        leader.flush_cursor = keys.next().map_or(0, |next| next.position.max(leader.flush_cursor + 1));
+        let mut keys = store
+            .cells(CollectionId::KEYS)
+            .starting_at(leader.flush_cursor);
+        let flushed = keys
+            .by_ref()
+            .take(UPKEEP_CELLS_MAX)
+            .filter(|key| !store.is_current(key));
+        let deletions = deletions(
+            flushed.map(|key| (CollectionId::KEYS, key)),
+            &Cause::Garbage,
+        );
+        leader.flush_cursor = keys
+            .next()
+            .map_or(0, |next| next.position.max(leader.flush_cursor + 1));
         drop(keys);
         self.delete_some(deletions);
     }
@@ -137,7 +169,10 @@ impl Region {
     }
 }
 
-fn deletions<'a>(cells: impl Iterator<Item = (CollectionId, &'a Cell)>, cause: &Cause) -> Vec<CellChange> {
+fn deletions<'a>(
+    cells: impl Iterator<Item = (CollectionId, &'a Cell)>,
+    cause: &Cause,
+) -> Vec<CellChange> {
     cells
         .take(UPKEEP_CELLS_MAX)
         .map(|(id, cell)| CellChange::deletion(id, cell.clone(), cause.clone()))

@@ -24,7 +24,11 @@ struct WatchedKey {
 impl Watches {
     /// Creates an empty set whose stamps count from a random number, so that they differ from other leaders'.
     pub const fn new(random: u64) -> Self {
-        Self { recent: BTreeMap::new(), older: BTreeMap::new(), last_stamp: random }
+        Self {
+            recent: BTreeMap::new(),
+            older: BTreeMap::new(),
+            last_stamp: random,
+        }
     }
 
     /// Returns a key's stamp, and creates one if necessary.
@@ -42,7 +46,10 @@ impl Watches {
     }
 
     pub fn stamp(&self, position: u64) -> Option<u64> {
-        self.recent.get(&position).or_else(|| self.older.get(&position)).map(|key| key.stamp)
+        self.recent
+            .get(&position)
+            .or_else(|| self.older.get(&position))
+            .map(|key| key.stamp)
     }
 
     pub fn touch(&mut self, position: u64) {
@@ -52,7 +59,9 @@ impl Watches {
 
     /// Discards the stamps of the keys that a flush deletes.
     pub fn touch_existing(&mut self) {
-        [&mut self.recent, &mut self.older].into_iter().for_each(|keys| keys.retain(|_, key| !key.exists));
+        [&mut self.recent, &mut self.older]
+            .into_iter()
+            .for_each(|keys| keys.retain(|_, key| !key.exists));
     }
 
     pub fn touch_all(&mut self) {

@@ -34,17 +34,33 @@ const KEY_AT: usize = 36;
 impl Entry {
     pub fn new(key: &[u8], value: &[u8], stamps: Stamps) -> Self {
         let mut bytes = Vec::with_capacity(KEY_AT + key.len() + value.len());
-        for number in [stamps.revision, stamps.created, stamps.version, stamps.lease] {
+        for number in [
+            stamps.revision,
+            stamps.created,
+            stamps.version,
+            stamps.lease,
+        ] {
             bytes.extend_from_slice(&number.to_ne_bytes());
         }
-        bytes.extend_from_slice(&u32::try_from(key.len()).expect("a key fits a batch").to_ne_bytes());
+        bytes.extend_from_slice(
+            &u32::try_from(key.len())
+                .expect("a key fits a batch")
+                .to_ne_bytes(),
+        );
         bytes.extend_from_slice(key);
         bytes.extend_from_slice(value);
         Self(bytes.into())
     }
 
     pub fn deletion(key: &[u8], revision: i64) -> Self {
-        Self::new(key, &[], Stamps { revision, ..Stamps::default() })
+        Self::new(
+            key,
+            &[],
+            Stamps {
+                revision,
+                ..Stamps::default()
+            },
+        )
     }
 
     pub fn key(&self) -> &[u8] {
@@ -60,8 +76,14 @@ impl Entry {
     }
 
     pub fn stamps(&self) -> Stamps {
-        let [revision, created, version, lease] = [0, 8, 16, 24].map(|at| i64::from_ne_bytes(self.field(at)));
-        Stamps { revision, created, version, lease }
+        let [revision, created, version, lease] =
+            [0, 8, 16, 24].map(|at| i64::from_ne_bytes(self.field(at)));
+        Stamps {
+            revision,
+            created,
+            version,
+            lease,
+        }
     }
 
     pub fn is_deletion(&self) -> bool {
@@ -80,11 +102,23 @@ impl Entry {
 
     /// Converts the entry to its form in a response, without copying the key or the value.
     pub fn to_message(&self) -> KeyValue {
-        let Stamps { revision, created, version, lease } = self.stamps();
+        let Stamps {
+            revision,
+            created,
+            version,
+            lease,
+        } = self.stamps();
         let mut key = Bytes::from_owner(Arc::clone(&self.0));
         let value = key.split_off(self.value_at());
         let key = key.split_off(KEY_AT);
-        KeyValue { key, create_revision: created, mod_revision: revision, version, value, lease }
+        KeyValue {
+            key,
+            create_revision: created,
+            mod_revision: revision,
+            version,
+            value,
+            lease,
+        }
     }
 
     fn value_at(&self) -> usize {

@@ -12,8 +12,8 @@ use raftline_proto::etcdserverpb::compare::{CompareResult, CompareTarget, Target
 use raftline_proto::etcdserverpb::request_op::Request;
 use raftline_proto::etcdserverpb::response_op::Response;
 use raftline_proto::etcdserverpb::{
-    Compare, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
-    ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
+    Compare, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest,
+    RangeResponse, ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
 };
 
 /// A request in progress. If it fails, the caller must undo its changes.
@@ -30,13 +30,22 @@ pub(super) struct Execution<'a> {
 
 /// Returns a response header with only the revision. The API fills in the other fields.
 pub(super) fn header(revision: i64) -> Option<ResponseHeader> {
-    Some(ResponseHeader { revision, ..ResponseHeader::default() })
+    Some(ResponseHeader {
+        revision,
+        ..ResponseHeader::default()
+    })
 }
 
 impl<'a> Execution<'a> {
     /// Starts a request at the committed summary if it only reads, and otherwise at the latest planned one.
     pub const fn new(store: &'a mut TableStore, before: Summary) -> Self {
-        Self { store, before, records: Vec::new(), bytes: 0, budget: ResponseBudget::new() }
+        Self {
+            store,
+            before,
+            records: Vec::new(),
+            bytes: 0,
+            budget: ResponseBudget::new(),
+        }
     }
 
     /// Runs a request that concerns keys only.
@@ -46,13 +55,19 @@ impl<'a> Execution<'a> {
                 self.check_revision(range.revision.max(0))?;
                 self.range(range).map(Outcome::Range)
             }
-            Operation::Put(put) => self.check_put(put).and_then(|()| self.put(put)).map(Outcome::Put),
+            Operation::Put(put) => self
+                .check_put(put)
+                .and_then(|()| self.put(put))
+                .map(Outcome::Put),
             Operation::DeleteRange(delete) => self.delete_range(delete).map(Outcome::DeleteRange),
             Operation::Txn(txn) => {
                 let mut choices = Vec::new();
                 self.choose(txn, &mut choices)?;
                 let response = self.txn(txn, &mut choices.into_iter())?;
-                Ok(Outcome::Txn(TxnResponse { header: header(self.revision()), ..response }))
+                Ok(Outcome::Txn(TxnResponse {
+                    header: header(self.revision()),
+                    ..response
+                }))
             }
             Operation::Compact(_)
             | Operation::Grant(_)
@@ -96,9 +111,16 @@ impl<'a> Execution<'a> {
     }
 
     fn range(&mut self, request: &RangeRequest) -> Result<RangeResponse, TableError> {
-        let revision = if request.revision > 0 { request.revision } else { self.revision() };
+        let revision = if request.revision > 0 {
+            request.revision
+        } else {
+            self.revision()
+        };
         let response = ranges::read(self.store, request, revision, &mut self.budget)?;
-        Ok(RangeResponse { header: header(self.revision()), ..response })
+        Ok(RangeResponse {
+            header: header(self.revision()),
+            ..response
+        })
     }
 
     fn check_put(&self, put: &PutRequest) -> Result<(), TableError> {
@@ -106,7 +128,11 @@ impl<'a> Execution<'a> {
             return Err(TableError::LeaseNotFound);
         }
         let needs_key = put.ignore_value || put.ignore_lease;
-        if needs_key && self.store.get(&put.key).is_none() { Err(TableError::KeyNotFound) } else { Ok(()) }
+        if needs_key && self.store.get(&put.key).is_none() {
+            Err(TableError::KeyNotFound)
+        } else {
+            Ok(())
+        }
     }
 
     fn put(&mut self, put: &PutRequest) -> Result<PutResponse, TableError> {
@@ -114,21 +140,53 @@ impl<'a> Execution<'a> {
         if old.is_none() && (put.ignore_value || put.ignore_lease) {
             return Err(TableError::KeyNotFound);
         }
-        let before = old.map_or(Stamps { created: revision, ..Stamps::default() }, Entry::stamps);
-        let lease = if put.ignore_lease { before.lease } else { put.lease };
-        let value = old.filter(|_| put.ignore_value).map_or(&*put.value, Entry::value);
-        let entry =
-            Entry::new(&put.key, value, Stamps { revision, version: before.version + 1, lease, ..before });
-        let prev_kv = old.filter(|_| put.prev_kv).map(|old| self.budget.take(old)).transpose()?;
+        let before = old.map_or(
+            Stamps {
+                created: revision,
+                ..Stamps::default()
+            },
+            Entry::stamps,
+        );
+        let lease = if put.ignore_lease {
+            before.lease
+        } else {
+            put.lease
+        };
+        let value = old
+            .filter(|_| put.ignore_value)
+            .map_or(&*put.value, Entry::value);
+        let entry = Entry::new(
+            &put.key,
+            value,
+            Stamps {
+                revision,
+                version: before.version + 1,
+                lease,
+                ..before
+            },
+        );
+        let prev_kv = old
+            .filter(|_| put.prev_kv)
+            .map(|old| self.budget.take(old))
+            .transpose()?;
         self.change(entry)?;
         if lease != 0 && self.store.lease_key_bytes(lease) > LEASE_KEY_BYTES_MAX {
             return Err(TableError::LeaseFull);
         }
-        Ok(PutResponse { header: header(revision), prev_kv })
+        Ok(PutResponse {
+            header: header(revision),
+            prev_kv,
+        })
     }
 
-    fn delete_range(&mut self, delete: &DeleteRangeRequest) -> Result<DeleteRangeResponse, TableError> {
-        let range = KeyRange { key: &delete.key, end: &delete.range_end };
+    fn delete_range(
+        &mut self,
+        delete: &DeleteRangeRequest,
+    ) -> Result<DeleteRangeResponse, TableError> {
+        let range = KeyRange {
+            key: &delete.key,
+            end: &delete.range_end,
+        };
         let (mut doomed, mut bytes) = (Vec::new(), self.bytes);
         for entry in self.store.entries(range, self.revision()) {
             bytes += entry.key_cost();
@@ -138,10 +196,18 @@ impl<'a> Execution<'a> {
             doomed.push(entry.clone());
         }
         let returned = doomed.iter().filter(|_| delete.prev_kv);
-        let prev_kvs = returned.map(|entry| self.budget.take(entry)).collect::<Result<_, _>>()?;
-        doomed.iter().try_for_each(|entry| self.delete(entry.key()))?;
+        let prev_kvs = returned
+            .map(|entry| self.budget.take(entry))
+            .collect::<Result<_, _>>()?;
+        doomed
+            .iter()
+            .try_for_each(|entry| self.delete(entry.key()))?;
         let deleted = i64::try_from(doomed.len()).unwrap_or(i64::MAX);
-        Ok(DeleteRangeResponse { header: header(self.revision()), deleted, prev_kvs })
+        Ok(DeleteRangeResponse {
+            header: header(self.revision()),
+            deleted,
+            prev_kvs,
+        })
     }
 
     /// Decides the branch of a transaction and of each nested one, and checks their operations. As in etcd, all of that
@@ -162,7 +228,9 @@ impl<'a> Execution<'a> {
         txn: &TxnRequest,
         choices: &mut alloc::vec::IntoIter<bool>,
     ) -> Result<TxnResponse, TableError> {
-        let succeeded = choices.next().expect("every transaction on the path has a choice");
+        let succeeded = choices
+            .next()
+            .expect("every transaction on the path has a choice");
         let run = |request: &Request| {
             let response = match request {
                 Request::RequestRange(range) => Response::ResponseRange(self.range(range)?),
@@ -172,14 +240,25 @@ impl<'a> Execution<'a> {
                 }
                 Request::RequestTxn(nested) => Response::ResponseTxn(self.txn(nested, choices)?),
             };
-            Ok(ResponseOp { response: Some(response) })
+            Ok(ResponseOp {
+                response: Some(response),
+            })
         };
-        let responses = branch(txn, succeeded).map(run).collect::<Result<_, TableError>>()?;
-        Ok(TxnResponse { header: header(0), succeeded, responses })
+        let responses = branch(txn, succeeded)
+            .map(run)
+            .collect::<Result<_, TableError>>()?;
+        Ok(TxnResponse {
+            header: header(0),
+            succeeded,
+            responses,
+        })
     }
 
     fn holds(&self, compare: &Compare) -> bool {
-        let range = KeyRange { key: &compare.key, end: &compare.range_end };
+        let range = KeyRange {
+            key: &compare.key,
+            end: &compare.range_end,
+        };
         let mut entries = self.store.entries(range, self.before.revision).peekable();
         if entries.peek().is_none() {
             return compare.target != CompareTarget::Value as i32
@@ -190,20 +269,35 @@ impl<'a> Execution<'a> {
 }
 
 fn branch(txn: &TxnRequest, succeeded: bool) -> impl Iterator<Item = &Request> {
-    let operations = if succeeded { &txn.success } else { &txn.failure };
-    operations.iter().filter_map(|operation| operation.request.as_ref())
+    let operations = if succeeded {
+        &txn.success
+    } else {
+        &txn.failure
+    };
+    operations
+        .iter()
+        .filter_map(|operation| operation.request.as_ref())
 }
 
 /// Evaluates a comparison for one key. An operand of the wrong type counts as zero or empty, as in etcd.
 fn satisfies(compare: &Compare, stamps: Stamps, value: &[u8]) -> bool {
-    let ordering = match (CompareTarget::try_from(compare.target), &compare.target_union) {
+    let ordering = match (
+        CompareTarget::try_from(compare.target),
+        &compare.target_union,
+    ) {
         (Ok(CompareTarget::Value), Some(TargetUnion::Value(wanted))) => value.cmp(wanted),
         (Ok(CompareTarget::Value), _) => value.cmp(&[]),
-        (Ok(CompareTarget::Version), Some(TargetUnion::Version(wanted))) => stamps.version.cmp(wanted),
+        (Ok(CompareTarget::Version), Some(TargetUnion::Version(wanted))) => {
+            stamps.version.cmp(wanted)
+        }
         (Ok(CompareTarget::Version), _) => stamps.version.cmp(&0),
-        (Ok(CompareTarget::Create), Some(TargetUnion::CreateRevision(wanted))) => stamps.created.cmp(wanted),
+        (Ok(CompareTarget::Create), Some(TargetUnion::CreateRevision(wanted))) => {
+            stamps.created.cmp(wanted)
+        }
         (Ok(CompareTarget::Create), _) => stamps.created.cmp(&0),
-        (Ok(CompareTarget::Mod), Some(TargetUnion::ModRevision(wanted))) => stamps.revision.cmp(wanted),
+        (Ok(CompareTarget::Mod), Some(TargetUnion::ModRevision(wanted))) => {
+            stamps.revision.cmp(wanted)
+        }
         (Ok(CompareTarget::Mod), _) => stamps.revision.cmp(&0),
         (Ok(CompareTarget::Lease), Some(TargetUnion::Lease(wanted))) => stamps.lease.cmp(wanted),
         (Ok(CompareTarget::Lease), _) => stamps.lease.cmp(&0),

@@ -15,8 +15,8 @@ use alloc::vec;
 use alloc::vec::Vec;
 use raftline_machines::machine::{Abort, Output};
 use raftline_proto::etcdserverpb::{
-    CompactionResponse, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeResponse,
-    LeaseStatus, LeaseTimeToLiveResponse,
+    CompactionResponse, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse,
+    LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveResponse,
 };
 use raftline_proto::ids::Term;
 use raftline_proto::time::{Monotonic, Now};
@@ -57,14 +57,26 @@ impl TableLeader {
     pub fn new(store: &TableStore, cluster: u128, term: Term, now: Monotonic) -> Self {
         let mut leases = LeaseClock::default();
         for (id, terms) in store.leases() {
-            leases.start(*id, now, if terms.remaining > 0 { terms.remaining } else { terms.ttl });
+            leases.start(
+                *id,
+                now,
+                if terms.remaining > 0 {
+                    terms.remaining
+                } else {
+                    terms.ttl
+                },
+            );
         }
         let recoveries = term.0 / RECOVERY_TERMS;
         Self {
             lineage: hash(&cluster.to_le_bytes(), recoveries.cast_signed()) | 1,
             was_recovered: recoveries > 0,
             leases,
-            checkpoint_at: store.leases().values().any(is_long).then(|| now + CHECKPOINT_INTERVAL),
+            checkpoint_at: store
+                .leases()
+                .values()
+                .any(is_long)
+                .then(|| now + CHECKPOINT_INTERVAL),
             planned: VecDeque::new(),
             planned_bytes: 0,
             committed: 0,
@@ -74,11 +86,21 @@ impl TableLeader {
     }
 
     pub fn deadline(&self) -> Option<Monotonic> {
-        self.leases.first().map(|(deadline, _)| deadline).into_iter().chain(self.checkpoint_at).min()
+        self.leases
+            .first()
+            .map(|(deadline, _)| deadline)
+            .into_iter()
+            .chain(self.checkpoint_at)
+            .min()
     }
 
     /// Sends the answers that waited for `record`.
-    pub fn committed(&mut self, record: &TableRecord, store: &TableStore, outputs: &mut TableOutputs) {
+    pub fn committed(
+        &mut self,
+        record: &TableRecord,
+        store: &TableStore,
+        outputs: &mut TableOutputs,
+    ) {
         if let Update::Lease(id, None) = record.0
             && !store.leases().contains_key(&id)
         {
@@ -94,13 +116,19 @@ impl TableLeader {
 
     /// Fails all waiting requests, because the planned changes were dropped.
     pub fn abort(&mut self, abort: Abort, outputs: &mut TableOutputs) {
-        for HeldAnswer { request, is_change, .. } in self.held.drain(..) {
+        for HeldAnswer {
+            request, is_change, ..
+        } in self.held.drain(..)
+        {
             let error = match abort {
                 Abort::Unknown if is_change => TableError::OutcomeUnknown,
                 Abort::DiskFull if is_change => TableError::DiskFull,
                 Abort::Rejected | Abort::Unknown | Abort::DiskFull => TableError::Unavailable,
             };
-            outputs.push(Output::Respond { request, answer: Err(error) });
+            outputs.push(Output::Respond {
+                request,
+                answer: Err(error),
+            });
         }
         self.has_unknown_append |= matches!(abort, Abort::Unknown);
         self.planned.clear();
@@ -109,7 +137,12 @@ impl TableLeader {
 
     fn release(&mut self, outputs: &mut TableOutputs) {
         while let Some(held) = self.held.pop_front_if(|held| held.after <= self.committed) {
-            let HeldAnswer { request, answer, is_change, .. } = held;
+            let HeldAnswer {
+                request,
+                answer,
+                is_change,
+                ..
+            } = held;
             outputs.push(match is_change {
                 true => Output::Respond { request, answer },
                 false => Output::RespondIfLeader { request, answer },
@@ -130,8 +163,13 @@ pub(super) struct Planner<'a> {
 
 impl Planner<'_> {
     pub fn handle(&mut self, id: RequestId, request: &Operation) {
-        if self.leader.held.len() >= HELD_ANSWERS_MAX || self.leader.planned_bytes >= PLANNED_BYTES_MAX {
-            self.outputs.push(Output::Respond { request: id, answer: Err(TableError::Unavailable) });
+        if self.leader.held.len() >= HELD_ANSWERS_MAX
+            || self.leader.planned_bytes >= PLANNED_BYTES_MAX
+        {
+            self.outputs.push(Output::Respond {
+                request: id,
+                answer: Err(TableError::Unavailable),
+            });
             return;
         }
         self.claim_lineage();
@@ -139,7 +177,12 @@ impl Planner<'_> {
         let answer = self.answer(request);
         let planned = self.leader.planned.len();
         let (after, is_change) = (self.leader.committed + planned as u64, planned > before);
-        self.leader.held.push_back(HeldAnswer { after, request: id, answer, is_change });
+        self.leader.held.push_back(HeldAnswer {
+            after,
+            request: id,
+            answer,
+            is_change,
+        });
         self.leader.release(self.outputs);
     }
 
@@ -152,7 +195,8 @@ impl Planner<'_> {
             return;
         }
         if head.lineage != 0 || self.leader.was_recovered {
-            head.revision = (head.revision + (1 << 32)).max(self.now.wall.get().saturating_mul(1000));
+            head.revision =
+                (head.revision + (1 << 32)).max(self.now.wall.get().saturating_mul(1000));
             head.compacted = head.revision;
         }
         head.lineage = self.leader.lineage;
@@ -163,7 +207,12 @@ impl Planner<'_> {
     pub fn tick(&mut self) {
         let now = self.now.monotonic;
         for _ in 0..EXPIRIES_AT_ONCE {
-            let Some((_, lease)) = self.leader.leases.first().filter(|(deadline, _)| *deadline <= now) else {
+            let Some((_, lease)) = self
+                .leader
+                .leases
+                .first()
+                .filter(|(deadline, _)| *deadline <= now)
+            else {
                 break;
             };
             self.claim_lineage();
@@ -184,11 +233,17 @@ impl Planner<'_> {
             Operation::Grant(grant) => self.grant(grant.id, grant.ttl.max(TTL_MIN)),
             Operation::Revoke(revoke) => {
                 self.revoke(revoke.id)?;
-                Ok(Outcome::Revoke(LeaseRevokeResponse { header: header(self.store.head.revision) }))
+                Ok(Outcome::Revoke(LeaseRevokeResponse {
+                    header: header(self.store.head.revision),
+                }))
             }
             Operation::KeepAlive(renewal) => {
                 let (id, ttl) = (renewal.id, self.renew(renewal.id));
-                Ok(Outcome::KeepAlive(LeaseKeepAliveResponse { header: header(revision), id, ttl }))
+                Ok(Outcome::KeepAlive(LeaseKeepAliveResponse {
+                    header: header(revision),
+                    id,
+                    ttl,
+                }))
             }
             Operation::TimeToLive(query) => {
                 let (id, terms) = (query.id, self.store.leases().get(&query.id));
@@ -202,17 +257,29 @@ impl Planner<'_> {
                 }))
             }
             Operation::Leases(_) => {
-                let leases = self.store.leases().keys().map(|id| LeaseStatus { id: *id }).collect();
-                Ok(Outcome::Leases(LeaseLeasesResponse { header: header(revision), leases }))
+                let leases = self
+                    .store
+                    .leases()
+                    .keys()
+                    .map(|id| LeaseStatus { id: *id })
+                    .collect();
+                Ok(Outcome::Leases(LeaseLeasesResponse {
+                    header: header(revision),
+                    leases,
+                }))
             }
             Operation::Compact(compact) if compact.revision <= self.store.head.compacted => {
                 Err(TableError::Compacted)
             }
-            Operation::Compact(compact) if compact.revision > revision => Err(TableError::FutureRevision),
+            Operation::Compact(compact) if compact.revision > revision => {
+                Err(TableError::FutureRevision)
+            }
             Operation::Compact(compact) => {
                 self.store.head.compacted = compact.revision;
                 self.append(Vec::new(), 0);
-                Ok(Outcome::Compact(CompactionResponse { header: header(revision) }))
+                Ok(Outcome::Compact(CompactionResponse {
+                    header: header(revision),
+                }))
             }
             Operation::Range(_)
             | Operation::Put(_)
@@ -229,8 +296,13 @@ impl Planner<'_> {
         let answer = execution.run(request);
         let (revision, records, cost) = (execution.revision(), execution.records, execution.bytes);
         let grows = self.store.bytes() > bytes_before;
-        let answer = answer
-            .and_then(|outcome| if grows { self.check_space(0).map(|()| outcome) } else { Ok(outcome) });
+        let answer = answer.and_then(|outcome| {
+            if grows {
+                self.check_space(0).map(|()| outcome)
+            } else {
+                Ok(outcome)
+            }
+        });
         if answer.is_err() {
             self.store.undo_keys(before.revision);
         } else if !records.is_empty() {
@@ -246,7 +318,10 @@ impl Planner<'_> {
         if bytes > self.quota_bytes {
             return Err(TableError::QuotaExceeded);
         }
-        self.memory.allows(bytes).then_some(()).ok_or(TableError::MemoryFull)
+        self.memory
+            .allows(bytes)
+            .then_some(())
+            .ok_or(TableError::MemoryFull)
     }
 
     fn grant(&mut self, id: i64, ttl: i64) -> TableAnswer {
@@ -261,15 +336,24 @@ impl Planner<'_> {
         self.set_terms(id, terms);
         self.leader.leases.start(id, self.now.monotonic, ttl);
         if is_long(&terms) {
-            self.leader.checkpoint_at.get_or_insert(self.now.monotonic + CHECKPOINT_INTERVAL);
+            self.leader
+                .checkpoint_at
+                .get_or_insert(self.now.monotonic + CHECKPOINT_INTERVAL);
         }
         let header = header(self.store.head.revision);
-        Ok(Outcome::Grant(LeaseGrantResponse { header, id, ttl, ..LeaseGrantResponse::default() }))
+        Ok(Outcome::Grant(LeaseGrantResponse {
+            header,
+            id,
+            ttl,
+            ..LeaseGrantResponse::default()
+        }))
     }
 
     /// Restarts a lease, and returns its time to live, or 0 if it does not exist.
     fn renew(&mut self, id: i64) -> i64 {
-        let Some(LeaseTerms { ttl, remaining }) = self.store.leases().get(&id).copied() else { return 0 };
+        let Some(LeaseTerms { ttl, remaining }) = self.store.leases().get(&id).copied() else {
+            return 0;
+        };
         self.leader.leases.start(id, self.now.monotonic, ttl);
         if remaining != 0 {
             // Otherwise the next leader would continue from the checkpoint, and end the lease early.
@@ -286,12 +370,16 @@ impl Planner<'_> {
         if !self.store.leases().contains_key(&id) {
             return Err(TableError::LeaseNotFound);
         }
-        let (keys, before): (Vec<_>, _) = (self.store.lease_keys(id).cloned().collect(), self.store.head);
+        let (keys, before): (Vec<_>, _) = (
+            self.store.lease_keys(id).cloned().collect(),
+            self.store.head,
+        );
         let mut execution = Execution::new(self.store, before);
         keys.iter()
             .try_for_each(|entry| execution.delete(entry.key()))
             .expect("a lease's keys fit one change");
-        let (revision, mut records, cost) = (execution.revision(), execution.records, execution.bytes);
+        let (revision, mut records, cost) =
+            (execution.revision(), execution.records, execution.bytes);
         self.store.head.revision = revision;
         self.store.plan_lease(id, None);
         records.push(TableRecord(Update::Lease(id, None)));
@@ -301,7 +389,11 @@ impl Planner<'_> {
 
     fn checkpoint(&mut self) {
         let now = self.now.monotonic;
-        let long = self.store.leases().iter().filter(|(_, terms)| is_long(terms));
+        let long = self
+            .store
+            .leases()
+            .iter()
+            .filter(|(_, terms)| is_long(terms));
         let long: Vec<(i64, i64)> = long.map(|(id, terms)| (*id, terms.ttl)).collect();
         self.leader.checkpoint_at = (!long.is_empty()).then(|| now + CHECKPOINT_INTERVAL);
         for (id, ttl) in long {

@@ -31,7 +31,9 @@ impl LeaseClock {
 
     /// Returns the whole seconds that a lease has left.
     pub fn seconds_left(&self, lease: i64, now: Monotonic) -> i64 {
-        self.by_lease.get(&lease).map_or(0, |deadline| deadline.since(now).as_secs().cast_signed())
+        self.by_lease
+            .get(&lease)
+            .map_or(0, |deadline| deadline.since(now).as_secs().cast_signed())
     }
 
     /// Returns the earliest deadline, and its lease.

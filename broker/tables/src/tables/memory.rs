@@ -22,7 +22,12 @@ impl MemoryBudget {
     #[must_use]
     pub fn new(limit_bytes: u64) -> Self {
         let (content_bytes, history_bytes, replicas) = Default::default();
-        Self { limit_bytes, content_bytes, history_bytes, replicas }
+        Self {
+            limit_bytes,
+            content_bytes,
+            history_bytes,
+            replicas,
+        }
     }
 
     pub const fn limit_bytes(&self) -> u64 {
@@ -56,12 +61,20 @@ pub(crate) struct MemoryShare {
 impl MemoryShare {
     pub fn new(budget: Arc<MemoryBudget>) -> Self {
         budget.replicas.fetch_add(1, Relaxed);
-        Self { budget, content_bytes: 0, history_bytes: 0 }
+        Self {
+            budget,
+            content_bytes: 0,
+            history_bytes: 0,
+        }
     }
 
     pub fn set(&mut self, content_bytes: u64, history_bytes: u64) {
-        self.budget.content_bytes.fetch_add(content_bytes.wrapping_sub(self.content_bytes), Relaxed);
-        self.budget.history_bytes.fetch_add(history_bytes.wrapping_sub(self.history_bytes), Relaxed);
+        self.budget
+            .content_bytes
+            .fetch_add(content_bytes.wrapping_sub(self.content_bytes), Relaxed);
+        self.budget
+            .history_bytes
+            .fetch_add(history_bytes.wrapping_sub(self.history_bytes), Relaxed);
         (self.content_bytes, self.history_bytes) = (content_bytes, history_bytes);
     }
 
@@ -72,7 +85,10 @@ impl MemoryShare {
 
     /// Returns whether a leader may grow its table's contents to `bytes`.
     pub fn allows(&self, bytes: u64) -> bool {
-        let others = self.budget.content_bytes().saturating_sub(self.content_bytes);
+        let others = self
+            .budget
+            .content_bytes()
+            .saturating_sub(self.content_bytes);
         others + bytes <= self.budget.growth_limit_bytes()
     }
 

@@ -49,7 +49,10 @@ impl ResponseBudget {
     }
 
     fn spend(&mut self, bytes: u64) -> Result<(), TableError> {
-        self.0 = self.0.checked_sub(bytes).ok_or(TableError::ResponseTooLarge)?;
+        self.0 = self
+            .0
+            .checked_sub(bytes)
+            .ok_or(TableError::ResponseTooLarge)?;
         Ok(())
     }
 }
@@ -61,8 +64,17 @@ pub(super) fn read(
     revision: i64,
     budget: &mut ResponseBudget,
 ) -> Result<RangeResponse, TableError> {
-    let mut entries = store.entries(KeyRange { key: &request.key, end: &request.range_end }, revision);
-    let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
+    let mut entries = store.entries(
+        KeyRange {
+            key: &request.key,
+            end: &request.range_end,
+        },
+        revision,
+    );
+    let limit = usize::try_from(request.limit)
+        .ok()
+        .filter(|limit| *limit > 0)
+        .unwrap_or(usize::MAX);
     let (target, order) = (request.sort_target(), request.sort_order());
     let has_filters = filters(request) != [0; 4];
     // Like etcd, a request without a sort order sorts only the first keys, even if it names another sort target.
@@ -75,7 +87,11 @@ pub(super) fn read(
     let is_reversed = target == SortTarget::Key && order == SortOrder::Descend;
     let (mut found, mut count) = (Vec::new(), 0);
     while found.len() < wanted
-        && let Some(entry) = if is_reversed { entries.next_back() } else { entries.next() }
+        && let Some(entry) = if is_reversed {
+            entries.next_back()
+        } else {
+            entries.next()
+        }
     {
         count += 1;
         if passes(request, entry) {
@@ -96,11 +112,28 @@ pub(super) fn read(
         }
         budget.spend(entry.key_cost())?;
         // etcd answers from its key index, which has no leases, unless it must sort by value.
-        let lease = if target == SortTarget::Value { entry.stamps().lease } else { 0 };
-        Ok(KeyValue { value: Bytes::new(), lease, ..entry.to_message() })
+        let lease = if target == SortTarget::Value {
+            entry.stamps().lease
+        } else {
+            0
+        };
+        Ok(KeyValue {
+            value: Bytes::new(),
+            lease,
+            ..entry.to_message()
+        })
     };
-    let kvs = found.into_iter().take(limit).map(convert).collect::<Result<_, _>>()?;
-    Ok(RangeResponse { header: None, kvs, more, count: i64::try_from(count).unwrap_or(i64::MAX) })
+    let kvs = found
+        .into_iter()
+        .take(limit)
+        .map(convert)
+        .collect::<Result<_, _>>()?;
+    Ok(RangeResponse {
+        header: None,
+        kvs,
+        more,
+        count: i64::try_from(count).unwrap_or(i64::MAX),
+    })
 }
 
 const fn filters(request: &RangeRequest) -> [i64; 4] {
@@ -113,7 +146,8 @@ const fn filters(request: &RangeRequest) -> [i64; 4] {
 }
 
 fn passes(request: &RangeRequest, entry: &Entry) -> bool {
-    let within = |revision, min, max| (min == 0 || revision >= min) && (max == 0 || revision <= max);
+    let within =
+        |revision, min, max| (min == 0 || revision >= min) && (max == 0 || revision <= max);
     let ([mod_min, mod_max, created_min, created_max], stamps) = (filters(request), entry.stamps());
     within(stamps.revision, mod_min, mod_max) && within(stamps.created, created_min, created_max)
 }

@@ -46,7 +46,12 @@ pub(super) struct Summary {
 
 impl Default for Summary {
     fn default() -> Self {
-        Self { revision: 1, compacted: -1, lineage: 0, digest: 0 }
+        Self {
+            revision: 1,
+            compacted: -1,
+            lineage: 0,
+            digest: 0,
+        }
     }
 }
 
@@ -64,13 +69,28 @@ impl TableRecord {
     pub(super) fn encode(&self) -> EncodedRecord {
         let record = |key, value, numbers: &[(&'static str, i64)]| {
             let set = numbers.iter().filter(|(_, number)| *number != 0);
-            let headers = set.map(|(name, number)| (*name, number.to_string().into_bytes())).collect();
-            EncodedRecord { key, value, headers }
+            let headers = set
+                .map(|(name, number)| (*name, number.to_string().into_bytes()))
+                .collect();
+            EncodedRecord {
+                key,
+                value,
+                headers,
+            }
         };
         match &self.0 {
             Update::Key(entry) => {
-                let Stamps { revision, created, version, lease } = entry.stamps();
-                let prefix = if entry.key().starts_with(RESERVED) { ESCAPED } else { &[] };
+                let Stamps {
+                    revision,
+                    created,
+                    version,
+                    lease,
+                } = entry.stamps();
+                let prefix = if entry.key().starts_with(RESERVED) {
+                    ESCAPED
+                } else {
+                    &[]
+                };
                 record(
                     [prefix, entry.key()].concat(),
                     (!entry.is_deletion()).then(|| entry.value().to_vec()),
@@ -85,9 +105,18 @@ impl TableRecord {
             Update::Lease(id, terms) => {
                 let key = [LEASE, format!("{id:016x}").as_bytes()].concat();
                 let (ttl, remaining) = terms.map_or((0, 0), |terms| (terms.ttl, terms.remaining));
-                record(key, terms.map(|_| Vec::new()), &[("ttl", ttl), ("remaining", remaining)])
+                record(
+                    key,
+                    terms.map(|_| Vec::new()),
+                    &[("ttl", ttl), ("remaining", remaining)],
+                )
             }
-            Update::Summary(Summary { revision, compacted, lineage, digest }) => record(
+            Update::Summary(Summary {
+                revision,
+                compacted,
+                lineage,
+                digest,
+            }) => record(
                 SUMMARY.to_vec(),
                 Some(Vec::new()),
                 &[
@@ -115,18 +144,40 @@ fn decode(record: &Record<'_>) -> Option<Update> {
     if key == SUMMARY {
         let [revision, compacted, lineage, digest] =
             numbers(record, ["revision", "compacted", "lineage", "digest"])?;
-        return Some(Update::Summary(Summary { revision, compacted, lineage, digest }));
+        return Some(Update::Summary(Summary {
+            revision,
+            compacted,
+            lineage,
+            digest,
+        }));
     }
     if let Some(id) = key.strip_prefix(LEASE) {
-        let id = u64::from_str_radix(str::from_utf8(id).ok()?, 16).ok()?.cast_signed();
+        let id = u64::from_str_radix(str::from_utf8(id).ok()?, 16)
+            .ok()?
+            .cast_signed();
         let [ttl, remaining] = numbers(record, ["ttl", "remaining"])?;
-        return Some(Update::Lease(id, record.value.map(|_| LeaseTerms { ttl, remaining })));
+        return Some(Update::Lease(
+            id,
+            record.value.map(|_| LeaseTerms { ttl, remaining }),
+        ));
     }
-    let key = if key.starts_with(RESERVED) { key.strip_prefix(ESCAPED)? } else { key };
+    let key = if key.starts_with(RESERVED) {
+        key.strip_prefix(ESCAPED)?
+    } else {
+        key
+    };
     let [revision, created, version, lease] =
         numbers(record, ["revision", "create_revision", "version", "lease"])?;
-    let entry =
-        Entry::new(key, record.value.unwrap_or_default(), Stamps { revision, created, version, lease });
+    let entry = Entry::new(
+        key,
+        record.value.unwrap_or_default(),
+        Stamps {
+            revision,
+            created,
+            version,
+            lease,
+        },
+    );
     (revision > 0 && record.value.is_some() == (version > 0)).then_some(Update::Key(entry))
 }
 

@@ -94,11 +94,16 @@ impl TableStore {
     }
 
     pub fn lease_keys(&self, lease: i64) -> impl Iterator<Item = &Entry> {
-        self.attached.get(&lease).into_iter().flat_map(|attached| &attached.keys)
+        self.attached
+            .get(&lease)
+            .into_iter()
+            .flat_map(|attached| &attached.keys)
     }
 
     pub fn lease_key_bytes(&self, lease: i64) -> u64 {
-        self.attached.get(&lease).map_or(0, |attached| attached.bytes)
+        self.attached
+            .get(&lease)
+            .map_or(0, |attached| attached.bytes)
     }
 
     /// Returns the latest version of a key, including planned changes.
@@ -112,26 +117,45 @@ impl TableStore {
         range: KeyRange<'_>,
         revision: i64,
     ) -> Box<dyn DoubleEndedIterator<Item = &Entry> + '_> {
-        let later = self.history.iter().rev().take_while(|change| change.new.revision() > revision);
-        let replaced: Vec<&Change> = later.filter(|change| range.contains(change.new.key())).collect();
+        let later = self
+            .history
+            .iter()
+            .rev()
+            .take_while(|change| change.new.revision() > revision);
+        let replaced: Vec<&Change> = later
+            .filter(|change| range.contains(change.new.key()))
+            .collect();
         let current = self.keys.range::<[u8], _>(range.bounds());
         if replaced.is_empty() {
             return Box::new(current);
         }
-        let versions = current.chain(replaced.into_iter().filter_map(|change| change.old.as_ref()));
-        let mut entries: Vec<&Entry> = versions.filter(|entry| entry.revision() <= revision).collect();
+        let versions = current.chain(
+            replaced
+                .into_iter()
+                .filter_map(|change| change.old.as_ref()),
+        );
+        let mut entries: Vec<&Entry> = versions
+            .filter(|entry| entry.revision() <= revision)
+            .collect();
         entries.sort();
         Box::new(entries.into_iter())
     }
 
     /// Returns the committed changes from `revision` on.
     pub fn changes_from(&self, revision: i64) -> impl Iterator<Item = &Change> {
-        let first = self.history.partition_point(|change| change.new.revision() < revision);
-        self.history.range(first..).take_while(|change| change.new.revision() <= self.committed.revision)
+        let first = self
+            .history
+            .partition_point(|change| change.new.revision() < revision);
+        self.history
+            .range(first..)
+            .take_while(|change| change.new.revision() <= self.committed.revision)
     }
 
     pub fn records(&self) -> impl Iterator<Item = TableRecord> + '_ {
-        let leases = self.leases.iter().map(|(id, terms)| Update::Lease(*id, Some(*terms)));
+        let leases = self
+            .leases
+            .iter()
+            .map(|(id, terms)| Update::Lease(*id, Some(*terms)));
         leases
             .chain(self.keys.iter().cloned().map(Update::Key))
             .chain([Update::Summary(self.head)])
@@ -140,7 +164,10 @@ impl TableStore {
 
     /// Writes or deletes a key, and keeps the replaced version in the history.
     pub fn change(&mut self, new: Entry) {
-        let change = Change { old: self.set(&new), new };
+        let change = Change {
+            old: self.set(&new),
+            new,
+        };
         self.history_bytes += change.cost();
         self.history.push_back(change);
     }
@@ -168,9 +195,16 @@ impl TableStore {
 
     /// Undoes the changes of keys after `revision`.
     pub fn undo_keys(&mut self, revision: i64) {
-        while let Some(change) = self.history.pop_back_if(|change| change.new.revision() > revision) {
+        while let Some(change) = self
+            .history
+            .pop_back_if(|change| change.new.revision() > revision)
+        {
             self.history_bytes -= change.cost();
-            self.set(&change.old.unwrap_or_else(|| Entry::deletion(change.new.key(), revision)));
+            self.set(
+                &change
+                    .old
+                    .unwrap_or_else(|| Entry::deletion(change.new.key(), revision)),
+            );
         }
     }
 
@@ -239,7 +273,11 @@ impl TableStore {
 
     /// Writes or deletes a key, and returns the version that it replaces.
     fn set(&mut self, new: &Entry) -> Option<Entry> {
-        let old = if new.is_deletion() { self.keys.take(new.key()) } else { self.keys.replace(new.clone()) };
+        let old = if new.is_deletion() {
+            self.keys.take(new.key())
+        } else {
+            self.keys.replace(new.clone())
+        };
         if let Some(old) = &old {
             self.bytes -= old.cost();
             self.digest = self.digest.wrapping_sub(hash(old.key(), old.revision()));
@@ -265,14 +303,22 @@ impl TableStore {
     }
 
     fn set_lease(&mut self, id: i64, terms: Option<LeaseTerms>) -> Option<LeaseTerms> {
-        let hash = |terms: LeaseTerms| hash(&id.to_le_bytes(), -terms.ttl ^ terms.remaining.rotate_left(32));
+        let hash = |terms: LeaseTerms| {
+            hash(
+                &id.to_le_bytes(),
+                -terms.ttl ^ terms.remaining.rotate_left(32),
+            )
+        };
         let old = match terms {
             Some(terms) => self.leases.insert(id, terms),
             None => self.leases.remove(&id),
         };
         let cost = |terms: Option<LeaseTerms>| terms.map_or(0, |_| ENTRY_OVERHEAD_BYTES);
         self.bytes = self.bytes + cost(terms) - cost(old);
-        self.digest = self.digest.wrapping_add(terms.map_or(0, hash)).wrapping_sub(old.map_or(0, hash));
+        self.digest = self
+            .digest
+            .wrapping_add(terms.map_or(0, hash))
+            .wrapping_sub(old.map_or(0, hash));
         old
     }
 }
@@ -280,7 +326,11 @@ impl TableStore {
 impl Change {
     /// Returns the memory that only the history keeps allocated.
     fn cost(&self) -> u64 {
-        let deletion = if self.new.is_deletion() { self.new.cost() } else { 0 };
+        let deletion = if self.new.is_deletion() {
+            self.new.cost()
+        } else {
+            0
+        };
         2 * size_of::<Self>() as u64 + deletion + self.old.as_ref().map_or(0, Entry::cost)
     }
 }
@@ -289,7 +339,10 @@ impl Change {
 /// such sums, so this function is part of the data format.
 pub(super) fn hash(bytes: &[u8], number: i64) -> i64 {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
-    let hash = bytes.iter().chain(&number.to_le_bytes()).fold(0xcbf2_9ce4_8422_2325, step);
+    let hash = bytes
+        .iter()
+        .chain(&number.to_le_bytes())
+        .fold(0xcbf2_9ce4_8422_2325, step);
     let hash = (hash ^ (hash >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     (hash ^ (hash >> 29)).cast_signed()
 }

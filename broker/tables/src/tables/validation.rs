@@ -7,7 +7,9 @@ use alloc::vec::Vec;
 use raftline_machines::machine::Freshness;
 use raftline_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use raftline_proto::etcdserverpb::request_op::Request;
-use raftline_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use raftline_proto::etcdserverpb::{
+    DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+};
 
 /// Returns which replicas may answer a request, and how current their state must be.
 #[must_use]
@@ -97,13 +99,17 @@ fn operations(txn: &TxnRequest) -> impl Iterator<Item = &RequestOp> {
 }
 
 const fn check_key(key: &[u8]) -> Result<(), TableError> {
-    if key.is_empty() { Err(TableError::EmptyKey) } else { Ok(()) }
+    if key.is_empty() {
+        Err(TableError::EmptyKey)
+    } else {
+        Ok(())
+    }
 }
 
 fn check_range(range: &RangeRequest) -> Result<(), TableError> {
     check_key(&range.key)?;
-    let is_known =
-        SortOrder::try_from(range.sort_order).is_ok() && SortTarget::try_from(range.sort_target).is_ok();
+    let is_known = SortOrder::try_from(range.sort_order).is_ok()
+        && SortTarget::try_from(range.sort_target).is_ok();
     is_known.then_some(()).ok_or(TableError::InvalidSort)
 }
 
@@ -112,17 +118,27 @@ fn check_put(put: &PutRequest) -> Result<(), TableError> {
     if put.ignore_value && !put.value.is_empty() {
         return Err(TableError::ValueProvided);
     }
-    if put.ignore_lease && put.lease != 0 { Err(TableError::LeaseProvided) } else { Ok(()) }
+    if put.ignore_lease && put.lease != 0 {
+        Err(TableError::LeaseProvided)
+    } else {
+        Ok(())
+    }
 }
 
 /// Checks a transaction that may have `allowed` operations per branch. `total` counts all operations so far.
 fn check_txn(txn: &TxnRequest, allowed: usize, total: &mut usize) -> Result<(), TableError> {
-    let longest = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
+    let longest = txn
+        .compare
+        .len()
+        .max(txn.success.len())
+        .max(txn.failure.len());
     *total += txn.compare.len() + txn.success.len() + txn.failure.len();
     if longest > allowed || *total > TXN_TOTAL_MAX {
         return Err(TableError::TooManyOperations);
     }
-    txn.compare.iter().try_for_each(|compare| check_key(&compare.key))?;
+    txn.compare
+        .iter()
+        .try_for_each(|compare| check_key(&compare.key))?;
     operations(txn).try_for_each(|operation| match &operation.request {
         Some(Request::RequestRange(range)) => check_range(range),
         Some(Request::RequestPut(put)) => check_put(put),
@@ -146,14 +162,21 @@ impl<'a> WriteSet<'a> {
             [] => key == &*delete.key,
             end => (&*delete.key..end).contains(&key),
         });
-        if is_deleted || !self.puts.insert(key) { Err(TableError::DuplicateKey) } else { Ok(()) }
+        if is_deleted || !self.puts.insert(key) {
+            Err(TableError::DuplicateKey)
+        } else {
+            Ok(())
+        }
     }
 }
 
 /// Collects the writes of a branch. Fails if it puts a key twice, or puts a key that it also deletes.
 fn written(branch: &[RequestOp]) -> Result<WriteSet<'_>, TableError> {
     let (mut set, mut puts, mut nested) = (WriteSet::default(), Vec::new(), Vec::new());
-    for request in branch.iter().filter_map(|operation| operation.request.as_ref()) {
+    for request in branch
+        .iter()
+        .filter_map(|operation| operation.request.as_ref())
+    {
         match request {
             Request::RequestRange(_) => {}
             Request::RequestPut(put) => puts.push(&*put.key),
@@ -164,8 +187,12 @@ fn written(branch: &[RequestOp]) -> Result<WriteSet<'_>, TableError> {
     for txn in nested {
         // Only one of the two branches runs, so both may put the same key.
         let (success, failure) = (written(&txn.success)?, written(&txn.failure)?);
-        success.puts.union(&failure.puts).try_for_each(|key| set.put(key))?;
-        set.deletes.extend(success.deletes.into_iter().chain(failure.deletes));
+        success
+            .puts
+            .union(&failure.puts)
+            .try_for_each(|key| set.put(key))?;
+        set.deletes
+            .extend(success.deletes.into_iter().chain(failure.deletes));
     }
     puts.into_iter().try_for_each(|key| set.put(key))?;
     Ok(set)

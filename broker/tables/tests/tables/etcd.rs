@@ -8,7 +8,9 @@ mod runtime;
 mod watches;
 
 use bytes::Bytes;
-use raftline_machines::machine::{Abort, EncodedRecord, Expiry, Integrity, Machine, Output, Outputs, State};
+use raftline_machines::machine::{
+    Abort, EncodedRecord, Expiry, Integrity, Machine, Output, Outputs, State,
+};
 use raftline_proto::batch::{BatchView, Builder, Codec, Header};
 use raftline_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use raftline_proto::etcdserverpb::*;
@@ -44,18 +46,34 @@ fn empty_table(cluster: u128) -> Table {
 /// Feeds a part of a log to a follower.
 fn feed(table: &mut Table, log: &[Option<EncodedRecord>]) -> Result<Outputs<Table>, String> {
     for record in log {
-        let Some(EncodedRecord { key, value, headers }) = record else {
+        let Some(EncodedRecord {
+            key,
+            value,
+            headers,
+        }) = record
+        else {
             table.note_gap();
             continue;
         };
         let headers: Vec<_> = headers
             .iter()
-            .map(|(name, value)| Header { name: name.as_bytes(), value: Some(value) })
+            .map(|(name, value)| Header {
+                name: name.as_bytes(),
+                value: Some(value),
+            })
             .collect();
         let mut batch = Builder::new(Codec::None);
-        batch.push(Timestamp(0), Some(key), value.as_deref(), &headers).expect("a record");
+        batch
+            .push(Timestamp(0), Some(key), value.as_deref(), &headers)
+            .expect("a record");
         let view = BatchView::open(&batch.build()).expect("a batch");
-        table.load(&view.records().next().expect("a record").expect("it is valid"))?;
+        table.load(
+            &view
+                .records()
+                .next()
+                .expect("a record")
+                .expect("it is valid"),
+        )?;
     }
     let mut outputs = Vec::new();
     table.state_changed(&mut outputs);
@@ -64,10 +82,20 @@ fn feed(table: &mut Table, log: &[Option<EncodedRecord>]) -> Result<Outputs<Tabl
 
 impl World {
     fn new() -> Self {
-        let now = Now { monotonic: Monotonic(1), wall: Timestamp(1_800_000_000_000) };
+        let now = Now {
+            monotonic: Monotonic(1),
+            wall: Timestamp(1_800_000_000_000),
+        };
         let (log, planned, answers, unconfirmed) = Default::default();
-        let mut world =
-            Self { table: empty_table(CLUSTER), now, log, planned, answers, unconfirmed, requests: 0 };
+        let mut world = Self {
+            table: empty_table(CLUSTER),
+            now,
+            log,
+            planned,
+            answers,
+            unconfirmed,
+            requests: 0,
+        };
         world.take_over(CLUSTER, Term(1));
         world
     }
@@ -127,17 +155,24 @@ impl World {
     fn ask(&mut self, operation: Operation) -> TableAnswer {
         let id = self.send(operation);
         self.commit();
-        self.answers.remove(&id).or_else(|| self.unconfirmed.remove(&id)).expect("an answer")
+        self.answers
+            .remove(&id)
+            .or_else(|| self.unconfirmed.remove(&id))
+            .expect("an answer")
     }
 
     fn run(&mut self, operations: impl IntoIterator<Item = Operation>) {
-        operations.into_iter().for_each(|operation| drop(self.ask(operation).expect("it succeeds")));
+        operations
+            .into_iter()
+            .for_each(|operation| drop(self.ask(operation).expect("it succeeds")));
     }
 
     /// Returns all keys and values as `key=value`, separated by spaces.
     fn contents(&mut self) -> String {
         let id = self.send(range_at(0));
-        let Some(Ok(Outcome::Range(found))) = self.answers.remove(&id) else { panic!("no range") };
+        let Some(Ok(Outcome::Range(found))) = self.answers.remove(&id) else {
+            panic!("no range")
+        };
         let pair = |kv: &raftline_proto::mvccpb::KeyValue| {
             format!("{}={}", kv.key.escape_ascii(), kv.value.escape_ascii())
         };
@@ -168,7 +203,11 @@ fn bytes(text: &str) -> Bytes {
 }
 
 fn put_request(key: &str, value: &str) -> PutRequest {
-    PutRequest { key: bytes(key), value: bytes(value), ..PutRequest::default() }
+    PutRequest {
+        key: bytes(key),
+        value: bytes(value),
+        ..PutRequest::default()
+    }
 }
 
 fn put(key: &str, value: &str) -> Operation {
@@ -176,7 +215,10 @@ fn put(key: &str, value: &str) -> Operation {
 }
 
 fn delete(key: &str) -> Operation {
-    Operation::DeleteRange(DeleteRangeRequest { key: bytes(key), ..DeleteRangeRequest::default() })
+    Operation::DeleteRange(DeleteRangeRequest {
+        key: bytes(key),
+        ..DeleteRangeRequest::default()
+    })
 }
 
 fn range_at(revision: i64) -> Operation {
@@ -189,18 +231,37 @@ fn range_at(revision: i64) -> Operation {
 }
 
 fn compact(revision: i64) -> Operation {
-    Operation::Compact(CompactionRequest { revision, physical: false })
+    Operation::Compact(CompactionRequest {
+        revision,
+        physical: false,
+    })
 }
 
 /// Builds a transaction that puts `written` if `key` was created at the revision `created`, where 0 means absent.
 fn put_if_created(key: &str, created: i64, written: PutRequest) -> Operation {
-    let (target, target_union) = (CompareTarget::Create.into(), Some(TargetUnion::CreateRevision(created)));
-    let compare = vec![Compare { key: bytes(key), target, target_union, ..Compare::default() }];
-    let success = vec![RequestOp { request: Some(request_op::Request::RequestPut(written)) }];
-    Operation::Txn(TxnRequest { compare, success, failure: Vec::new() })
+    let (target, target_union) = (
+        CompareTarget::Create.into(),
+        Some(TargetUnion::CreateRevision(created)),
+    );
+    let compare = vec![Compare {
+        key: bytes(key),
+        target,
+        target_union,
+        ..Compare::default()
+    }];
+    let success = vec![RequestOp {
+        request: Some(request_op::Request::RequestPut(written)),
+    }];
+    Operation::Txn(TxnRequest {
+        compare,
+        success,
+        failure: Vec::new(),
+    })
 }
 
 fn succeeded(answer: &TableAnswer) -> bool {
-    let Ok(Outcome::Txn(txn)) = answer else { panic!("{answer:?}") };
+    let Ok(Outcome::Txn(txn)) = answer else {
+        panic!("{answer:?}")
+    };
     txn.succeeded
 }

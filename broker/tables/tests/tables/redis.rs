@@ -1,7 +1,9 @@
 //! Tests a region's state machine over an in-memory log. `tests/clients/redis_differential` compares its replies with
 //! Valkey's; these tests cover records, commits, failovers, expiry, limits and splits.
 
-use raftline_machines::machine::{Abort, EncodedRecord, Expiry, Integrity, Machine, Output, Outputs, State};
+use raftline_machines::machine::{
+    Abort, EncodedRecord, Expiry, Integrity, Machine, Output, Outputs, State,
+};
 use raftline_proto::batch::{BatchView, Builder, Codec, Header};
 use raftline_proto::ids::{PartitionIndex, Term};
 use raftline_proto::redis::Commands;
@@ -14,7 +16,8 @@ use raftline_shard::types::RequestId;
 use raftline_tables::redis::commands::{self, Access};
 use raftline_tables::redis::split::SplitStep;
 use raftline_tables::redis::{
-    Operation, Outcome, Region, RegionAnswer, RegionRecord, TRANSACTION_END, slots_message, transaction_start,
+    Operation, Outcome, Region, RegionAnswer, RegionRecord, TRANSACTION_END, slots_message,
+    transaction_start,
 };
 use raftline_tables::tables::{MemoryBudget, TableError};
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,12 +39,25 @@ struct Leader {
 
 impl Leader {
     fn new(partition: u32, regions: &str) -> Self {
-        let (partition, now) =
-            (PartitionIndex(partition), Now { monotonic: Monotonic(1), wall: Timestamp(1 << 40) });
+        let (partition, now) = (
+            PartitionIndex(partition),
+            Now {
+                monotonic: Monotonic(1),
+                wall: Timestamp(1 << 40),
+            },
+        );
         let (region, (log, planned, answers)) = (empty_region(partition), Default::default());
         let configs = [(REGIONS.to_owned(), regions.to_owned())].into();
-        let mut leader =
-            Self { region, partition, configs, now, expiry: Expiry::Allowed, log, planned, answers };
+        let mut leader = Self {
+            region,
+            partition,
+            configs,
+            now,
+            expiry: Expiry::Allowed,
+            log,
+            planned,
+            answers,
+        };
         leader.fail_over(false);
         leader
     }
@@ -49,24 +65,46 @@ impl Leader {
     /// Replaces the leader with one that has loaded the log, optionally after compaction.
     fn fail_over(&mut self, compacts: bool) {
         self.call(|region, _, outputs| region.resign(Abort::Unknown, outputs));
-        let (digest, last): (_, BTreeMap<_, _>) =
-            (self.region.digest(), self.log.iter().map(|it| &it.key).zip(0..).collect());
+        let (digest, last): (_, BTreeMap<_, _>) = (
+            self.region.digest(),
+            self.log.iter().map(|it| &it.key).zip(0..).collect(),
+        );
         self.planned.clear();
         self.region = empty_region(self.partition);
         self.region.configure(&self.configs);
-        for (offset, EncodedRecord { key, value, headers }) in self.log.iter().enumerate() {
+        for (
+            offset,
+            EncodedRecord {
+                key,
+                value,
+                headers,
+            },
+        ) in self.log.iter().enumerate()
+        {
             if compacts && (last[key] != offset || value.is_none()) {
                 self.region.note_gap();
                 continue;
             }
-            let headers: Vec<_> =
-                headers.iter().map(|(name, it)| Header { name: name.as_bytes(), value: Some(it) }).collect();
+            let headers: Vec<_> = headers
+                .iter()
+                .map(|(name, it)| Header {
+                    name: name.as_bytes(),
+                    value: Some(it),
+                })
+                .collect();
             let mut batch = Builder::new(Codec::None);
-            batch.push(Timestamp(0), Some(key), value.as_deref(), &headers).unwrap();
+            batch
+                .push(Timestamp(0), Some(key), value.as_deref(), &headers)
+                .unwrap();
             let view = BatchView::open(&batch.build()).unwrap();
-            self.region.load(&view.records().next().unwrap().unwrap()).unwrap();
+            self.region
+                .load(&view.records().next().unwrap().unwrap())
+                .unwrap();
         }
-        assert_eq!((self.region.caught_up(), self.region.digest()), (Integrity::Exact, digest));
+        assert_eq!(
+            (self.region.caught_up(), self.region.digest()),
+            (Integrity::Exact, digest)
+        );
         self.now.monotonic = self.now.monotonic + Duration::from_micros(1);
         self.call(|region, now, outputs| region.lead(now, Term(1), outputs));
         self.commit();
@@ -100,8 +138,10 @@ impl Leader {
 
     /// Lets time pass, until the leader has nothing left to delete soon.
     fn settle(&mut self) {
-        while let Some(due) =
-            self.region.next_deadline().filter(|due| *due < self.now.monotonic + Duration::from_millis(50))
+        while let Some(due) = self
+            .region
+            .next_deadline()
+            .filter(|due| *due < self.now.monotonic + Duration::from_millis(50))
         {
             self.now.monotonic = self.now.monotonic.max(due);
             self.call(|region, now, outputs| region.tick(now, Expiry::Allowed, outputs));
@@ -121,26 +161,37 @@ impl Leader {
 
     /// Executes one step, and returns its reply, or `None` if the region skipped it.
     fn step(&mut self, operation: Operation) -> Option<RedisReply> {
-        let Outcome::Replies(replies) = self.ask(operation) else { panic!("no replies") };
+        let Outcome::Replies(replies) = self.ask(operation) else {
+            panic!("no replies")
+        };
         decode_replies(&replies.replies).unwrap().pop()
     }
 
     fn run(&mut self, line: &str) -> String {
-        self.step(command(line)).as_ref().map_or_else(|| "skipped".into(), text)
+        self.step(command(line))
+            .as_ref()
+            .map_or_else(|| "skipped".into(), text)
     }
 
     fn watch(&mut self, key: &str) -> Vec<(Vec<u8>, Vec<u8>)> {
         let Some(RedisReply::Array(stamps)) = self.step(command(&format!("watch {key}"))) else {
             panic!("no stamps")
         };
-        let [RedisReply::Bytes(stamp)] = &stamps[..] else { panic!("no stamp") };
+        let [RedisReply::Bytes(stamp)] = &stamps[..] else {
+            panic!("no stamp")
+        };
         vec![(key.into(), stamp.clone())]
     }
 
     fn is_unchanged(&mut self, watched: &[(Vec<u8>, Vec<u8>)]) -> bool {
-        let steps = [&transaction_start(watched), TRANSACTION_END].concat().into();
-        self.step(Operation::Commands(Commands { steps, needs_leader: true, ..Commands::default() }))
-            != Some(RedisReply::Null)
+        let steps = [&transaction_start(watched), TRANSACTION_END]
+            .concat()
+            .into();
+        self.step(Operation::Commands(Commands {
+            steps,
+            needs_leader: true,
+            ..Commands::default()
+        })) != Some(RedisReply::Null)
     }
 }
 
@@ -154,8 +205,16 @@ fn command(line: &str) -> Operation {
     let words: Vec<&str> = line.split(' ').collect();
     let needs_leader =
         commands::find(words[0].as_bytes()).is_none_or(|command| command.access != Access::Read);
-    let (steps, slots) = (encode_command(&words).into(), Some(slots_message(&(0..SLOTS))));
-    Operation::Commands(Commands { steps, is_resp3: false, needs_leader, slots })
+    let (steps, slots) = (
+        encode_command(&words).into(),
+        Some(slots_message(&(0..SLOTS))),
+    );
+    Operation::Commands(Commands {
+        steps,
+        is_resp3: false,
+        needs_leader,
+        slots,
+    })
 }
 
 fn text(reply: &RedisReply) -> String {
@@ -169,19 +228,29 @@ fn text(reply: &RedisReply) -> String {
 }
 
 fn numbered(pattern: &str, count: usize) -> String {
-    (0..count).map(|number| pattern.replace('#', &number.to_string())).collect::<Vec<_>>().join(" ")
+    (0..count)
+        .map(|number| pattern.replace('#', &number.to_string()))
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 #[test]
 fn a_change_of_a_large_collection_writes_one_record() {
     let mut leader = Leader::new(0, "0");
     leader.run(&format!("HSET hash {}", numbered("f# #", 5000)));
-    for (line, records) in
-        [("HSET hash f7 new", 1), ("HDEL hash f8", 1), ("RENAME hash other", 2), ("DEL other", 1)]
-    {
+    for (line, records) in [
+        ("HSET hash f7 new", 1),
+        ("HDEL hash f8", 1),
+        ("RENAME hash other", 2),
+        ("DEL other", 1),
+    ] {
         let before = leader.log.len();
         leader.run(line);
-        assert_eq!(leader.log.len() - before, records + 1, "{line}, and the summary");
+        assert_eq!(
+            leader.log.len() - before,
+            records + 1,
+            "{line}, and the summary"
+        );
     }
     leader.settle();
     assert_eq!(leader.region.usage().bytes, 0);
@@ -193,7 +262,10 @@ fn the_stored_format_does_not_change() {
     leader.run("SET __raftline/x 1 PXAT 2000000000000");
     leader.run("ZADD board 1.5 ann");
     let show = |record: &EncodedRecord| {
-        let headers = record.headers.iter().map(|(name, value)| format!(" {name}={}", value.escape_ascii()));
+        let headers = record
+            .headers
+            .iter()
+            .map(|(name, value)| format!(" {name}={}", value.escape_ascii()));
         format!(
             "{}={}{}",
             record.key.escape_ascii(),
@@ -228,8 +300,15 @@ fn a_compacted_log_restores_every_type_and_a_flush() {
     }
     for _ in 0..2 {
         leader.fail_over(true);
-        let replies = ["GET gone", "SMEMBERS kept", "LRANGE list 0 -1", "ZRANGE z 0 -1", "TTL z", "DBSIZE"]
-            .map(|it| leader.run(it));
+        let replies = [
+            "GET gone",
+            "SMEMBERS kept",
+            "LRANGE list 0 -1",
+            "ZRANGE z 0 -1",
+            "TTL z",
+            "DBSIZE",
+        ]
+        .map(|it| leader.run(it));
         assert_eq!(replies, ["nil", "a b", "x y", "a b", "99", "3"]);
         leader.settle();
     }
@@ -242,10 +321,18 @@ fn only_answers_that_show_a_planned_change_wait_for_it() {
     ["SET a 1", "GET a", "SETNX a 2", "DBSIZE", "GET b"]
         .into_iter()
         .for_each(|line| leader.send(command(line)));
-    assert_eq!(leader.answers.drain(..).count(), 1, "only the read of another key is answered");
+    assert_eq!(
+        leader.answers.drain(..).count(),
+        1,
+        "only the read of another key is answered"
+    );
     leader.planned.clear();
     leader.call(|region, now, outputs| region.roll_back(now, Abort::Unknown, outputs));
-    let errors: Vec<_> = leader.answers.drain(..).map(|(answer, _)| answer.unwrap_err()).collect();
+    let errors: Vec<_> = leader
+        .answers
+        .drain(..)
+        .map(|(answer, _)| answer.unwrap_err())
+        .collect();
     assert_eq!(
         errors,
         [
@@ -257,7 +344,10 @@ fn only_answers_that_show_a_planned_change_wait_for_it() {
     );
     assert_eq!(leader.run("GET a"), "nil");
     leader.send(command("DEL a"));
-    assert!(leader.answers[0].1, "a write that changes nothing needs a confirmed leader");
+    assert!(
+        leader.answers[0].1,
+        "a write that changes nothing needs a confirmed leader"
+    );
 }
 
 #[test]
@@ -266,7 +356,14 @@ fn an_expired_key_is_absent_only_after_its_deletion_commits_and_never_by_a_doubt
     leader.run("SET a 1 PX 10");
     (leader.now.wall.0, leader.expiry) = (leader.now.wall.0 + 10, Expiry::Paused);
     leader.settle();
-    assert_eq!([leader.run("GET a"), leader.run("APPEND a 2"), leader.run("GET a")], ["1", "2", "12"]);
+    assert_eq!(
+        [
+            leader.run("GET a"),
+            leader.run("APPEND a 2"),
+            leader.run("GET a")
+        ],
+        ["1", "2", "12"]
+    );
     leader.expiry = Expiry::Allowed;
     leader.send(command("GET a"));
     assert!(leader.answers.is_empty());
@@ -321,11 +418,18 @@ fn a_command_over_a_limit_changes_nothing() {
     leader.run("SET copy old");
     let digest = leader.region.digest();
     assert!(leader.run("COPY hash copy REPLACE").contains("10 MiB"));
-    assert!(leader.run("HRANDFIELD hash -100 WITHVALUES").contains("64 MiB"));
+    assert!(
+        leader
+            .run("HRANDFIELD hash -100 WITHVALUES")
+            .contains("64 MiB")
+    );
     assert!(leader.run("SETRANGE copy 8388608 x").contains("8 MiB"));
     leader.configure("raftline.table.quota.bytes", "1000");
     assert!(leader.run("MSET copy new more 1").starts_with("OOM"));
-    assert_eq!((leader.region.digest(), leader.run("HDEL hash 0")), (digest, "1".into()));
+    assert_eq!(
+        (leader.region.digest(), leader.run("HDEL hash 0")),
+        (digest, "1".into())
+    );
 }
 
 #[test]
@@ -333,13 +437,20 @@ fn repeated_insertions_at_one_place_keep_a_list_in_order() {
     let mut leader = Leader::new(0, "0");
     leader.run("RPUSH list first last");
     (0..1000).for_each(|number| drop(leader.run(&format!("LINSERT list BEFORE last {number}"))));
-    assert_eq!(leader.run("LRANGE list 0 -1"), format!("first {} last", numbered("#", 1000)));
+    assert_eq!(
+        leader.run("LRANGE list 0 -1"),
+        format!("first {} last", numbered("#", 1000))
+    );
     assert!(leader.log.len() < 30_000, "{} records", leader.log.len());
 }
 
 #[test]
 fn a_split_survives_new_leaders_at_every_step_and_never_has_two_owners() {
-    let split = Split { source: PartitionIndex(0), target: PartitionIndex(1), slots: 8192..SLOTS };
+    let split = Split {
+        source: PartitionIndex(0),
+        target: PartitionIndex(1),
+        slots: 8192..SLOTS,
+    };
     // A source that loads a compacted log has forgotten its recent changes, so the copy starts again.
     for compacts_at in [3, 30, usize::MAX] {
         let (mut source, mut target) = (Leader::new(0, "0"), Leader::new(1, "0,8192+"));
@@ -376,8 +487,11 @@ fn a_split_survives_new_leaders_at_every_step_and_never_has_two_owners() {
         assert_eq!(target.run("LRANGE a 0 -1"), numbered("#", pushed));
         assert_eq!(source.region.usage().keys + target.region.usage().keys, 101);
         for number in 0..100 {
-            let owner =
-                if slot_of(format!("k{number}").as_bytes()) < 8192 { &mut source } else { &mut target };
+            let owner = if slot_of(format!("k{number}").as_bytes()) < 8192 {
+                &mut source
+            } else {
+                &mut target
+            };
             assert_eq!(owner.run(&format!("GET k{number}")), number.to_string());
         }
     }

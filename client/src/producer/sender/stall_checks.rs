@@ -20,11 +20,15 @@ impl Sender {
             return;
         }
         let view = self.cluster.view();
-        let leader = view.leader(&entry.queue.topic, entry.queue.partition.0).map(|(leader, _)| leader);
-        if let (Some(leader), Some((id, _))) =
-            (leader.filter(|leader| *leader != node), entry.lane.unanswered_since())
-        {
-            let reason = format!("broker {node} did not answer, and broker {leader} is now the leader");
+        let leader = view
+            .leader(&entry.queue.topic, entry.queue.partition.0)
+            .map(|(leader, _)| leader);
+        if let (Some(leader), Some((id, _))) = (
+            leader.filter(|leader| *leader != node),
+            entry.lane.unanswered_since(),
+        ) {
+            let reason =
+                format!("broker {node} did not answer, and broker {leader} is now the leader");
             entry.lane.stream_lost(id, &reason);
             entry.stall_check_at = None;
             self.in_flight.remove_lane(index);

@@ -55,8 +55,15 @@ pub struct Partition {
 
 impl State {
     pub fn create(&mut self, name: &str, partitions: u32, leader: u32) {
-        let partition = || Partition { leader, term: 1, ..Partition::default() };
-        self.topics.insert(name.to_owned(), (0..partitions).map(|_| partition()).collect());
+        let partition = || Partition {
+            leader,
+            term: 1,
+            ..Partition::default()
+        };
+        self.topics.insert(
+            name.to_owned(),
+            (0..partitions).map(|_| partition()).collect(),
+        );
     }
 
     pub fn partition(
@@ -66,34 +73,44 @@ impl State {
         partition: u32,
     ) -> Result<&mut Partition, api::Error> {
         let unknown = error(api::ErrorCode::UnknownTopicOrPartition, "no such partition");
-        let found = self.topics.get_mut(topic).and_then(|topic| topic.get_mut(partition as usize));
+        let found = self
+            .topics
+            .get_mut(topic)
+            .and_then(|topic| topic.get_mut(partition as usize));
         let found = found.ok_or(unknown)?;
         if found.leader == node {
             return Ok(found);
         }
         let leader_node = Some(found.leader).filter(|leader| *leader != 0);
-        Err(api::Error { leader_node, ..error(api::ErrorCode::NotLeader, "another node leads") })
+        Err(api::Error {
+            leader_node,
+            ..error(api::ErrorCode::NotLeader, "another node leads")
+        })
     }
 }
 
 pub fn error(code: api::ErrorCode, message: &str) -> api::Error {
-    api::Error { code: code.into(), message: message.into(), ..api::Error::default() }
+    api::Error {
+        code: code.into(),
+        message: message.into(),
+        ..api::Error::default()
+    }
 }
 
 impl Partition {
     /// Appends a batch, after checking it as a broker would: for validity, sequence gaps and duplicates.
     pub fn append(&mut self, bytes: &Bytes) -> Result<api::Produced, api::Error> {
-        let info = batch::validate(bytes).map_err(|_| error(api::ErrorCode::CorruptBatch, "damaged"))?;
+        let info =
+            batch::validate(bytes).map_err(|_| error(api::ErrorCode::CorruptBatch, "damaged"))?;
         if let Some(producer) = info.producer {
             let last = self.producers.entry(producer.id.get()).or_default();
             if let Some((_, _, offset)) = last.iter().find(|(batch, _, _)| *batch == producer) {
                 let offset = *offset;
                 return Ok(self.produced(offset, true));
             }
-            if last
-                .back()
-                .is_some_and(|(batch, count, _)| batch.base_sequence + count != producer.base_sequence)
-            {
+            if last.back().is_some_and(|(batch, count, _)| {
+                batch.base_sequence + count != producer.base_sequence
+            }) {
                 return Err(error(api::ErrorCode::OutOfOrderSequence, "a gap"));
             }
             last.push_back((producer, info.record_count, self.end));
@@ -102,7 +119,11 @@ impl Partition {
             }
         }
         let offset = self.end;
-        self.batches.push(stamped(bytes, Offset(offset), Term(self.term)).concat().into());
+        self.batches.push(
+            stamped(bytes, Offset(offset), Term(self.term))
+                .concat()
+                .into(),
+        );
         self.end += u64::from(info.record_count);
         Ok(self.produced(offset, false))
     }
@@ -110,10 +131,17 @@ impl Partition {
     /// Appends a batch if it gets the offset `expected`. A duplicate succeeds regardless, as on a broker.
     pub fn append_at(&mut self, expected: u64, bytes: &Bytes) -> Result<api::Produced, api::Error> {
         let producer = batch::validate(bytes).ok().and_then(|info| info.producer);
-        let is_known = self.producers.values().flatten().any(|(batch, ..)| Some(*batch) == producer);
+        let is_known = self
+            .producers
+            .values()
+            .flatten()
+            .any(|(batch, ..)| Some(*batch) == producer);
         if expected != self.end && !is_known {
             let conflict = error(api::ErrorCode::UnexpectedOffset, "another offset is next");
-            return Err(api::Error { next_offset: Some(self.end), ..conflict });
+            return Err(api::Error {
+                next_offset: Some(self.end),
+                ..conflict
+            });
         }
         self.append(bytes)
     }
@@ -147,7 +175,10 @@ impl Partition {
         for batch in &self.batches {
             let view = BatchView::open(batch).expect("stored batches are valid");
             for record in view.records() {
-                let value = record.expect("stored batches are valid").value.unwrap_or_default();
+                let value = record
+                    .expect("stored batches are valid")
+                    .value
+                    .unwrap_or_default();
                 values.push(String::from_utf8_lossy(value).into_owned());
             }
         }

@@ -20,7 +20,11 @@ impl Shared {
     /// Waits while the node is frozen.
     async fn awake(&self, node: u32) {
         // Cannot fail, because `self` holds the sender.
-        let _ = self.paused.subscribe().wait_for(|paused| !paused.contains(&node)).await;
+        let _ = self
+            .paused
+            .subscribe()
+            .wait_for(|paused| !paused.contains(&node))
+            .await;
     }
 }
 
@@ -29,7 +33,10 @@ impl Broker for Node {
     type ProduceStream = ReceiverStream<Result<ProduceReply, Status>>;
     type SubscribeStream = ReceiverStream<Result<FetchReply, Status>>;
 
-    async fn produce(&self, request: Request<Streaming<ProduceRequest>>) -> Answer<Self::ProduceStream> {
+    async fn produce(
+        &self,
+        request: Request<Streaming<ProduceRequest>>,
+    ) -> Answer<Self::ProduceStream> {
         self.shared.awake(self.node).await;
         let (replies, receiver) = mpsc::channel(64);
         let (node, shared) = (self.node, self.shared.clone());
@@ -38,7 +45,9 @@ impl Broker for Node {
             while let Ok(Some(request)) = requests.message().await {
                 shared.awake(node).await;
                 if !answer(node, &shared, request, &replies).await {
-                    let _ = replies.send(Err(Status::unavailable("the mock broke the stream"))).await;
+                    let _ = replies
+                        .send(Err(Status::unavailable("the mock broke the stream")))
+                        .await;
                     return;
                 }
             }
@@ -77,14 +86,24 @@ impl Broker for Node {
         self.shared.awake(self.node).await;
         let request = request.into_inner();
         let mut state = self.shared.state.lock();
-        Ok(Response::new(match state.partition(self.node, &request.topic, request.partition) {
-            Ok(partition) => {
-                let end = matches!(request.at, Some(list_offset_request::At::End(_)));
-                let offset = if end { partition.end } else { partition.start };
-                ListOffsetReply { offset, error: None, freshness: 0 }
-            }
-            Err(error) => ListOffsetReply { offset: 0, error: Some(error), freshness: 0 },
-        }))
+        Ok(Response::new(
+            match state.partition(self.node, &request.topic, request.partition) {
+                Ok(partition) => {
+                    let end = matches!(request.at, Some(list_offset_request::At::End(_)));
+                    let offset = if end { partition.end } else { partition.start };
+                    ListOffsetReply {
+                        offset,
+                        error: None,
+                        freshness: 0,
+                    }
+                }
+                Err(error) => ListOffsetReply {
+                    offset: 0,
+                    error: Some(error),
+                    freshness: 0,
+                },
+            },
+        ))
     }
 
     async fn metadata(&self, request: Request<MetadataRequest>) -> Answer<MetadataReply> {
@@ -115,7 +134,10 @@ impl Broker for Node {
                 },
                 None => TopicInfo {
                     name,
-                    error: Some(error(api::ErrorCode::UnknownTopicOrPartition, "no such topic")),
+                    error: Some(error(
+                        api::ErrorCode::UnknownTopicOrPartition,
+                        "no such topic",
+                    )),
                     ..TopicInfo::default()
                 },
             });
@@ -140,27 +162,44 @@ impl Broker for Node {
         if let Some(left) = state.identity_refusals.checked_sub(1) {
             state.identity_refusals = left;
             let error = Some(error(api::ErrorCode::TimedOut, "injected by the test"));
-            return Ok(Response::new(InitProducerReply { error, ..InitProducerReply::default() }));
+            return Ok(Response::new(InitProducerReply {
+                error,
+                ..InitProducerReply::default()
+            }));
         }
         state.producers += 1;
-        Ok(Response::new(InitProducerReply { producer_id: state.producers, ..InitProducerReply::default() }))
+        Ok(Response::new(InitProducerReply {
+            producer_id: state.producers,
+            ..InitProducerReply::default()
+        }))
     }
 
     async fn create_topic(&self, request: Request<CreateTopicRequest>) -> Answer<CreateTopicReply> {
         self.shared.awake(self.node).await;
         let request = request.into_inner();
         if self.node != 1 {
-            let error =
-                api::Error { leader_node: Some(1), ..error(api::ErrorCode::NotCoordinator, "node 1") };
-            return Ok(Response::new(CreateTopicReply { error: Some(error), ..CreateTopicReply::default() }));
+            let error = api::Error {
+                leader_node: Some(1),
+                ..error(api::ErrorCode::NotCoordinator, "node 1")
+            };
+            return Ok(Response::new(CreateTopicReply {
+                error: Some(error),
+                ..CreateTopicReply::default()
+            }));
         }
         let mut state = self.shared.state.lock();
         if state.topics.contains_key(&request.name) {
             let error = Some(error(api::ErrorCode::TopicExists, "it exists"));
-            return Ok(Response::new(CreateTopicReply { error, ..CreateTopicReply::default() }));
+            return Ok(Response::new(CreateTopicReply {
+                error,
+                ..CreateTopicReply::default()
+            }));
         }
         state.create(&request.name, request.partitions, 1);
-        Ok(Response::new(CreateTopicReply { partitions: request.partitions, ..CreateTopicReply::default() }))
+        Ok(Response::new(CreateTopicReply {
+            partitions: request.partitions,
+            ..CreateTopicReply::default()
+        }))
     }
 
     async fn delete_topic(&self, _: Request<DeleteTopicRequest>) -> Answer<AdminReply> {
@@ -183,7 +222,10 @@ impl Broker for Node {
         Err(Status::unimplemented("not in the mock"))
     }
 
-    async fn init_transactions(&self, _: Request<InitTransactionsRequest>) -> Answer<TransactionReply> {
+    async fn init_transactions(
+        &self,
+        _: Request<InitTransactionsRequest>,
+    ) -> Answer<TransactionReply> {
         Err(Status::unimplemented("not in the mock"))
     }
 
@@ -198,7 +240,10 @@ impl Broker for Node {
         Err(Status::unimplemented("not in the mock"))
     }
 
-    async fn list_transactions(&self, _: Request<ListTransactionsRequest>) -> Answer<ListTransactionsReply> {
+    async fn list_transactions(
+        &self,
+        _: Request<ListTransactionsRequest>,
+    ) -> Answer<ListTransactionsReply> {
         Err(Status::unimplemented("not in the mock"))
     }
 
@@ -236,7 +281,10 @@ impl Broker for Node {
     }
 
     async fn produce_at(&self, request: Request<ProduceAtRequest>) -> Answer<ProduceAtReply> {
-        let ProduceAtRequest { produce, expected_offset } = request.into_inner();
+        let ProduceAtRequest {
+            produce,
+            expected_offset,
+        } = request.into_inner();
         let (produce, mut state) = (produce.unwrap_or_default(), self.shared.state.lock());
         if state.lacks_conditional_appends {
             return Err(Status::unimplemented("an older broker"));
@@ -257,7 +305,10 @@ impl Broker for Node {
                 return Err(Status::unavailable("the mock broke the call"));
             }
         };
-        Ok(Response::new(ProduceAtReply { error: result.clone().err(), produced: result.ok() }))
+        Ok(Response::new(ProduceAtReply {
+            error: result.clone().err(),
+            produced: result.ok(),
+        }))
     }
 
     async fn trace_produce(&self, _: Request<ProduceRequest>) -> Answer<TraceProduceReply> {
@@ -268,19 +319,31 @@ impl Broker for Node {
         Err(Status::unimplemented("not in the mock"))
     }
 
-    async fn read_diagnostics(&self, _: Request<ReadDiagnosticsRequest>) -> Answer<ReadDiagnosticsReply> {
+    async fn read_diagnostics(
+        &self,
+        _: Request<ReadDiagnosticsRequest>,
+    ) -> Answer<ReadDiagnosticsReply> {
         Err(Status::unimplemented("not in the mock"))
     }
 
-    async fn list_clients(&self, _: Request<api::ListClientsRequest>) -> Answer<api::ListClientsReply> {
+    async fn list_clients(
+        &self,
+        _: Request<api::ListClientsRequest>,
+    ) -> Answer<api::ListClientsReply> {
         Err(Status::unimplemented("not in the mock"))
     }
 
-    async fn get_log_level(&self, _: Request<api::GetLogLevelRequest>) -> Answer<api::LogLevelReply> {
+    async fn get_log_level(
+        &self,
+        _: Request<api::GetLogLevelRequest>,
+    ) -> Answer<api::LogLevelReply> {
         Err(Status::unimplemented("not in the mock"))
     }
 
-    async fn set_log_level(&self, _: Request<api::SetLogLevelRequest>) -> Answer<api::LogLevelReply> {
+    async fn set_log_level(
+        &self,
+        _: Request<api::SetLogLevelRequest>,
+    ) -> Answer<api::LogLevelReply> {
         Err(Status::unimplemented("not in the mock"))
     }
 
@@ -304,7 +367,10 @@ impl Broker for Node {
         Err(Status::unimplemented("not in the mock"))
     }
 
-    async fn list_quotas(&self, _: Request<api::ListQuotasRequest>) -> Answer<api::ListQuotasReply> {
+    async fn list_quotas(
+        &self,
+        _: Request<api::ListQuotasRequest>,
+    ) -> Answer<api::ListQuotasReply> {
         Err(Status::unimplemented("not in the mock"))
     }
 
@@ -320,19 +386,31 @@ impl Broker for Node {
         Err(Status::unimplemented("not in the mock"))
     }
 
-    async fn prioritize_broker(&self, _: Request<api::PrioritizeBrokerRequest>) -> Answer<AdminReply> {
+    async fn prioritize_broker(
+        &self,
+        _: Request<api::PrioritizeBrokerRequest>,
+    ) -> Answer<AdminReply> {
         Err(Status::unimplemented("not in the mock"))
     }
 
-    async fn recover_metadata(&self, _: Request<api::RecoverMetadataRequest>) -> Answer<AdminReply> {
+    async fn recover_metadata(
+        &self,
+        _: Request<api::RecoverMetadataRequest>,
+    ) -> Answer<AdminReply> {
         Err(Status::unimplemented("not in the mock"))
     }
 
-    async fn recover_partition(&self, _: Request<api::RecoverPartitionRequest>) -> Answer<AdminReply> {
+    async fn recover_partition(
+        &self,
+        _: Request<api::RecoverPartitionRequest>,
+    ) -> Answer<AdminReply> {
         Err(Status::unimplemented("not in the mock"))
     }
 
-    async fn snapshot_metadata(&self, _: Request<api::SnapshotMetadataRequest>) -> Answer<AdminReply> {
+    async fn snapshot_metadata(
+        &self,
+        _: Request<api::SnapshotMetadataRequest>,
+    ) -> Answer<AdminReply> {
         Err(Status::unimplemented("not in the mock"))
     }
 
@@ -340,7 +418,10 @@ impl Broker for Node {
         Err(Status::unimplemented("not in the mock"))
     }
 
-    async fn finalize_upgrade(&self, _: Request<FinalizeUpgradeRequest>) -> Answer<FinalizeUpgradeReply> {
+    async fn finalize_upgrade(
+        &self,
+        _: Request<FinalizeUpgradeRequest>,
+    ) -> Answer<FinalizeUpgradeReply> {
         Err(Status::unimplemented("not in the mock"))
     }
 
@@ -403,11 +484,17 @@ impl Broker for Node {
         Err(Status::unimplemented("not in the mock"))
     }
 
-    async fn delete_consumer_group(&self, _: Request<DeleteConsumerGroupRequest>) -> Answer<AdminReply> {
+    async fn delete_consumer_group(
+        &self,
+        _: Request<DeleteConsumerGroupRequest>,
+    ) -> Answer<AdminReply> {
         Err(Status::unimplemented("not in the mock"))
     }
 
-    async fn register_schema(&self, _: Request<RegisterSchemaRequest>) -> Answer<RegisterSchemaReply> {
+    async fn register_schema(
+        &self,
+        _: Request<RegisterSchemaRequest>,
+    ) -> Answer<RegisterSchemaReply> {
         Err(Status::unimplemented("not in the mock"))
     }
 
@@ -427,7 +514,10 @@ impl Broker for Node {
         Err(Status::unimplemented("not in the mock"))
     }
 
-    async fn describe_subject(&self, _: Request<DescribeSubjectRequest>) -> Answer<DescribeSubjectReply> {
+    async fn describe_subject(
+        &self,
+        _: Request<DescribeSubjectRequest>,
+    ) -> Answer<DescribeSubjectReply> {
         Err(Status::unimplemented("not in the mock"))
     }
 
@@ -466,7 +556,10 @@ async fn answer(
         Ok(produced) => Outcome::Produced(produced),
         Err(error) => Outcome::Error(error),
     };
-    let reply = ProduceReply { correlation_id: request.correlation_id, result: Some(result) };
+    let reply = ProduceReply {
+        correlation_id: request.correlation_id,
+        result: Some(result),
+    };
     match fault {
         Fault::BreakAfter => return false,
         Fault::Silent => return true,
@@ -496,7 +589,15 @@ fn read(
     let mut state = shared.state.lock();
     let partition = match state.partition(node, &request.topic, request.partition) {
         Ok(partition) => partition,
-        Err(error) => return (Some(FetchReply { error: Some(error), ..FetchReply::default() }), true),
+        Err(error) => {
+            return (
+                Some(FetchReply {
+                    error: Some(error),
+                    ..FetchReply::default()
+                }),
+                true,
+            );
+        }
     };
     let from = *next.get_or_insert(match request.from {
         Some(From::Offset(offset)) => offset,
@@ -510,7 +611,13 @@ fn read(
             high_watermark: Some(range.1),
             ..error(api::ErrorCode::OffsetOutOfRange, "not there")
         };
-        return (Some(FetchReply { error: Some(error), ..FetchReply::default() }), true);
+        return (
+            Some(FetchReply {
+                error: Some(error),
+                ..FetchReply::default()
+            }),
+            true,
+        );
     }
     let batches = partition.read(from, usize::MAX);
     if batches.is_empty() {

@@ -94,12 +94,18 @@ impl Acl {
         [name, principal, host]: [&str; 3],
     ) -> Result<Self, String> {
         if matches!(resource_type, 6 | 7) || matches!(operation, 13 | 14) {
-            return Err("delegation tokens are not supported, so an ACL cannot use the resource types \
+            return Err(
+                "delegation tokens are not supported, so an ACL cannot use the resource types \
                  DelegationToken and User, or the operations CreateTokens and DescribeTokens"
-                .into());
+                    .into(),
+            );
         }
         let none = |what: &str, code: i32| {
-            let choices = if what == "pattern type" { " (LITERAL or PREFIXED)" } else { "" };
+            let choices = if what == "pattern type" {
+                " (LITERAL or PREFIXED)"
+            } else {
+                ""
+            };
             let cause = match (what, code) {
                 (_, 1) => "ANY is valid only in filters".into(),
                 ("pattern type", 2) => "MATCH is valid only in filters".into(),
@@ -120,17 +126,26 @@ impl Acl {
             ));
         }
         if pattern.resource_type == ResourceType::Cluster && name != CLUSTER_NAME {
-            return Err(format!("the cluster's name in ACLs is {CLUSTER_NAME}, not `{name}`"));
+            return Err(format!(
+                "the cluster's name in ACLs is {CLUSTER_NAME}, not `{name}`"
+            ));
         }
-        if principal.split_once(':').is_none_or(|(kind, name)| kind.is_empty() || name.is_empty()) {
-            return Err(format!("`{principal}` is not a valid principal: write User:NAME"));
+        if principal
+            .split_once(':')
+            .is_none_or(|(kind, name)| kind.is_empty() || name.is_empty())
+        {
+            return Err(format!(
+                "`{principal}` is not a valid principal: write User:NAME"
+            ));
         }
         Ok(Self {
             pattern,
             principal: principal.into(),
             hosts: host.parse()?,
-            operation: Operation::from_code(operation).ok_or_else(|| none("operation", operation))?,
-            permission: Permission::from_code(permission).ok_or_else(|| none("permission", permission))?,
+            operation: Operation::from_code(operation)
+                .ok_or_else(|| none("operation", operation))?,
+            permission: Permission::from_code(permission)
+                .ok_or_else(|| none("permission", permission))?,
         })
     }
 
@@ -173,21 +188,33 @@ impl ResourcePattern {
 }
 
 impl<'a> Resource<'a> {
-    pub const CLUSTER: Self = Self { resource_type: ResourceType::Cluster, name: CLUSTER_NAME };
+    pub const CLUSTER: Self = Self {
+        resource_type: ResourceType::Cluster,
+        name: CLUSTER_NAME,
+    };
 
     #[must_use]
     pub const fn topic(name: &'a str) -> Self {
-        Self { resource_type: ResourceType::Topic, name }
+        Self {
+            resource_type: ResourceType::Topic,
+            name,
+        }
     }
 
     #[must_use]
     pub const fn group(name: &'a str) -> Self {
-        Self { resource_type: ResourceType::Group, name }
+        Self {
+            resource_type: ResourceType::Group,
+            name,
+        }
     }
 
     #[must_use]
     pub const fn transactional_id(name: &'a str) -> Self {
-        Self { resource_type: ResourceType::TransactionalId, name }
+        Self {
+            resource_type: ResourceType::TransactionalId,
+            name,
+        }
     }
 }
 
@@ -196,15 +223,30 @@ impl ResourceType {
     #[must_use]
     pub const fn operations(self) -> &'static [Operation] {
         use Operation::{
-            Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite,
-            Read, Write,
+            Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs,
+            IdempotentWrite, Read, Write,
         };
         match self {
-            Self::Topic => &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs],
+            Self::Topic => &[
+                Read,
+                Write,
+                Create,
+                Delete,
+                Alter,
+                Describe,
+                DescribeConfigs,
+                AlterConfigs,
+            ],
             Self::Group => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
-            Self::Cluster => {
-                &[Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite]
-            }
+            Self::Cluster => &[
+                Create,
+                Alter,
+                Describe,
+                ClusterAction,
+                DescribeConfigs,
+                AlterConfigs,
+                IdempotentWrite,
+            ],
             Self::TransactionalId => &[Write, Describe],
         }
     }
@@ -237,25 +279,53 @@ pub enum PatternFilter {
 impl AclFilter {
     #[must_use]
     pub fn matches(&self, acl: &Acl) -> bool {
-        let is_named = self.name.as_ref().is_none_or(|name| *name == acl.pattern.name);
+        let is_named = self
+            .name
+            .as_ref()
+            .is_none_or(|name| *name == acl.pattern.name);
         let has_pattern = match self.pattern {
             PatternFilter::Any => is_named,
-            PatternFilter::Match => self.name.as_ref().is_none_or(|name| acl.pattern.covers(name)),
-            PatternFilter::Only(pattern_type) => is_named && pattern_type == acl.pattern.pattern_type,
+            PatternFilter::Match => self
+                .name
+                .as_ref()
+                .is_none_or(|name| acl.pattern.covers(name)),
+            PatternFilter::Only(pattern_type) => {
+                is_named && pattern_type == acl.pattern.pattern_type
+            }
         };
         has_pattern
-            && self.resource_type.is_none_or(|wanted| wanted == acl.pattern.resource_type)
-            && self.principal.as_ref().is_none_or(|wanted| *wanted == acl.principal)
-            && self.host.as_ref().is_none_or(|wanted| wanted == acl.hosts.as_str())
+            && self
+                .resource_type
+                .is_none_or(|wanted| wanted == acl.pattern.resource_type)
+            && self
+                .principal
+                .as_ref()
+                .is_none_or(|wanted| *wanted == acl.principal)
+            && self
+                .host
+                .as_ref()
+                .is_none_or(|wanted| wanted == acl.hosts.as_str())
             && self.operation.is_none_or(|wanted| wanted == acl.operation)
-            && self.permission.is_none_or(|wanted| wanted == acl.permission)
+            && self
+                .permission
+                .is_none_or(|wanted| wanted == acl.permission)
     }
 }
 
 impl fmt::Display for Acl {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { pattern, principal, hosts, operation, permission } = self;
-        let ResourcePattern { resource_type, pattern_type, name } = pattern;
+        let Self {
+            pattern,
+            principal,
+            hosts,
+            operation,
+            permission,
+        } = self;
+        let ResourcePattern {
+            resource_type,
+            pattern_type,
+            name,
+        } = pattern;
         write!(
             formatter,
             "{permission} {principal} {operation} on {resource_type}:{name} ({pattern_type}) from {hosts}"

@@ -21,9 +21,13 @@ impl Hosts {
     /// `*`.
     #[must_use]
     pub fn contain(&self, address: Option<IpAddr>) -> bool {
-        let Some((base, free)) = self.range else { return true };
+        let Some((base, free)) = self.range else {
+            return true;
+        };
         let differing = match (base, address.map(|address| address.to_canonical())) {
-            (IpAddr::V4(base), Some(IpAddr::V4(address))) => u128::from(base.to_bits() ^ address.to_bits()),
+            (IpAddr::V4(base), Some(IpAddr::V4(address))) => {
+                u128::from(base.to_bits() ^ address.to_bits())
+            }
             (IpAddr::V6(base), Some(IpAddr::V6(address))) => base.to_bits() ^ address.to_bits(),
             _ => return false,
         };
@@ -47,13 +51,19 @@ impl FromStr for Hosts {
 
     fn from_str(text: &str) -> Result<Self, String> {
         if text == "*" {
-            return Ok(Self { written: text.into(), range: None });
+            return Ok(Self {
+                written: text.into(),
+                range: None,
+            });
         }
         let range = range(text).ok_or_else(|| {
             format!("the host `{text:.64}` would match no client: write *, an IP address, or a range such as 10.0.0.0/8 \
              or fd00::/8")
         })?;
-        Ok(Self { written: text.into(), range: Some(range) })
+        Ok(Self {
+            written: text.into(),
+            range: Some(range),
+        })
     }
 }
 
@@ -61,9 +71,18 @@ fn range(text: &str) -> Option<(IpAddr, u32)> {
     let Some((base, prefix)) = text.split_once('/') else {
         return Some((text.parse::<IpAddr>().ok()?.to_canonical(), 0));
     };
-    let base = base.parse().ok().filter(|base: &IpAddr| base.to_canonical() == *base)?;
-    let prefix = prefix.parse().ok().filter(|bits: &u32| format!("{bits}") == prefix)?;
-    Some((base, if base.is_ipv4() { 32_u32 } else { 128 }.checked_sub(prefix)?))
+    let base = base
+        .parse()
+        .ok()
+        .filter(|base: &IpAddr| base.to_canonical() == *base)?;
+    let prefix = prefix
+        .parse()
+        .ok()
+        .filter(|bits: &u32| format!("{bits}") == prefix)?;
+    Some((
+        base,
+        if base.is_ipv4() { 32_u32 } else { 128 }.checked_sub(prefix)?,
+    ))
 }
 
 impl fmt::Display for Hosts {
@@ -89,7 +108,10 @@ mod tests {
         ] {
             let hosts: Hosts = hosts.parse().unwrap();
             assert!(hosts.contain(inside.parse().ok()), "{hosts}");
-            assert!(!hosts.contain(Some(outside.parse().unwrap())) && !hosts.contain(None), "{hosts}");
+            assert!(
+                !hosts.contain(Some(outside.parse().unwrap())) && !hosts.contain(None),
+                "{hosts}"
+            );
         }
     }
 

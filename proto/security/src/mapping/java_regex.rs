@@ -29,7 +29,13 @@ struct Translator<'a> {
 /// Returns the equivalent pattern, or the name of a construct that is not supported.
 pub(super) fn translate(pattern: &str) -> Result<String, String> {
     let (output, flags, outer_flags) = Default::default();
-    let mut translator = Translator { rest: pattern, output, flags, outer_flags, class_depth: 0 };
+    let mut translator = Translator {
+        rest: pattern,
+        output,
+        flags,
+        outer_flags,
+        class_depth: 0,
+    };
     while let Some(next) = translator.next() {
         translator.token(next)?;
     }
@@ -58,7 +64,10 @@ impl<'a> Translator<'a> {
             _ if self.class_depth > 0 => self.literal_or_range(token)?,
             '(' => self.open_group()?,
             ')' => {
-                self.flags = self.outer_flags.pop().ok_or("the pattern has a `)` without a matching `(`")?;
+                self.flags = self
+                    .outer_flags
+                    .pop()
+                    .ok_or("the pattern has a `)` without a matching `(`")?;
                 self.output.push(')');
             }
             '{' => {
@@ -81,11 +90,17 @@ impl<'a> Translator<'a> {
             'd' => Some("0-9"),
             's' => Some(r"\x{9}-\x{d}\x{20}"),
             'w' => Some("0-9A-Za-z_"),
-            'h' => Some(r"\x{9}\x{20}\x{a0}\x{1680}\x{180e}\x{2000}-\x{200a}\x{202f}\x{205f}\x{3000}"),
+            'h' => {
+                Some(r"\x{9}\x{20}\x{a0}\x{1680}\x{180e}\x{2000}-\x{200a}\x{202f}\x{205f}\x{3000}")
+            }
             'v' => Some(r"\x{a}-\x{d}\x{85}\x{2028}\x{2029}"),
             _ => None,
         };
-        let open = if letter.is_ascii_uppercase() { "[^" } else { "[" };
+        let open = if letter.is_ascii_uppercase() {
+            "[^"
+        } else {
+            "["
+        };
         match (letter, ascii_class) {
             (_, Some(class)) => self.output.extend([open, class, "]"]),
             ('Q', _) => {
@@ -94,16 +109,25 @@ impl<'a> Translator<'a> {
                 quoted.chars().for_each(|character| self.literal(character));
             }
             ('p' | 'P', _) => {
-                let name = if self.eat("{") { self.until('}')? } else { self.take(1)? };
+                let name = if self.eat("{") {
+                    self.until('}')?
+                } else {
+                    self.take(1)?
+                };
                 if POSIX_CLASSES.contains(&name) {
                     let name = if self.flags.ignore_case && ["Lower", "Upper"].contains(&name) {
                         "Alpha"
                     } else {
                         name
                     };
-                    self.output.extend([open, "[:", &name.to_ascii_lowercase(), ":]]"]);
+                    self.output
+                        .extend([open, "[:", &name.to_ascii_lowercase(), ":]]"]);
                 } else {
-                    _ = write!(self.output, r"\{letter}{{{}}}", name.strip_prefix("Is").unwrap_or(name));
+                    _ = write!(
+                        self.output,
+                        r"\{letter}{{{}}}",
+                        name.strip_prefix("Is").unwrap_or(name)
+                    );
                 }
             }
             ('k', _) => {
@@ -132,10 +156,14 @@ impl<'a> Translator<'a> {
             'n' => "a",
             'f' => "c",
             'r' => "d",
-            _ if letter.is_ascii_alphanumeric() => return Err(format!(r"\{letter} is not supported")),
+            _ if letter.is_ascii_alphanumeric() => {
+                return Err(format!(r"\{letter} is not supported"));
+            }
             _ => return Ok(letter),
         };
-        let character = u32::from_str_radix(digits, 16).ok().and_then(char::from_u32);
+        let character = u32::from_str_radix(digits, 16)
+            .ok()
+            .and_then(char::from_u32);
         character.ok_or_else(|| format!(r"\{letter}{digits} is not a valid character code"))
     }
 
@@ -143,7 +171,10 @@ impl<'a> Translator<'a> {
         let outer = self.flags;
         if !self.eat("?") {
             self.output.push('(');
-        } else if let Some(kind) = ["=", "!", ">", "<=", "<!"].into_iter().find(|kind| self.eat(kind)) {
+        } else if let Some(kind) = ["=", "!", ">", "<=", "<!"]
+            .into_iter()
+            .find(|kind| self.eat(kind))
+        {
             self.output.extend(["(?", kind]);
         } else if self.eat("<") || self.eat("P<") {
             let name = self.until('>')?;
@@ -151,7 +182,10 @@ impl<'a> Translator<'a> {
         } else {
             let mut is_on = true;
             loop {
-                match self.next().ok_or("the pattern has a `(` without a matching `)`")? {
+                match self
+                    .next()
+                    .ok_or("the pattern has a `(` without a matching `)`")?
+                {
                     '-' => is_on = false,
                     'i' => self.flags.ignore_case = is_on,
                     'u' => self.flags.unicode_case = is_on,
@@ -172,18 +206,24 @@ impl<'a> Translator<'a> {
 
     /// Writes the translation of `$`, which in Java also matches before a final line terminator.
     fn end_of_input(&mut self) {
-        self.output.extend([r"(?=(?:\r\n|[", LINE_TERMINATORS, r"])?\z)"]);
+        self.output
+            .extend([r"(?=(?:\r\n|[", LINE_TERMINATORS, r"])?\z)"]);
     }
 
     fn literal_or_range(&mut self, first: char) -> Result<(), String> {
-        let is_range = self.class_depth > 0 && !self.rest.starts_with("-]") && !self.rest.starts_with("-[");
+        let is_range =
+            self.class_depth > 0 && !self.rest.starts_with("-]") && !self.rest.starts_with("-[");
         if !(is_range && self.eat("-")) {
             self.literal(first);
             return Ok(());
         }
-        let mut last = self.next().ok_or("the pattern has a `[` without a matching `]`")?;
+        let mut last = self
+            .next()
+            .ok_or("the pattern has a `[` without a matching `]`")?;
         if last == '\\' {
-            let letter = self.next().ok_or("the pattern has a `[` without a matching `]`")?;
+            let letter = self
+                .next()
+                .ok_or("the pattern has a `[` without a matching `]`")?;
             last = self.escaped_character(letter)?;
         }
         self.range(first, last);
@@ -197,12 +237,23 @@ impl<'a> Translator<'a> {
     /// Writes a character class for the range from `first` to `last`. Under `(?i)`, the class includes the other case
     /// of each character.
     fn range(&mut self, first: char, last: char) {
-        _ = write!(self.output, r"[\x{{{:x}}}-\x{{{:x}}}", u32::from(first), u32::from(last));
+        _ = write!(
+            self.output,
+            r"[\x{{{:x}}}-\x{{{:x}}}",
+            u32::from(first),
+            u32::from(last)
+        );
         if self.flags.ignore_case {
             // No character above this one has a case.
-            let limit = if self.flags.unicode_case { '\u{1e943}' } else { 'z' };
-            let fold = |character: char| simple(simple(character, char::to_uppercase), char::to_lowercase);
-            let folded: std::collections::BTreeSet<char> = (first..=last.min(limit)).map(fold).collect();
+            let limit = if self.flags.unicode_case {
+                '\u{1e943}'
+            } else {
+                'z'
+            };
+            let fold =
+                |character: char| simple(simple(character, char::to_uppercase), char::to_lowercase);
+            let folded: std::collections::BTreeSet<char> =
+                (first..=last.min(limit)).map(fold).collect();
             for other in ('A'..=limit).filter(|other| !(first..=last).contains(other)) {
                 if folded.contains(&fold(other)) {
                     _ = write!(self.output, r"\x{{{:x}}}", u32::from(other));
@@ -219,20 +270,27 @@ impl<'a> Translator<'a> {
     }
 
     fn eat(&mut self, prefix: &str) -> bool {
-        self.rest.strip_prefix(prefix).map(|rest| self.rest = rest).is_some()
+        self.rest
+            .strip_prefix(prefix)
+            .map(|rest| self.rest = rest)
+            .is_some()
     }
 
     fn take(&mut self, bytes: usize) -> Result<&'a str, String> {
-        let (taken, rest) =
-            self.rest.split_at_checked(bytes).ok_or("the pattern has an incomplete escape sequence")?;
+        let (taken, rest) = self
+            .rest
+            .split_at_checked(bytes)
+            .ok_or("the pattern has an incomplete escape sequence")?;
         self.rest = rest;
         Ok(taken)
     }
 
     /// Returns the text before `end`, and skips both.
     fn until(&mut self, end: char) -> Result<&'a str, String> {
-        let (taken, rest) =
-            self.rest.split_once(end).ok_or_else(|| format!("the pattern lacks a closing `{end}`"))?;
+        let (taken, rest) = self
+            .rest
+            .split_once(end)
+            .ok_or_else(|| format!("the pattern lacks a closing `{end}`"))?;
         self.rest = rest;
         Ok(taken)
     }
@@ -241,12 +299,16 @@ impl<'a> Translator<'a> {
 /// Applies a case mapping if it yields a single character, as Java's `Character` methods do.
 fn simple<I: ExactSizeIterator<Item = char>>(character: char, mapping: fn(char) -> I) -> char {
     let mut mapped = mapping(character);
-    if mapped.len() == 1 { mapped.next().unwrap_or(character) } else { character }
+    if mapped.len() == 1 {
+        mapped.next().unwrap_or(character)
+    } else {
+        character
+    }
 }
 
 const LINE_TERMINATORS: &str = r"\n\r\x{85}\x{2028}\x{2029}";
 
 const POSIX_CLASSES: [&str; 13] = [
-    "Lower", "Upper", "ASCII", "Alpha", "Digit", "Alnum", "Punct", "Graph", "Print", "Blank", "Cntrl",
-    "XDigit", "Space",
+    "Lower", "Upper", "ASCII", "Alpha", "Digit", "Alnum", "Punct", "Graph", "Print", "Blank",
+    "Cntrl", "XDigit", "Space",
 ];

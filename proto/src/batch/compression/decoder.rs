@@ -37,7 +37,9 @@ impl<'a> Decoder<'a> {
     }
 
     fn snappy(body: &'a [u8]) -> Option<Self> {
-        let Some(framed) = body.strip_prefix(&XERIAL_MAGIC) else { return Some(Self::RawSnappy(Some(body))) };
+        let Some(framed) = body.strip_prefix(&XERIAL_MAGIC) else {
+            return Some(Self::RawSnappy(Some(body)));
+        };
         let mut blocks = Reader::new(framed);
         let version = i32::from_be_bytes(blocks.array().ok()?);
         let _oldest_compatible_version = blocks.array::<4>().ok()?;
@@ -59,17 +61,24 @@ impl<'a> Decoder<'a> {
                 let step = STEP_BYTES.min(bytes_left.saturating_add(1));
                 output.reserve(step);
                 let read = stream.take(step as u64).read_to_end(output);
-                return read.map(|bytes| bytes > 0).map_err(|_| BatchError::Unpack { codec: *codec });
+                return read
+                    .map(|bytes| bytes > 0)
+                    .map_err(|_| BatchError::Unpack { codec: *codec });
             }
             Self::Lz4(frame) => return frame.append_block(output, bytes_left),
             Self::RawSnappy(block) => block.take(),
             Self::FramedSnappy(blocks) if blocks.is_empty() => None,
             Self::FramedSnappy(blocks) => {
-                let block = blocks.array().and_then(|size| blocks.bytes(u32::from_be_bytes(size) as usize));
-                Some(block.map_err(|_| BatchError::Unpack { codec: Codec::Snappy })?)
+                let block = blocks
+                    .array()
+                    .and_then(|size| blocks.bytes(u32::from_be_bytes(size) as usize));
+                Some(block.map_err(|_| BatchError::Unpack {
+                    codec: Codec::Snappy,
+                })?)
             }
         };
         let Some(block) = block else { return Ok(false) };
-        decompress_snappy_block(block, output.len().saturating_add(bytes_left), output).map(|()| true)
+        decompress_snappy_block(block, output.len().saturating_add(bytes_left), output)
+            .map(|()| true)
     }
 }

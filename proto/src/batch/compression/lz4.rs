@@ -53,7 +53,11 @@ impl<'a> Lz4Frame<'a> {
             0x70 => 4 << 20,
             _ => return None,
         };
-        let declared_bytes = if flags & CONTENT_SIZE == 0 { None } else { Some(input.u64().ok()?) };
+        let declared_bytes = if flags & CONTENT_SIZE == 0 {
+            None
+        } else {
+            Some(input.u64().ok()?)
+        };
         let descriptor = &descriptor[..descriptor.len() - input.remaining()];
         let [_, checksum, ..] = XxHash32::oneshot(0, descriptor).to_le_bytes();
         (input.u8().ok()? == checksum).then(|| Self {
@@ -74,9 +78,15 @@ impl<'a> Lz4Frame<'a> {
     ) -> Result<bool, BatchError> {
         let size = self.input.u32().map_err(|_| MALFORMED)?;
         if size == 0 {
-            return if self.is_complete() { Ok(false) } else { Err(MALFORMED) };
+            return if self.is_complete() {
+                Ok(false)
+            } else {
+                Err(MALFORMED)
+            };
         }
-        let block = self.read_block((size & !STORED) as usize).ok_or(MALFORMED)?;
+        let block = self
+            .read_block((size & !STORED) as usize)
+            .ok_or(MALFORMED)?;
         let from = output.len();
         if size & STORED == 0 {
             self.decompress(block, output, bytes_left)?;
@@ -91,15 +101,29 @@ impl<'a> Lz4Frame<'a> {
             hash.write(content);
         }
         // Some readers treat an empty block as the end of the frame.
-        if content.is_empty() { Err(MALFORMED) } else { Ok(true) }
+        if content.is_empty() {
+            Err(MALFORMED)
+        } else {
+            Ok(true)
+        }
     }
 
     fn read_block(&mut self, size: usize) -> Option<&'a [u8]> {
-        let block = self.input.bytes(size).ok().filter(|_| size <= self.block_bytes_max)?;
-        (!self.has_block_checksums || self.input.u32() == Ok(XxHash32::oneshot(0, block))).then_some(block)
+        let block = self
+            .input
+            .bytes(size)
+            .ok()
+            .filter(|_| size <= self.block_bytes_max)?;
+        (!self.has_block_checksums || self.input.u32() == Ok(XxHash32::oneshot(0, block)))
+            .then_some(block)
     }
 
-    fn decompress(&self, block: &[u8], output: &mut Vec<u8>, bytes_left: usize) -> Result<(), BatchError> {
+    fn decompress(
+        &self,
+        block: &[u8],
+        output: &mut Vec<u8>,
+        bytes_left: usize,
+    ) -> Result<(), BatchError> {
         let (from, limit) = (output.len(), self.block_bytes_max.min(bytes_left));
         let mut capacity = block.len().max(1);
         loop {
@@ -121,12 +145,19 @@ impl<'a> Lz4Frame<'a> {
 
     /// Checks the declared size, the content checksum, and that nothing follows the frame.
     fn is_complete(&mut self) -> bool {
-        self.declared_bytes.is_none_or(|declared| declared == self.content_bytes)
-            && self.content_hash.as_ref().is_none_or(|hash| self.input.u32() == Ok(hash.finish_32()))
+        self.declared_bytes
+            .is_none_or(|declared| declared == self.content_bytes)
+            && self
+                .content_hash
+                .as_ref()
+                .is_none_or(|hash| self.input.u32() == Ok(hash.finish_32()))
             && self.input.is_empty()
     }
 }
 
 const fn too_large(bytes_max: usize) -> BatchError {
-    BatchError::UnpackedTooLarge { codec: Codec::Lz4, max: bytes_max as u64 }
+    BatchError::UnpackedTooLarge {
+        codec: Codec::Lz4,
+        max: bytes_max as u64,
+    }
 }

@@ -11,7 +11,9 @@ pub fn folder() -> PathBuf {
 /// Writes a file for each package, and the descriptors of the client API.
 pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("proto");
-    let queues = protox::Compiler::new([&sources])?.open_file("queues.proto")?.encode_file_descriptor_set();
+    let queues = protox::Compiler::new([&sources])?
+        .open_file("queues.proto")?
+        .encode_file_descriptor_set();
     std::fs::write(into.join("raftline.queues.v1.binpb"), queues)?;
     // This also writes an incomplete file for the imported `api.proto`, which the next step replaces.
     tonic_prost_build::configure()
@@ -20,10 +22,16 @@ pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
         .extern_path(".raftline.api.v1", "crate::api")
         .out_dir(into)
         .compile_fds(protox::compile(["queues.proto"], [&sources])?)?;
-    let api = protox::Compiler::new([&sources])?.open_file("api.proto")?.encode_file_descriptor_set();
+    let api = protox::Compiler::new([&sources])?
+        .open_file("api.proto")?
+        .encode_file_descriptor_set();
     std::fs::write(into.join("raftline.api.v1.binpb"), api)?;
     let descriptors = protox::compile(["api.proto", "peer.proto"], [&sources])?;
-    tonic_prost_build::configure().bytes(".").btree_map(".").out_dir(into).compile_fds(descriptors)?;
+    tonic_prost_build::configure()
+        .bytes(".")
+        .btree_map(".")
+        .out_dir(into)
+        .compile_fds(descriptors)?;
     // The pure state machine uses these messages too, so their services depend on a feature.
     let only_with_grpc = "#[cfg(feature = \"grpc\")]";
     tonic_prost_build::configure()
@@ -32,7 +40,13 @@ pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
         .server_mod_attribute(".", only_with_grpc)
         .out_dir(into)
         .compile_fds(protox::compile(
-            ["redis.proto", "shares.proto", "table.proto", "v3lockpb.proto", "v3electionpb.proto"],
+            [
+                "redis.proto",
+                "shares.proto",
+                "table.proto",
+                "v3lockpb.proto",
+                "v3electionpb.proto",
+            ],
             [&sources],
         )?)?;
     Ok(())

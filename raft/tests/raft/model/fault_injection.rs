@@ -24,7 +24,12 @@ impl World {
         let writes = usize::try_from(self.random.below(unsynced + 1)).unwrap();
         let saves = usize::try_from(self.random.below(saving + 1)).unwrap();
         let hint = self.random.chance(500);
-        self.trace(|| format!("node {} crashes, {writes} of {unsynced} writes made it", node + 1));
+        self.trace(|| {
+            format!(
+                "node {} crashes, {writes} of {unsynced} writes made it",
+                node + 1
+            )
+        });
         let crashed = &mut self.nodes[node];
         crashed.running = false;
         let commit = crashed.replica.raft.commit();
@@ -49,7 +54,9 @@ impl World {
     /// Simulates `to` having its connection refused by the crashed node `by`.
     pub fn see_crash(&mut self, by: usize, boot: u64, to: usize) {
         let gone = !self.nodes[by].running && self.nodes[by].boot == boot && self.nodes[to].running;
-        let Some((_, _, up)) = self.nodes[to].heard.get_mut(&by) else { return };
+        let Some((_, _, up)) = self.nodes[to].heard.get_mut(&by) else {
+            return;
+        };
         if gone && *up {
             *up = false;
             let peer = NodeId(u32::try_from(by + 1).unwrap());
@@ -65,17 +72,24 @@ impl World {
             // Isolate one node in both directions.
             1 => {
                 let one = self.pick();
-                self.cut = pairs(count).filter(|(a, b)| (*a == one) != (*b == one)).collect();
+                self.cut = pairs(count)
+                    .filter(|(a, b)| (*a == one) != (*b == one))
+                    .collect();
             }
             // Split the nodes into two sides.
             2 => {
                 let sides: Vec<bool> = (0..count).map(|_| self.random.chance(500)).collect();
-                self.cut = pairs(count).filter(|(a, b)| sides[*a] != sides[*b]).collect();
+                self.cut = pairs(count)
+                    .filter(|(a, b)| sides[*a] != sides[*b])
+                    .collect();
             }
             // Cut random links in one direction.
             _ => {
                 let cut: Vec<(usize, usize)> = pairs(count).collect();
-                self.cut = cut.into_iter().filter(|_| self.random.chance(250)).collect();
+                self.cut = cut
+                    .into_iter()
+                    .filter(|_| self.random.chance(250))
+                    .collect();
             }
         }
         self.trace(|| format!("cut: {:?}", self.cut));
@@ -104,7 +118,10 @@ impl World {
 
     pub fn transfer_one(&mut self) {
         if let Some(leader) = self.leader() {
-            let to = self.random.chance(500).then(|| NodeId(1 + u32::try_from(self.pick()).unwrap()));
+            let to = self
+                .random
+                .chance(500)
+                .then(|| NodeId(1 + u32::try_from(self.pick()).unwrap()));
             self.handle(leader, &Event::Transfer(to), 0);
             self.checker.marks.transfers +=
                 u64::from(self.nodes[leader].replica.raft.transferring().is_some());
@@ -116,13 +133,17 @@ impl World {
     pub fn change_members(&mut self) {
         if let Some(leader) = self.leader() {
             let all = (1..=u32::try_from(self.nodes.len()).unwrap()).map(NodeId);
-            let (mut voters, others): (Vec<NodeId>, Vec<NodeId>) = all.partition(|_| self.random.chance(600));
+            let (mut voters, others): (Vec<NodeId>, Vec<NodeId>) =
+                all.partition(|_| self.random.chance(600));
             if voters.is_empty() {
                 voters.push(others[0]);
             }
             let learners = others.into_iter().filter(|node| !voters.contains(node));
             let learners = learners.filter(|_| self.random.chance(300)).collect();
-            let target = Membership { learners, ..Membership::of_voters(voters.clone()) };
+            let target = Membership {
+                learners,
+                ..Membership::of_voters(voters.clone())
+            };
             let differs = self.nodes[leader].replica.raft.membership().voters != voters;
             let taken = self.propose_entry(leader, Some(target));
             self.checker.marks.changes += u64::from(taken && differs);

@@ -113,14 +113,26 @@ impl Faults {
 
     /// Returns the seed's faults, with three initial voters and continuous membership changes.
     pub fn changing(seed: u64) -> Self {
-        Self { voters: 3, change_every_us: Some(20_000), pace: 10, ..Self::draw(seed) }
+        Self {
+            voters: 3,
+            change_every_us: Some(20_000),
+            pace: 10,
+            ..Self::draw(seed)
+        }
     }
 
     /// Returns the seed's faults, with continuous replica reassignments.
     pub fn moving(seed: u64) -> Self {
         let faults = Self::draw(seed);
         let voters = 1 + u32::try_from(seed % 3).unwrap();
-        Self { voters, learners: 0, change_every_us: None, move_every_us: Some(50_000), pace: 10, ..faults }
+        Self {
+            voters,
+            learners: 0,
+            change_every_us: None,
+            move_every_us: Some(50_000),
+            pace: 10,
+            ..faults
+        }
     }
 
     /// Returns faults for five voters whose leaders crash soon after their election, with one entry per message. Old

@@ -45,9 +45,16 @@ impl World {
     /// Picks a new random assignment, sometimes before the previous one is complete.
     pub fn move_replicas(&mut self) {
         if self.placement.is_settled() || self.random.chance(200) {
-            let all: Vec<NodeId> = self.nodes.iter().map(|node| node.replica.config.node).collect();
-            let mut wanted: BTreeSet<NodeId> =
-                all.iter().copied().filter(|_| self.random.chance(450)).collect();
+            let all: Vec<NodeId> = self
+                .nodes
+                .iter()
+                .map(|node| node.replica.config.node)
+                .collect();
+            let mut wanted: BTreeSet<NodeId> = all
+                .iter()
+                .copied()
+                .filter(|_| self.random.chance(450))
+                .collect();
             if wanted.is_empty() {
                 wanted.insert(all[self.pick()]);
             }
@@ -58,8 +65,19 @@ impl World {
             self.checker.marks.changes += 1;
             let joining = before.joining.iter().chain(&coming).copied().collect();
             let leaving = held.difference(&wanted).copied().collect();
-            let wishes = before.assignments.iter().cloned().chain([wanted.clone()]).collect();
-            self.placement = Placement { leaving, joining, replicas: wanted, assignments: wishes, ..before };
+            let wishes = before
+                .assignments
+                .iter()
+                .cloned()
+                .chain([wanted.clone()])
+                .collect();
+            self.placement = Placement {
+                leaving,
+                joining,
+                replicas: wanted,
+                assignments: wishes,
+                ..before
+            };
             for node in coming {
                 self.open(place(node));
             }
@@ -69,16 +87,24 @@ impl World {
 
     /// Returns whether the node has a replica. Always true in runs without reassignments.
     pub fn has_replica(&self, node: usize) -> bool {
-        self.faults.move_every_us.is_none() || self.placement.hosts(self.nodes[node].replica.config.node)
+        self.faults.move_every_us.is_none()
+            || self.placement.hosts(self.nodes[node].replica.config.node)
     }
 
     /// Starts an empty replica and reports to it the peers that its node knows to be up.
     fn open(&mut self, node: usize) {
         let left = self.placement.left(self.nodes[node].replica.config.node);
-        self.nodes[node].replica.restart_after(Monotonic(self.now), left);
+        self.nodes[node]
+            .replica
+            .restart_after(Monotonic(self.now), left);
         let is_running = self.nodes[node].running;
-        let up = self.nodes[node].heard.iter().filter(|(_, (.., up))| is_running && *up);
-        let up: Vec<NodeId> = up.map(|(peer, _)| self.nodes[*peer].replica.config.node).collect();
+        let up = self.nodes[node]
+            .heard
+            .iter()
+            .filter(|(_, (.., up))| is_running && *up);
+        let up: Vec<NodeId> = up
+            .map(|(peer, _)| self.nodes[*peer].replica.config.node)
+            .collect();
         for peer in up {
             self.handle(node, &Event::PeerUp(peer), 0);
         }
@@ -94,10 +120,19 @@ impl World {
             self.nodes[node].wish = last;
         }
         let wish = self.nodes[node].wish;
-        let wanted = wish.checked_sub(1).map(|nth| &self.placement.assignments[nth]);
-        let Some(voters) = wanted.map(|wanted| wanted.iter().copied().collect::<Vec<_>>()) else { return };
-        let target = Membership { wish: wish as u64, ..Membership::of_voters(voters.clone()) };
-        let (pursuit, done) = self.nodes[node].replica.pursue(Monotonic(self.now), &target);
+        let wanted = wish
+            .checked_sub(1)
+            .map(|nth| &self.placement.assignments[nth]);
+        let Some(voters) = wanted.map(|wanted| wanted.iter().copied().collect::<Vec<_>>()) else {
+            return;
+        };
+        let target = Membership {
+            wish: wish as u64,
+            ..Membership::of_voters(voters.clone())
+        };
+        let (pursuit, done) = self.nodes[node]
+            .replica
+            .pursue(Monotonic(self.now), &target);
         if !done.outputs.is_empty() {
             self.process_outputs(node, done, 0);
         }

@@ -21,15 +21,42 @@ const HEARTBEAT_TIMEOUT_US: u64 = 1_000_000;
 #[derive(Debug)]
 pub enum WorldEvent {
     Deliver(Wire),
-    SendAlive { node: usize, boot: u64 },
-    Alive { from: usize, to: usize, boot: u64 },
-    Synced { node: usize, boot: u64, count: usize },
-    Saved { node: usize, boot: u64 },
-    Wake { node: usize, boot: u64 },
-    Restart { node: usize, boot: u64 },
+    SendAlive {
+        node: usize,
+        boot: u64,
+    },
+    Alive {
+        from: usize,
+        to: usize,
+        boot: u64,
+    },
+    Synced {
+        node: usize,
+        boot: u64,
+        count: usize,
+    },
+    Saved {
+        node: usize,
+        boot: u64,
+    },
+    Wake {
+        node: usize,
+        boot: u64,
+    },
+    Restart {
+        node: usize,
+        boot: u64,
+    },
     Propose,
-    CrashOne { node: usize, boot: u64 },
-    Refused { by: usize, boot: u64, to: usize },
+    CrashOne {
+        node: usize,
+        boot: u64,
+    },
+    Refused {
+        by: usize,
+        boot: u64,
+        to: usize,
+    },
     Crash,
     Partition,
     Full,
@@ -37,7 +64,10 @@ pub enum WorldEvent {
     Transfer,
     Change,
     Move,
-    Settled { wish: usize, term: Term },
+    Settled {
+        wish: usize,
+        term: Term,
+    },
 }
 
 pub struct Node {
@@ -76,8 +106,13 @@ pub struct World {
 impl World {
     pub fn new(seed: u64, faults: Faults, verbose: bool) -> Self {
         let voters = (1..=faults.voters).map(NodeId).collect();
-        let learners = (faults.voters + 1..=faults.voters + faults.learners).map(NodeId).collect();
-        let membership = Membership { learners, ..Membership::of_voters(voters) };
+        let learners = (faults.voters + 1..=faults.voters + faults.learners)
+            .map(NodeId)
+            .collect();
+        let membership = Membership {
+            learners,
+            ..Membership::of_voters(voters)
+        };
         let members = faults.voters + faults.learners;
         let more = match (faults.change_every_us, faults.move_every_us) {
             (_, Some(_)) => 3,
@@ -95,7 +130,11 @@ impl World {
             .map(|node| {
                 // A joining replica knows no membership until a leader contacts it.
                 let is_told = node.get() <= members || faults.move_every_us.is_some();
-                let known = if is_told { membership.clone() } else { Membership::default() };
+                let known = if is_told {
+                    membership.clone()
+                } else {
+                    Membership::default()
+                };
                 let mut config = Config::new(node, known, random.next());
                 let pace = u32::try_from(faults.pace).unwrap();
                 config.election_timeout_min /= pace;
@@ -143,7 +182,10 @@ impl World {
             value: 0,
             verbose,
             checker: Checker::default(),
-            placement: Placement { replicas: membership.all().collect(), ..Placement::default() },
+            placement: Placement {
+                replicas: membership.all().collect(),
+                ..Placement::default()
+            },
         };
         for node in 0..world.nodes.len() {
             let late = world.random.below(50_000);
@@ -167,7 +209,8 @@ impl World {
     pub fn after(&mut self, delay_us: u64, happening: WorldEvent) {
         self.sequence += 1;
         let tie = self.random.next();
-        self.heap.push(Reverse((self.now + delay_us, tie, self.sequence)));
+        self.heap
+            .push(Reverse((self.now + delay_us, tie, self.sequence)));
         self.events.insert(self.sequence, happening);
     }
 
@@ -292,11 +335,20 @@ impl World {
             self.trace(|| format!("        {}> {output:?}", node + 1));
         }
         let all: Vec<&Replica> = self.nodes.iter().map(|node| &node.replica).collect();
-        self.checker.after(&self.nodes[node].replica, &done, taken, &all);
+        self.checker
+            .after(&self.nodes[node].replica, &done, taken, &all);
         for wire in done.wires {
             self.send(wire);
         }
-        let is_leader = |output: &Output| matches!(output, Output::RoleChanged { role: Role::Leader, .. });
+        let is_leader = |output: &Output| {
+            matches!(
+                output,
+                Output::RoleChanged {
+                    role: Role::Leader,
+                    ..
+                }
+            )
+        };
         if done.outputs.iter().any(is_leader)
             && !self.calm
             && self.random.chance(self.faults.crash_new_leader)
@@ -317,20 +369,38 @@ impl World {
         let unsynced = self.nodes[node].replica.disk.unsynced();
         if unsynced > 0 && !self.nodes[node].syncing {
             self.nodes[node].syncing = true;
-            let slowest = if self.calm { 1_000 } else { self.faults.sync_us_max };
+            let slowest = if self.calm {
+                1_000
+            } else {
+                self.faults.sync_us_max
+            };
             let delay = 20 + self.random.below(slowest);
-            self.after(delay, WorldEvent::Synced { node, boot, count: unsynced });
+            self.after(
+                delay,
+                WorldEvent::Synced {
+                    node,
+                    boot,
+                    count: unsynced,
+                },
+            );
         }
         // Each hard state gets its own completion, in order.
         let saving = self.nodes[node].replica.disk.saving.len();
         for _ in self.queued_saves(node, boot)..saving {
-            let slowest = if self.calm { 1_000 } else { self.faults.save_us_max };
+            let slowest = if self.calm {
+                1_000
+            } else {
+                self.faults.save_us_max
+            };
             let delay = 20 + self.random.below(slowest);
             self.after(delay, WorldEvent::Saved { node, boot });
         }
         if let Some(deadline) = self.nodes[node].replica.raft.deadline() {
             let at = deadline.0.max(self.now + 1);
-            if self.nodes[node].wake_at.is_none_or(|scheduled| at < scheduled) {
+            if self.nodes[node]
+                .wake_at
+                .is_none_or(|scheduled| at < scheduled)
+            {
                 self.nodes[node].wake_at = Some(at);
                 self.after(at - self.now, WorldEvent::Wake { node, boot });
             }
@@ -452,7 +522,11 @@ impl World {
     /// Proposes an entry and returns whether it was accepted.
     pub fn propose_entry(&mut self, node: usize, membership: Option<Membership>) -> bool {
         self.value += 1;
-        let bytes = if self.random.chance(50) { 100_000 } else { 100 + self.random.below(1_000) };
+        let bytes = if self.random.chance(50) {
+            100_000
+        } else {
+            100 + self.random.below(1_000)
+        };
         for _ in 0..3 {
             let outcome = if !self.calm && self.random.chance(self.faults.busy) {
                 ReplicateOutcome::Busy
@@ -466,7 +540,9 @@ impl World {
         }
         let (now, value) = (Monotonic(self.now), self.value);
         let named = membership.clone();
-        let (result, done) = self.nodes[node].replica.propose(now, value, bytes, membership);
+        let (result, done) = self.nodes[node]
+            .replica
+            .propose(now, value, bytes, membership);
         self.trace(|| format!("node {}: propose {value} {named:?}: {result:?}", node + 1));
         self.process_outputs(node, done, 0);
         result.is_ok()
@@ -495,24 +571,64 @@ impl World {
     /// and are idle.
     pub fn assert_converged(&self, when: &str) {
         let seed = self.seed;
-        let leader = self.leader().unwrap_or_else(|| panic!("seed {seed}: no leader {when}"));
+        let leader = self
+            .leader()
+            .unwrap_or_else(|| panic!("seed {seed}: no leader {when}"));
         let first = &self.nodes[leader].replica;
         let membership = first.raft.membership();
         assert!(!membership.is_joint(), "seed {seed}: {membership:?} {when}");
         let name = first.config.node;
-        assert!(membership.is_voter(name), "seed {seed}: {name} leads without a vote {when}");
-        for node in self.nodes.iter().filter(|node| membership.contains(node.replica.config.node)) {
+        assert!(
+            membership.is_voter(name),
+            "seed {seed}: {name} leads without a vote {when}"
+        );
+        for node in self
+            .nodes
+            .iter()
+            .filter(|node| membership.contains(node.replica.config.node))
+        {
             let raft = &node.replica.raft;
             let who = raft.role();
             let name = node.replica.config.node;
-            assert_eq!(raft.term(), first.raft.term(), "seed {seed}: term of {name} ({who:?}) {when}");
-            assert_eq!(raft.leader(), first.raft.leader(), "seed {seed}: leader of {name} {when}");
-            assert_eq!(raft.last(), first.raft.last(), "seed {seed}: last of {name} {when}");
-            assert_eq!(raft.commit(), raft.last().index, "seed {seed}: commit of {name} {when}");
-            assert_eq!(raft.durable(), raft.last().index, "seed {seed}: durable of {name} {when}");
-            assert_eq!(raft.deadline(), None, "seed {seed}: {name} ({who:?}) still has a timer {when}");
+            assert_eq!(
+                raft.term(),
+                first.raft.term(),
+                "seed {seed}: term of {name} ({who:?}) {when}"
+            );
+            assert_eq!(
+                raft.leader(),
+                first.raft.leader(),
+                "seed {seed}: leader of {name} {when}"
+            );
+            assert_eq!(
+                raft.last(),
+                first.raft.last(),
+                "seed {seed}: last of {name} {when}"
+            );
+            assert_eq!(
+                raft.commit(),
+                raft.last().index,
+                "seed {seed}: commit of {name} {when}"
+            );
+            assert_eq!(
+                raft.durable(),
+                raft.last().index,
+                "seed {seed}: durable of {name} {when}"
+            );
+            assert_eq!(
+                raft.deadline(),
+                None,
+                "seed {seed}: {name} ({who:?}) still has a timer {when}"
+            );
             assert!(raft.idle(), "seed {seed}: {name} is not idle {when}");
-            let start = node.replica.disk.live.start.previous.index.max(first.disk.live.start.previous.index);
+            let start = node
+                .replica
+                .disk
+                .live
+                .start
+                .previous
+                .index
+                .max(first.disk.live.start.previous.index);
             let mut index = start.next();
             while index <= raft.last().index {
                 assert_eq!(
@@ -523,7 +639,10 @@ impl World {
                 index = index.next();
             }
         }
-        assert_eq!(Index(self.checker.committed.len() as u64), first.raft.commit());
+        assert_eq!(
+            Index(self.checker.committed.len() as u64),
+            first.raft.commit()
+        );
     }
 }
 

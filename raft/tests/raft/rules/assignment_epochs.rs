@@ -19,11 +19,22 @@ fn group_never_returns_to_an_older_assignment_epoch() {
     // A new epoch gets an entry even if the voters are unchanged, so that later leaders know it.
     let (pursuit, outputs) = pursue(&mut tested, 2, membership(3));
     assert_eq!(pursuit, Pursuit::UnderWay);
-    assert!(outputs.iter().any(|output| matches!(output, Output::Append(_))), "{outputs:?}");
+    assert!(
+        outputs
+            .iter()
+            .any(|output| matches!(output, Output::Append(_))),
+        "{outputs:?}"
+    );
     let last = tested.raft.last().index.get();
     tested.synced();
     tested.matched(A, tested.raft.term().get(), last);
-    assert_eq!(pursue(&mut tested, 2, membership(3)), (Pursuit::Settled, Vec::new()));
+    assert_eq!(
+        pursue(&mut tested, 2, membership(3)),
+        (Pursuit::Settled, Vec::new())
+    );
     let earlier = Membership::of_voters(vec![NODE, A]);
-    assert_eq!(pursue(&mut tested, 1, earlier), (Pursuit::UnderWay, Vec::new()));
+    assert_eq!(
+        pursue(&mut tested, 1, earlier),
+        (Pursuit::UnderWay, Vec::new())
+    );
 }

@@ -4,7 +4,9 @@ use crate::support::id;
 use raftline_proto::ids::{EntryId, HardState, Index, Membership, NodeId, Term};
 use raftline_proto::time::Monotonic;
 use raftline_raft::config::PreVote;
-use raftline_raft::types::{AckWanted, AppendResult, Entry, Input, Message, Output, Recovered, Role, Round};
+use raftline_raft::types::{
+    AckWanted, AppendResult, Entry, Input, Message, Output, Recovered, Role, Round,
+};
 use raftline_raft::{Config, Raft};
 use std::time::Duration;
 
@@ -37,26 +39,46 @@ pub fn recovered(term: u64, voted_for: Option<NodeId>, ids: &[EntryId]) -> Recov
         }
     }
     Recovered {
-        hard_state: HardState { term: Term(term), voted_for, ..HardState::default() },
+        hard_state: HardState {
+            term: Term(term),
+            voted_for,
+            ..HardState::default()
+        },
         term_starts,
         last: ids.last().copied().unwrap_or(EntryId::ZERO),
-        memberships: if ids.is_empty() { Vec::new() } else { vec![(Index(1), membership(3))] },
+        memberships: if ids.is_empty() {
+            Vec::new()
+        } else {
+            vec![(Index(1), membership(3))]
+        },
         ..Recovered::default()
     }
 }
 
 pub fn entry(term: u64, index: u64) -> Entry {
-    Entry { id: id(term, index), entry_bytes: 100, membership: None }
+    Entry {
+        id: id(term, index),
+        entry_bytes: 100,
+        membership: None,
+    }
 }
 
 impl TestReplica {
     /// Creates the replica with all peers up and the post-restart voting delay elapsed.
     pub fn new(config: Config, recovered: Recovered) -> Self {
         let raft = Raft::new(config, recovered, Monotonic::ZERO);
-        let mut tested = Self { raft, now: Monotonic::ZERO + Duration::from_millis(301) };
+        let mut tested = Self {
+            raft,
+            now: Monotonic::ZERO + Duration::from_millis(301),
+        };
         for node in 2..=5 {
             let outputs = tested.step(Input::PeerUp { node: NodeId(node) });
-            assert!(outputs.iter().all(|output| matches!(output, Output::SaveHardState(_))), "{outputs:?}");
+            assert!(
+                outputs
+                    .iter()
+                    .all(|output| matches!(output, Output::SaveHardState(_))),
+                "{outputs:?}"
+            );
         }
         tested
     }
@@ -72,7 +94,14 @@ impl TestReplica {
         self.raft.flush(self.now, &mut outputs);
         let mut answers = Vec::new();
         for output in &outputs {
-            if let Output::Replicate { to, term, from, up_to, .. } = output {
+            if let Output::Replicate {
+                to,
+                term,
+                from,
+                up_to,
+                ..
+            } = output
+            {
                 answers.push(Input::Replicated(raftline_raft::types::Replicated {
                     to: *to,
                     term: *term,
@@ -90,7 +119,11 @@ impl TestReplica {
     }
 
     pub fn receive(&mut self, from: NodeId, message: Message) -> Vec<Output> {
-        self.step(Input::Message { from, message, entries: &[] })
+        self.step(Input::Message {
+            from,
+            message,
+            entries: &[],
+        })
     }
 
     pub fn append(
@@ -108,11 +141,22 @@ impl TestReplica {
             ack: AckWanted::Durable,
             round: Round(0),
         };
-        self.step(Input::Message { from, message, entries })
+        self.step(Input::Message {
+            from,
+            message,
+            entries,
+        })
     }
 
     pub fn vote(&mut self, from: NodeId, term: u64, last: EntryId) -> Vec<Output> {
-        self.receive(from, Message::Vote { term: Term(term), last, transfer: false })
+        self.receive(
+            from,
+            Message::Vote {
+                term: Term(term),
+                last,
+                transfer: false,
+            },
+        )
     }
 
     pub fn matched(&mut self, from: NodeId, term: u64, durable: u64) -> Vec<Output> {
@@ -122,7 +166,14 @@ impl TestReplica {
             commit: Index(0),
             joining: false,
         };
-        self.receive(from, Message::AppendReply { term: Term(term), result, round: Round(0) })
+        self.receive(
+            from,
+            Message::AppendReply {
+                term: Term(term),
+                result,
+                round: Round(0),
+            },
+        )
     }
 
     /// Reports the current hard state as durable.
@@ -138,7 +189,9 @@ impl TestReplica {
 
     /// Advances the clock to the election deadline.
     pub fn time_out(&mut self) -> Vec<Output> {
-        self.now = self.now.max(self.raft.deadline().expect("it waits for a leader"));
+        self.now = self
+            .now
+            .max(self.raft.deadline().expect("it waits for a leader"));
         self.step(Input::Tick)
     }
 
@@ -147,7 +200,13 @@ impl TestReplica {
         self.time_out();
         self.saved();
         let term = self.raft.term();
-        let outputs = self.receive(A, Message::VoteReply { term, granted: true });
+        let outputs = self.receive(
+            A,
+            Message::VoteReply {
+                term,
+                granted: true,
+            },
+        );
         assert_eq!(self.raft.role(), Role::Leader);
         outputs
     }
@@ -155,7 +214,9 @@ impl TestReplica {
 
 pub fn sent(outputs: &[Output]) -> Vec<(NodeId, Message)> {
     let send = |output: &Output| match output {
-        Output::Send { to, message } | Output::SendUnhurried { to, message } => Some((*to, message.clone())),
+        Output::Send { to, message } | Output::SendUnhurried { to, message } => {
+            Some((*to, message.clone()))
+        }
         _ => None,
     };
     outputs.iter().filter_map(send).collect()
@@ -169,10 +230,20 @@ pub fn committed(outputs: &[Output]) -> Option<u64> {
 }
 
 pub fn vote_reply(term: u64, granted: bool) -> Message {
-    Message::VoteReply { term: Term(term), granted }
+    Message::VoteReply {
+        term: Term(term),
+        granted,
+    }
 }
 
 pub fn rejected(term: u64, previous: u64, hint: EntryId) -> Message {
-    let result = AppendResult::Rejected { previous: Index(previous), hint };
-    Message::AppendReply { term: Term(term), result, round: Round(0) }
+    let result = AppendResult::Rejected {
+        previous: Index(previous),
+        hint,
+    };
+    Message::AppendReply {
+        term: Term(term),
+        result,
+        round: Round(0),
+    }
 }

@@ -26,9 +26,15 @@ impl TenNodes {
     fn new() -> Self {
         let mut group = Self::default();
         for node in (1..=NODES).map(NodeId) {
-            let known = if node.get() <= 3 { membership(3) } else { Membership::default() };
+            let known = if node.get() <= 3 {
+                membership(3)
+            } else {
+                Membership::default()
+            };
             let config = Config::new(node, known, u64::from(node.get()));
-            group.replicas.insert(node, Replica::new(config, Disk::default(), group.now));
+            group
+                .replicas
+                .insert(node, Replica::new(config, Disk::default(), group.now));
             for peer in (1..=NODES).map(NodeId) {
                 group.handle(node, &Event::PeerUp(peer));
             }
@@ -40,18 +46,33 @@ impl TenNodes {
     }
 
     fn leader(&self) -> NodeId {
-        let leaders = self.replicas.values().filter(|replica| replica.raft.role() == Role::Leader);
-        leaders.max_by_key(|replica| replica.raft.term()).unwrap().config.node
+        let leaders = self
+            .replicas
+            .values()
+            .filter(|replica| replica.raft.role() == Role::Leader);
+        leaders
+            .max_by_key(|replica| replica.raft.term())
+            .unwrap()
+            .config
+            .node
     }
 
     fn handle(&mut self, node: NodeId, event: &Event) {
-        let done = self.replicas.get_mut(&node).unwrap().handle(self.now, event);
+        let done = self
+            .replicas
+            .get_mut(&node)
+            .unwrap()
+            .handle(self.now, event);
         self.note(done);
     }
 
     fn propose(&mut self, target: Option<Membership>) {
         let (leader, value) = (self.leader(), self.written.len() as u64 + 1);
-        let (entry, done) = self.replicas.get_mut(&leader).unwrap().propose(self.now, value, 100, target);
+        let (entry, done) = self
+            .replicas
+            .get_mut(&leader)
+            .unwrap()
+            .propose(self.now, value, 100, target);
         self.written.push((entry.unwrap(), value));
         self.note(done);
     }
@@ -89,7 +110,9 @@ impl TenNodes {
     fn change(&mut self, round: u32) {
         // One bit per node. The set is never empty, and never has all ten, which would exceed the voter limit.
         let drawn = 1 + round * 7919 % 1022;
-        let voters = (1..=NODES).filter(|node| drawn & (1_u32 << (*node - 1)) != 0).map(NodeId);
+        let voters = (1..=NODES)
+            .filter(|node| drawn & (1_u32 << (*node - 1)) != 0)
+            .map(NodeId);
         let target = Membership::of_voters(voters.collect());
         for nth in 0..=50 {
             self.propose((nth == 25).then(|| target.clone()));
@@ -97,9 +120,20 @@ impl TenNodes {
         self.settle();
         for node in &target.voters {
             let Replica { raft, disk, .. } = &self.replicas[node];
-            assert_eq!((raft.membership(), raft.commit()), (&target, raft.last().index), "round {round}");
-            for written in self.written.iter().filter(|(id, _)| id.index > disk.live.start.previous.index) {
-                let held = disk.live.get(written.0.index).map(|stored| (stored.entry.id, stored.value));
+            assert_eq!(
+                (raft.membership(), raft.commit()),
+                (&target, raft.last().index),
+                "round {round}"
+            );
+            for written in self
+                .written
+                .iter()
+                .filter(|(id, _)| id.index > disk.live.start.previous.index)
+            {
+                let held = disk
+                    .live
+                    .get(written.0.index)
+                    .map(|stored| (stored.entry.id, stored.value));
                 assert_eq!(held, Some(*written), "round {round}, node {node}");
             }
         }
@@ -124,5 +158,9 @@ fn voters_drawn_from_ten_nodes_begin_at_the_start_of_a_trimmed_log() {
         let commit = group.replicas[&leader].raft.commit();
         group.handle(leader, &Event::Trim(commit));
     }
-    assert!(group.resets > 20, "only {} replicas were reset", group.resets);
+    assert!(
+        group.resets > 20,
+        "only {} replicas were reset",
+        group.resets
+    );
 }

@@ -30,9 +30,21 @@ fn ask(tested: &mut TestReplica) -> (Round, Vec<Output>) {
 /// Delivers a follower's acknowledgement of all entries and of `round`.
 fn answer(tested: &mut TestReplica, from: NodeId, round: u64) -> Vec<Output> {
     let last = tested.raft.last().index;
-    let result = AppendResult::Matched { durable: last, received: last, commit: last, joining: false };
+    let result = AppendResult::Matched {
+        durable: last,
+        received: last,
+        commit: last,
+        joining: false,
+    };
     let term = tested.raft.term();
-    tested.receive(from, Message::AppendReply { term, result, round: Round(round) })
+    tested.receive(
+        from,
+        Message::AppendReply {
+            term,
+            result,
+            round: Round(round),
+        },
+    )
 }
 
 fn confirmed(outputs: &[Output]) -> Option<Round> {
@@ -45,7 +57,9 @@ fn confirmed(outputs: &[Output]) -> Option<Round> {
 /// Returns the peers that are sent an append which carries the leadership confirmation number `round`.
 fn asked(outputs: &[Output], round: Round) -> Vec<NodeId> {
     let order = |output: &Output| match output {
-        Output::Replicate { to, round: told, .. } if *told == round => Some(*to),
+        Output::Replicate {
+            to, round: told, ..
+        } if *told == round => Some(*to),
         _ => None,
     };
     outputs.iter().filter_map(order).collect()
@@ -57,10 +71,22 @@ fn round_is_confirmed_by_a_majority_of_later_replies() {
     let (round, outputs) = ask(&mut tested);
     assert_eq!((round, confirmed(&outputs)), (Round(1), None));
     let outputs = tested.step(Input::Tick);
-    assert_eq!(asked(&outputs, round), [A, B], "without an entry, and although both are idle");
-    assert_eq!(confirmed(&answer(&mut tested, A, 0)), None, "this reply predates the round");
+    assert_eq!(
+        asked(&outputs, round),
+        [A, B],
+        "without an entry, and although both are idle"
+    );
+    assert_eq!(
+        confirmed(&answer(&mut tested, A, 0)),
+        None,
+        "this reply predates the round"
+    );
     assert_eq!(confirmed(&answer(&mut tested, A, 1)), Some(round));
-    assert_eq!(confirmed(&answer(&mut tested, B, 1)), None, "already confirmed");
+    assert_eq!(
+        confirmed(&answer(&mut tested, B, 1)),
+        None,
+        "already confirmed"
+    );
     assert_eq!(tested.raft.deadline(), None);
 }
 
@@ -70,7 +96,11 @@ fn confirmations_in_one_batch_share_a_round() {
     let rounds = [ask(&mut tested).0, ask(&mut tested).0];
     assert_eq!(rounds, [Round(1); 2]);
     tested.step(Input::Tick);
-    assert_eq!(ask(&mut tested).0, Round(2), "round 1 was sent, so its replies may predate this request");
+    assert_eq!(
+        ask(&mut tested).0,
+        Round(2),
+        "round 1 was sent, so its replies may predate this request"
+    );
     assert_eq!(confirmed(&answer(&mut tested, B, 1)), Some(Round(1)));
 }
 
@@ -102,7 +132,11 @@ fn a_single_voter_confirms_itself() {
     tested.saved();
     for asked_before in 0..3 {
         let (round, outputs) = ask(&mut tested);
-        assert_eq!(confirmed(&outputs), Some(round), "after {asked_before} others in the same batch");
+        assert_eq!(
+            confirmed(&outputs),
+            Some(round),
+            "after {asked_before} others in the same batch"
+        );
     }
 }
 
@@ -121,7 +155,10 @@ fn new_leader_knows_the_commit_index_only_after_committing_in_its_term() {
     assert_eq!(tested.raft.role(), Role::Leader);
     assert!(!tested.raft.knows_commit());
     tested.matched(A, 2, 2);
-    assert!(!tested.raft.knows_commit(), "entries of earlier terms do not count");
+    assert!(
+        !tested.raft.knows_commit(),
+        "entries of earlier terms do not count"
+    );
     tested.matched(A, 2, 3);
     assert!(tested.raft.knows_commit());
 }
@@ -138,8 +175,14 @@ fn follower_acknowledges_a_round_once_its_term_is_durable() {
     };
     let told = |outputs: &[Output]| -> Option<Round> {
         outputs.iter().find_map(|output| match output {
-            Output::Send { message: Message::AppendReply { round, .. }, .. }
-            | Output::SendUnhurried { message: Message::AppendReply { round, .. }, .. } => Some(*round),
+            Output::Send {
+                message: Message::AppendReply { round, .. },
+                ..
+            }
+            | Output::SendUnhurried {
+                message: Message::AppendReply { round, .. },
+                ..
+            } => Some(*round),
             _ => None,
         })
     };
@@ -147,9 +190,17 @@ fn follower_acknowledges_a_round_once_its_term_is_durable() {
     assert_eq!(told(&tested.saved()), Some(Round(4)));
     // The acknowledgement of the round does not wait for the entry to become durable.
     let entries = [entry(1, 1)];
-    let outputs = tested.step(Input::Message { from: A, message: append(5), entries: &entries });
+    let outputs = tested.step(Input::Message {
+        from: A,
+        message: append(5),
+        entries: &entries,
+    });
     assert_eq!(told(&outputs), Some(Round(5)));
-    assert_eq!(told(&tested.receive(A, append(3))), Some(Round(5)), "a late append does not lower the round");
+    assert_eq!(
+        told(&tested.receive(A, append(3))),
+        Some(Round(5)),
+        "a late append does not lower the round"
+    );
     // Round numbers restart with each leader.
     let later = Message::Append {
         term: Term(2),
@@ -193,15 +244,33 @@ fn abandoned_transfer_disables_leases_for_the_term() {
     tested.now = tested.now + config(3).election_timeout_max;
     ask(&mut tested);
     tested.step(Input::Tick);
-    assert_eq!((confirmed(&answer(&mut tested, A, 2)), tested.raft.transferring()), (Some(Round(2)), None));
-    assert!(!tested.raft.has_lease(tested.now, 0), "its request to campaign may still arrive");
+    assert_eq!(
+        (
+            confirmed(&answer(&mut tested, A, 2)),
+            tested.raft.transferring()
+        ),
+        (Some(Round(2)), None)
+    );
+    assert!(
+        !tested.raft.has_lease(tested.now, 0),
+        "its request to campaign may still arrive"
+    );
 }
 
 #[test]
 fn follower_withholds_its_vote_during_a_lease_even_if_the_leader_is_down() {
     let mut tested = TestReplica::fresh();
     let (previous, commit, ack) = (EntryId::ZERO, Index::ZERO, AckWanted::Durable);
-    tested.receive(A, Message::Append { term: Term(1), previous, commit, ack, round: Round(1) });
+    tested.receive(
+        A,
+        Message::Append {
+            term: Term(1),
+            previous,
+            commit,
+            ack,
+            round: Round(1),
+        },
+    );
     tested.step(Input::PeerDown { node: A });
     tested.vote(B, 2, id(1, 1));
     assert_eq!(tested.raft.hard_state().voted_for, None);
@@ -221,8 +290,15 @@ fn commit_notice_is_unhurried_unless_it_carries_a_new_round() {
     };
     for (is_asked, urgency) in [(false, Urgency::Unhurried), (true, Urgency::Now)] {
         let (mut tested, mut outputs) = (leader(), Vec::new());
-        tested.raft.propose(tested.now, 100, None, &mut outputs).unwrap();
-        assert_eq!(urgencies(tested.step(Input::Tick)), [Urgency::Now; 2], "entries");
+        tested
+            .raft
+            .propose(tested.now, 100, None, &mut outputs)
+            .unwrap();
+        assert_eq!(
+            urgencies(tested.step(Input::Tick)),
+            [Urgency::Now; 2],
+            "entries"
+        );
         tested.synced();
         if is_asked {
             ask(&mut tested);
@@ -248,9 +324,27 @@ fn only_the_reply_to_a_commit_notice_is_unhurried() {
         ack: AckWanted::Durable,
         round: Round(round),
     };
-    let mut tested = TestReplica::new(config(3), recovered(1, None, &[id(1, 1), id(1, 2), id(1, 3)]));
-    assert_eq!(urgency(tested.receive(A, bare(1, 0))), Some(Urgency::Now), "the durable index is new");
-    assert_eq!(urgency(tested.receive(A, bare(2, 0))), Some(Urgency::Unhurried));
-    assert_eq!(urgency(tested.receive(A, bare(2, 0))), Some(Urgency::Now), "the leader asks again");
-    assert_eq!(urgency(tested.receive(A, bare(3, 1))), Some(Urgency::Now), "a read waits for it");
+    let mut tested = TestReplica::new(
+        config(3),
+        recovered(1, None, &[id(1, 1), id(1, 2), id(1, 3)]),
+    );
+    assert_eq!(
+        urgency(tested.receive(A, bare(1, 0))),
+        Some(Urgency::Now),
+        "the durable index is new"
+    );
+    assert_eq!(
+        urgency(tested.receive(A, bare(2, 0))),
+        Some(Urgency::Unhurried)
+    );
+    assert_eq!(
+        urgency(tested.receive(A, bare(2, 0))),
+        Some(Urgency::Now),
+        "the leader asks again"
+    );
+    assert_eq!(
+        urgency(tested.receive(A, bare(3, 1))),
+        Some(Urgency::Now),
+        "a read waits for it"
+    );
 }

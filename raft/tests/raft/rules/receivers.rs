@@ -20,7 +20,11 @@ fn state_term_and_vote_start_from_zero_and_are_persistent() {
     let restarted = TestReplica::new(config(3), recovered(4, Some(B), &[id(1, 1)]));
     assert_eq!(
         restarted.raft.hard_state(),
-        HardState { term: Term(4), voted_for: Some(B), ..HardState::default() }
+        HardState {
+            term: Term(4),
+            voted_for: Some(B),
+            ..HardState::default()
+        }
     );
 }
 
@@ -28,7 +32,10 @@ fn state_term_and_vote_start_from_zero_and_are_persistent() {
 fn state_commit_index_starts_from_zero_or_the_hint() {
     assert_eq!(TestReplica::fresh().raft.commit(), Index(0));
     let hint = |hint| {
-        let recovered = Recovered { commit_hint: Index(hint), ..recovered(1, None, &[id(1, 1), id(1, 2)]) };
+        let recovered = Recovered {
+            commit_hint: Index(hint),
+            ..recovered(1, None, &[id(1, 1), id(1, 2)])
+        };
         TestReplica::new(config(3), recovered).raft.commit()
     };
     assert_eq!(hint(1), Index(1));
@@ -40,7 +47,11 @@ fn state_commit_index_starts_from_zero_or_the_hint() {
 fn state_adopts_a_higher_term_found_in_the_log() {
     let recovered = recovered(1, Some(A), &[id(1, 1), id(3, 2)]);
     let mut raft = Raft::new(config(3), recovered, Monotonic::ZERO);
-    let hard_state = HardState { term: Term(3), voted_for: None, ..HardState::default() };
+    let hard_state = HardState {
+        term: Term(3),
+        voted_for: None,
+        ..HardState::default()
+    };
     assert_eq!(raft.hard_state(), hard_state);
     // The first step saves the adopted term.
     let mut outputs = Vec::new();
@@ -61,7 +72,10 @@ fn append_1_rejects_an_older_term() {
 
 #[test]
 fn append_2_rejects_if_the_previous_entry_is_missing() {
-    let mut tested = TestReplica::new(config(3), recovered(1, None, &[id(1, 1), id(1, 2), id(1, 3)]));
+    let mut tested = TestReplica::new(
+        config(3),
+        recovered(1, None, &[id(1, 1), id(1, 2), id(1, 3)]),
+    );
     // Beyond the end.
     let outputs = tested.append(A, 2, id(1, 5), &[entry(2, 6)], 0);
     assert_eq!(sent(&outputs), [(A, rejected(2, 5, id(1, 3)))]);
@@ -73,7 +87,15 @@ fn append_2_rejects_if_the_previous_entry_is_missing() {
 
 #[test]
 fn append_2_hints_at_the_last_entry_that_may_match() {
-    let ids = [id(1, 1), id(1, 2), id(2, 3), id(2, 4), id(2, 5), id(4, 6), id(4, 7)];
+    let ids = [
+        id(1, 1),
+        id(1, 2),
+        id(2, 3),
+        id(2, 4),
+        id(2, 5),
+        id(4, 6),
+        id(4, 7),
+    ];
     let mut tested = TestReplica::new(config(3), recovered(5, None, &ids));
     let mut refusal = |previous: EntryId| {
         let outputs = tested.append(A, 5, previous, &[], 0);
@@ -90,8 +112,12 @@ fn append_3_truncates_from_the_first_conflict() {
     let ids = [id(1, 1), id(1, 2), id(2, 3), id(2, 4)];
     let mut tested = TestReplica::new(config(3), recovered(2, None, &ids));
     let outputs = tested.append(A, 3, id(1, 1), &[entry(1, 2), entry(3, 3)], 0);
-    let truncate = outputs.iter().position(|output| *output == Output::Truncate { from: Index(3) });
-    let accept = outputs.iter().position(|output| *output == Output::Accept { skip: 1 });
+    let truncate = outputs
+        .iter()
+        .position(|output| *output == Output::Truncate { from: Index(3) });
+    let accept = outputs
+        .iter()
+        .position(|output| *output == Output::Accept { skip: 1 });
     assert!(truncate.unwrap() < accept.unwrap());
     assert_eq!(tested.raft.last(), id(3, 3));
     assert_eq!(tested.raft.durable(), Index(2));
@@ -99,23 +125,54 @@ fn append_3_truncates_from_the_first_conflict() {
 
 #[test]
 fn append_3_does_not_truncate_without_a_conflict() {
-    let mut tested = TestReplica::new(config(3), recovered(1, None, &[id(1, 1), id(1, 2), id(1, 3)]));
+    let mut tested = TestReplica::new(
+        config(3),
+        recovered(1, None, &[id(1, 1), id(1, 2), id(1, 3)]),
+    );
     // A late append carries fewer entries than the log holds.
     let outputs = tested.append(A, 1, id(1, 1), &[entry(1, 2)], 0);
-    assert!(!outputs.iter().any(|output| matches!(output, Output::Truncate { .. } | Output::Accept { .. })));
+    assert!(
+        !outputs
+            .iter()
+            .any(|output| matches!(output, Output::Truncate { .. } | Output::Accept { .. }))
+    );
     assert_eq!(tested.raft.last(), id(1, 3));
     // Entries that the append does not verify are not acknowledged.
-    let result =
-        AppendResult::Matched { durable: Index(2), received: Index(2), commit: Index(0), joining: false };
-    assert_eq!(sent(&outputs), [(A, Message::AppendReply { term: Term(1), result, round: Round(0) })]);
+    let result = AppendResult::Matched {
+        durable: Index(2),
+        received: Index(2),
+        commit: Index(0),
+        joining: false,
+    };
+    assert_eq!(
+        sent(&outputs),
+        [(
+            A,
+            Message::AppendReply {
+                term: Term(1),
+                result,
+                round: Round(0)
+            }
+        )]
+    );
 }
 
 #[test]
 fn append_3_never_truncates_a_committed_entry() {
-    let recovered = Recovered { commit_hint: Index(2), ..recovered(2, None, &[id(1, 1), id(2, 2)]) };
+    let recovered = Recovered {
+        commit_hint: Index(2),
+        ..recovered(2, None, &[id(1, 1), id(2, 2)])
+    };
     let mut tested = TestReplica::new(config(3), recovered);
-    let alarm = Alarm::TruncateCommitted { from: Index(2), commit: Index(2) };
-    assert!(tested.append(A, 3, id(1, 1), &[entry(3, 2)], 0).contains(&Output::Alarm(alarm.clone())));
+    let alarm = Alarm::TruncateCommitted {
+        from: Index(2),
+        commit: Index(2),
+    };
+    assert!(
+        tested
+            .append(A, 3, id(1, 1), &[entry(3, 2)], 0)
+            .contains(&Output::Alarm(alarm.clone()))
+    );
     // No rejection is sent either, which would invite the leader to replace the entry.
     let outputs = tested.append(A, 3, id(3, 2), &[], 0);
     assert!(outputs.contains(&Output::Alarm(alarm)));
@@ -132,9 +189,23 @@ fn append_4_accepts_new_entries_and_acknowledges_them_once_durable() {
     tested.saved();
     // Only the first entry becomes durable.
     let outputs = tested.step(Input::LogDurable { last: id(1, 1) });
-    let result =
-        AppendResult::Matched { durable: Index(1), received: Index(2), commit: Index(0), joining: false };
-    assert_eq!(sent(&outputs), [(A, Message::AppendReply { term: Term(1), result, round: Round(0) })]);
+    let result = AppendResult::Matched {
+        durable: Index(1),
+        received: Index(2),
+        commit: Index(0),
+        joining: false,
+    };
+    assert_eq!(
+        sent(&outputs),
+        [(
+            A,
+            Message::AppendReply {
+                term: Term(1),
+                result,
+                round: Round(0)
+            }
+        )]
+    );
 }
 
 #[test]
@@ -142,9 +213,23 @@ fn append_4_acknowledges_nothing_before_the_term_is_durable() {
     let mut tested = TestReplica::fresh();
     tested.append(A, 1, EntryId::ZERO, &[entry(1, 1)], 0);
     assert_eq!(sent(&tested.synced()), []);
-    let result =
-        AppendResult::Matched { durable: Index(1), received: Index(1), commit: Index(0), joining: false };
-    assert_eq!(sent(&tested.saved()), [(A, Message::AppendReply { term: Term(1), result, round: Round(0) })]);
+    let result = AppendResult::Matched {
+        durable: Index(1),
+        received: Index(1),
+        commit: Index(0),
+        joining: false,
+    };
+    assert_eq!(
+        sent(&tested.saved()),
+        [(
+            A,
+            Message::AppendReply {
+                term: Term(1),
+                result,
+                round: Round(0)
+            }
+        )]
+    );
 }
 
 #[test]
@@ -152,7 +237,10 @@ fn append_4_rejects_malformed_entries() {
     let mut tested = TestReplica::new(config(3), recovered(3, None, &[id(1, 1)]));
     let mut alarm = |entries: &[Entry], offending: EntryId| {
         let outputs = tested.append(A, 3, id(1, 1), entries, 0);
-        assert!(outputs.contains(&Output::Alarm(Alarm::MalformedAppend { from: A, entry: offending })));
+        assert!(outputs.contains(&Output::Alarm(Alarm::MalformedAppend {
+            from: A,
+            entry: offending
+        })));
         assert_eq!(tested.raft.last(), id(1, 1));
     };
     alarm(&[entry(1, 3)], id(1, 3));
@@ -163,9 +251,18 @@ fn append_4_rejects_malformed_entries() {
 #[test]
 fn append_5_caps_the_commit_index_at_the_verified_entries() {
     // Entry 3 is from an old leader. The new leader verifies only entry 2, and has committed a different entry 3.
-    let mut tested = TestReplica::new(config(3), recovered(2, None, &[id(1, 1), id(1, 2), id(1, 3)]));
-    assert_eq!(committed(&tested.append(A, 2, id(1, 1), &[entry(1, 2)], 3)), Some(2));
-    assert_eq!(committed(&tested.append(A, 2, id(1, 2), &[entry(2, 3)], 3)), None);
+    let mut tested = TestReplica::new(
+        config(3),
+        recovered(2, None, &[id(1, 1), id(1, 2), id(1, 3)]),
+    );
+    assert_eq!(
+        committed(&tested.append(A, 2, id(1, 1), &[entry(1, 2)], 3)),
+        Some(2)
+    );
+    assert_eq!(
+        committed(&tested.append(A, 2, id(1, 2), &[entry(2, 3)], 3)),
+        None
+    );
     assert_eq!(committed(&tested.synced()), Some(3));
     assert_eq!(tested.raft.last(), id(2, 3));
 }
@@ -183,7 +280,10 @@ fn append_5_never_lowers_the_commit_index() {
 #[test]
 fn vote_1_rejects_an_older_term() {
     let mut tested = TestReplica::new(config(3), recovered(3, None, &[]));
-    assert_eq!(sent(&tested.vote(A, 2, id(2, 9))), [(A, vote_reply(3, false))]);
+    assert_eq!(
+        sent(&tested.vote(A, 2, id(2, 9))),
+        [(A, vote_reply(3, false))]
+    );
 }
 
 #[test]
@@ -191,11 +291,24 @@ fn vote_2_grants_once_the_vote_is_durable() {
     let mut tested = TestReplica::fresh();
     let outputs = tested.vote(A, 1, EntryId::ZERO);
     assert_eq!(sent(&outputs), []);
-    let hard_state = HardState { term: Term(1), voted_for: Some(A), ..HardState::default() };
+    let hard_state = HardState {
+        term: Term(1),
+        voted_for: Some(A),
+        ..HardState::default()
+    };
     assert!(outputs.contains(&Output::SaveHardState(hard_state)));
     // The term alone is not enough.
-    let term_only = HardState { term: Term(1), voted_for: None, ..HardState::default() };
-    assert_eq!(sent(&tested.step(Input::HardStateDurable { hard_state: term_only })), []);
+    let term_only = HardState {
+        term: Term(1),
+        voted_for: None,
+        ..HardState::default()
+    };
+    assert_eq!(
+        sent(&tested.step(Input::HardStateDurable {
+            hard_state: term_only
+        })),
+        []
+    );
     assert_eq!(sent(&tested.saved()), [(A, vote_reply(1, true))]);
     // The grant is sent only once.
     assert_eq!(sent(&tested.saved()), []);
@@ -205,11 +318,20 @@ fn vote_2_grants_once_the_vote_is_durable() {
 fn vote_2_grants_one_candidate_per_term() {
     let mut tested = TestReplica::fresh();
     tested.vote(A, 1, EntryId::ZERO);
-    assert_eq!(sent(&tested.vote(B, 1, EntryId::ZERO)), [(B, vote_reply(1, false))]);
+    assert_eq!(
+        sent(&tested.vote(B, 1, EntryId::ZERO)),
+        [(B, vote_reply(1, false))]
+    );
     tested.saved();
-    assert_eq!(sent(&tested.vote(B, 1, EntryId::ZERO)), [(B, vote_reply(1, false))]);
+    assert_eq!(
+        sent(&tested.vote(B, 1, EntryId::ZERO)),
+        [(B, vote_reply(1, false))]
+    );
     // The same candidate asks again, because the reply was lost.
-    assert_eq!(sent(&tested.vote(A, 1, EntryId::ZERO)), [(A, vote_reply(1, true))]);
+    assert_eq!(
+        sent(&tested.vote(A, 1, EntryId::ZERO)),
+        [(A, vote_reply(1, true))]
+    );
     // The next term allows a new vote.
     tested.vote(B, 2, EntryId::ZERO);
     assert_eq!(sent(&tested.saved()), [(B, vote_reply(2, true))]);
@@ -238,9 +360,22 @@ fn leader_sends_vouched_to_a_follower_that_rejects_an_acknowledged_entry() {
     tested.win();
     tested.synced();
     tested.matched(A, 1, 1);
-    let expected = [(A, Message::Vouched { term: Term(1), entry: id(1, 1) })];
-    assert_eq!(sent(&tested.receive(A, rejected(1, 1, EntryId::ZERO))), expected);
-    assert_eq!(sent(&tested.receive(B, rejected(1, 1, EntryId::ZERO))), [], "B acknowledged nothing");
+    let expected = [(
+        A,
+        Message::Vouched {
+            term: Term(1),
+            entry: id(1, 1),
+        },
+    )];
+    assert_eq!(
+        sent(&tested.receive(A, rejected(1, 1, EntryId::ZERO))),
+        expected
+    );
+    assert_eq!(
+        sent(&tested.receive(B, rejected(1, 1, EntryId::ZERO))),
+        [],
+        "B acknowledged nothing"
+    );
 }
 
 /// If one of three replicas is down and another restarts, the leader briefly loses its majority and is then re-elected.
@@ -258,8 +393,17 @@ fn leader_remembers_acknowledgements_from_its_earlier_terms() {
     tested.synced();
     let term = tested.raft.term().0;
     let last = tested.raft.last().index.0;
-    let expected = [(A, Message::Vouched { term: Term(term), entry: id(2, 3) })];
-    assert_eq!(sent(&tested.receive(A, rejected(term, last - 1, id(1, 2)))), expected);
+    let expected = [(
+        A,
+        Message::Vouched {
+            term: Term(term),
+            entry: id(2, 3),
+        },
+    )];
+    assert_eq!(
+        sent(&tested.receive(A, rejected(term, last - 1, id(1, 2)))),
+        expected
+    );
     assert_ne!(
         sent(&tested.receive(B, rejected(term, last - 1, id(1, 2)))),
         expected,
@@ -276,34 +420,77 @@ fn leader_remembers_acknowledgements_from_its_earlier_terms() {
 fn follower_that_lost_an_acknowledged_entry_raises_an_alarm() {
     let mut tested = TestReplica::new(config(3), recovered(2, None, &[id(1, 1), id(1, 2)]));
     tested.append(A, 2, id(1, 2), &[], 0);
-    let vouched = |entry| Message::Vouched { term: Term(2), entry };
-    let alarms =
-        |outputs: &[Output]| outputs.iter().filter(|output| matches!(output, Output::Alarm(_))).count();
+    let vouched = |entry| Message::Vouched {
+        term: Term(2),
+        entry,
+    };
+    let alarms = |outputs: &[Output]| {
+        outputs
+            .iter()
+            .filter(|output| matches!(output, Output::Alarm(_)))
+            .count()
+    };
     assert_eq!(
         alarms(&tested.receive(A, vouched(id(1, 2)))),
         0,
         "the entry is present; the rejection was stale"
     );
-    assert_eq!(alarms(&tested.receive(B, vouched(id(2, 3)))), 0, "B is not the leader");
-    let earlier = Message::Vouched { term: Term(1), entry: id(1, 9) };
-    assert_eq!(alarms(&tested.receive(A, earlier)), 0, "of an earlier term: it may have been replaced since");
-    let lost = Alarm::Lost { leader: A, vouched: id(2, 3), last: id(1, 2) };
-    assert!(tested.receive(A, vouched(id(2, 3))).contains(&Output::Alarm(lost)));
+    assert_eq!(
+        alarms(&tested.receive(B, vouched(id(2, 3)))),
+        0,
+        "B is not the leader"
+    );
+    let earlier = Message::Vouched {
+        term: Term(1),
+        entry: id(1, 9),
+    };
+    assert_eq!(
+        alarms(&tested.receive(A, earlier)),
+        0,
+        "of an earlier term: it may have been replaced since"
+    );
+    let lost = Alarm::Lost {
+        leader: A,
+        vouched: id(2, 3),
+        last: id(1, 2),
+    };
+    assert!(
+        tested
+            .receive(A, vouched(id(2, 3)))
+            .contains(&Output::Alarm(lost))
+    );
 }
 
 /// An entry that was acknowledged just before a power cut and then corrupted looks like an incomplete write, so startup
 /// truncates it.
 #[test]
 fn acknowledged_entries_lost_in_a_torn_tail_are_resent() {
-    let found = Recovered { torn: true, ..recovered(2, None, &[id(1, 1), id(1, 2)]) };
+    let found = Recovered {
+        torn: true,
+        ..recovered(2, None, &[id(1, 1), id(1, 2)])
+    };
     let mut follower = TestReplica::new(config(3), found);
     follower.append(A, 2, id(1, 2), &[], 0);
-    let outputs = follower.receive(A, Message::Vouched { term: Term(2), entry: id(2, 3) });
-    let alarm = Alarm::Torn { leader: A, vouched: id(2, 3), last: id(1, 2) };
+    let outputs = follower.receive(
+        A,
+        Message::Vouched {
+            term: Term(2),
+            entry: id(2, 3),
+        },
+    );
+    let alarm = Alarm::Torn {
+        leader: A,
+        vouched: id(2, 3),
+        last: id(1, 2),
+    };
     assert!(outputs.contains(&Output::Alarm(alarm)), "{outputs:?}");
     let torn = |last| {
         let result = AppendResult::Torn { last };
-        Message::AppendReply { term: Term(2), result, round: Round(0) }
+        Message::AppendReply {
+            term: Term(2),
+            result,
+            round: Round(0),
+        }
     };
     assert_eq!(sent(&outputs), [(A, torn(id(1, 2)))]);
 
@@ -315,7 +502,11 @@ fn acknowledged_entries_lost_in_a_torn_tail_are_resent() {
     let outputs = leader.receive(A, torn(id(1, 2)));
     let again = |output: &Output| matches!(output, Output::Replicate { to, from, .. } if *to == A && *from == Index(3));
     assert!(outputs.iter().any(again), "{outputs:?}");
-    assert_eq!(leader.raft.commit(), Index(3), "the commit index does not decrease");
+    assert_eq!(
+        leader.raft.commit(),
+        Index(3),
+        "the commit index does not decrease"
+    );
 }
 
 /// This replica and B acknowledged (1, 3), which committed, and A has (1, 2). Then all lose power, and this replica's
@@ -323,15 +514,28 @@ fn acknowledged_entries_lost_in_a_torn_tail_are_resent() {
 #[test]
 fn torn_replica_elects_no_leader_until_it_knows_all_log_ends() {
     let torn = || {
-        let found = Recovered { torn: true, ..recovered(1, None, &[id(1, 1), id(1, 2)]) };
+        let found = Recovered {
+            torn: true,
+            ..recovered(1, None, &[id(1, 1), id(1, 2)])
+        };
         let mut config = config(3);
         config.pre_vote = PreVote::On;
         TestReplica::new(config, found)
     };
     let ask = |replica: &mut TestReplica, from, last| {
-        let outputs = replica.receive(from, Message::PreVote { term: Term(2), last });
+        let outputs = replica.receive(
+            from,
+            Message::PreVote {
+                term: Term(2),
+                last,
+            },
+        );
         let answers = sent(&outputs);
-        let granted = |granted, term| Message::PreVoteReply { term: Term(term), granted, leader: None };
+        let granted = |granted, term| Message::PreVoteReply {
+            term: Term(term),
+            granted,
+            leader: None,
+        };
         assert!(
             answers == [(from, granted(true, 2))] || answers == [(from, granted(false, 1))],
             "{answers:?}"
@@ -343,8 +547,18 @@ fn torn_replica_elects_no_leader_until_it_knows_all_log_ends() {
     assert_eq!(replica.vote(A, 2, id(1, 2)), [], "A gets no vote either");
     // It does not campaign either, although A would vote for it.
     replica.now = replica.raft.deadline().expect("it waits for a leader");
-    assert!(!sent(&replica.step(Input::Tick)).is_empty(), "the pre-vote reports its last entry");
-    replica.receive(A, Message::PreVoteReply { term: Term(2), granted: true, leader: None });
+    assert!(
+        !sent(&replica.step(Input::Tick)).is_empty(),
+        "the pre-vote reports its last entry"
+    );
+    replica.receive(
+        A,
+        Message::PreVoteReply {
+            term: Term(2),
+            granted: true,
+            leader: None,
+        },
+    );
     assert_eq!(replica.raft.hard_state().term, Term(1));
     assert!(ask(&mut replica, B, id(1, 3)));
     assert!(!ask(&mut replica, A, id(1, 2)), "B has more");
@@ -359,7 +573,10 @@ fn torn_replica_elects_no_leader_until_it_knows_all_log_ends() {
     replica.step(Input::PeerDown { node: B });
     replica.now = replica.now + SILENT_WAIT;
     replica.step(Input::PeerUp { node: B });
-    assert!(!ask(&mut replica, A, id(1, 2)), "B may still report its last entry");
+    assert!(
+        !ask(&mut replica, A, id(1, 2)),
+        "B may still report its last entry"
+    );
     replica.now = replica.now + SILENT_WAIT;
     assert!(ask(&mut replica, A, id(1, 2)));
 
@@ -369,6 +586,17 @@ fn torn_replica_elects_no_leader_until_it_knows_all_log_ends() {
     assert!(ask(&mut replica, B, id(1, 2)));
     replica.now = replica.raft.deadline().expect("it waits for a leader");
     replica.step(Input::Tick);
-    replica.receive(A, Message::PreVoteReply { term: Term(2), granted: true, leader: None });
-    assert_eq!(replica.raft.hard_state().term, Term(2), "the replica campaigns");
+    replica.receive(
+        A,
+        Message::PreVoteReply {
+            term: Term(2),
+            granted: true,
+            leader: None,
+        },
+    );
+    assert_eq!(
+        replica.raft.hard_state().term,
+        Term(2),
+        "the replica campaigns"
+    );
 }

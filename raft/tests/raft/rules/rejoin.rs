@@ -7,7 +7,13 @@ use raftline_raft::types::{AppendResult, Message, Output, Recovered, Role, Round
 
 /// Returns an empty replica on a node whose earlier replica left the group in term 4.
 fn returned() -> TestReplica {
-    TestReplica::new(config(3), Recovered { left: Some(Term(4)), ..Recovered::default() })
+    TestReplica::new(
+        config(3),
+        Recovered {
+            left: Some(Term(4)),
+            ..Recovered::default()
+        },
+    )
 }
 
 fn is_granted(outputs: &[Output]) -> bool {
@@ -26,18 +32,37 @@ fn is_granted(outputs: &[Output]) -> bool {
 
 /// Returns the `joining` flag of the last acknowledgement in `outputs`.
 fn reported_joining(outputs: &[Output]) -> Option<bool> {
-    sent(outputs).into_iter().rev().find_map(|(_, message)| match message {
-        Message::AppendReply { result: AppendResult::Matched { joining, .. }, .. } => Some(joining),
-        _ => None,
-    })
+    sent(outputs)
+        .into_iter()
+        .rev()
+        .find_map(|(_, message)| match message {
+            Message::AppendReply {
+                result: AppendResult::Matched { joining, .. },
+                ..
+            } => Some(joining),
+            _ => None,
+        })
 }
 
 #[test]
 fn rejoining_replica_does_not_vote_until_a_leader_commits_in_its_term() {
     let mut tested = returned();
-    assert_eq!(tested.raft.hard_state(), HardState { term: Term(5), joining: true, ..HardState::default() });
+    assert_eq!(
+        tested.raft.hard_state(),
+        HardState {
+            term: Term(5),
+            joining: true,
+            ..HardState::default()
+        }
+    );
     for term in 6..10 {
-        let mut outputs = tested.receive(A, Message::PreVote { term: Term(term), last: id(5, 9) });
+        let mut outputs = tested.receive(
+            A,
+            Message::PreVote {
+                term: Term(term),
+                last: id(5, 9),
+            },
+        );
         outputs.extend(tested.vote(A, term, id(5, 9)));
         outputs.extend(tested.saved());
         assert!(!is_granted(&outputs), "{outputs:?}");
@@ -53,9 +78,19 @@ fn rejoining_replica_does_not_vote_until_a_leader_commits_in_its_term() {
     outputs.extend(tested.synced());
     assert_eq!(reported_joining(&outputs), Some(true));
     let outputs = tested.append(B, 9, id(9, 2), &[], 2);
-    let joined = HardState { term: Term(9), ..HardState::default() };
-    assert!(outputs.contains(&Output::SaveHardState(joined)), "{outputs:?}");
-    assert_eq!(reported_joining(&outputs), Some(true), "the cleared flag is not durable yet");
+    let joined = HardState {
+        term: Term(9),
+        ..HardState::default()
+    };
+    assert!(
+        outputs.contains(&Output::SaveHardState(joined)),
+        "{outputs:?}"
+    );
+    assert_eq!(
+        reported_joining(&outputs),
+        Some(true),
+        "the cleared flag is not durable yet"
+    );
     tested.saved();
     let outputs = tested.append(B, 9, id(9, 2), &[], 2);
     assert_eq!(reported_joining(&outputs), Some(false));
@@ -74,7 +109,11 @@ fn rejoining_replica_does_not_vote_after_a_restart() {
     tested.saved();
     let hard_state = tested.raft.hard_state();
     assert!(hard_state.joining);
-    let recovered = Recovered { hard_state, left: Some(Term(4)), ..Recovered::default() };
+    let recovered = Recovered {
+        hard_state,
+        left: Some(Term(4)),
+        ..Recovered::default()
+    };
     let mut tested = TestReplica::new(config(3), recovered);
     assert_eq!(tested.raft.hard_state(), hard_state);
     let mut outputs = tested.vote(B, 8, id(5, 9));
@@ -106,9 +145,24 @@ fn joining_replica_counts_for_neither_commits_nor_confirmations() {
     let (term, last) = (tested.raft.term(), tested.raft.last().index);
     let round: Round = tested.raft.confirm(&mut Vec::new()).unwrap();
     for joining in [true, false] {
-        let result = AppendResult::Matched { durable: last, received: last, commit: Index::ZERO, joining };
-        let outputs = tested.receive(A, Message::AppendReply { term, result, round });
+        let result = AppendResult::Matched {
+            durable: last,
+            received: last,
+            commit: Index::ZERO,
+            joining,
+        };
+        let outputs = tested.receive(
+            A,
+            Message::AppendReply {
+                term,
+                result,
+                round,
+            },
+        );
         assert_eq!(committed(&outputs).is_none(), joining);
-        assert_eq!(!outputs.contains(&Output::Confirmed { through: round }), joining);
+        assert_eq!(
+            !outputs.contains(&Output::Confirmed { through: round }),
+            joining
+        );
     }
 }

@@ -1,13 +1,15 @@
 //! Tests Raft's rules for servers, by role, and the additions for asynchronous fsync.
 
 use crate::rules::harness::{
-    A, B, NODE, TestReplica, committed, config, entry, membership, recovered, rejected, sent, vote_reply,
+    A, B, NODE, TestReplica, committed, config, entry, membership, recovered, rejected, sent,
+    vote_reply,
 };
 use crate::support::id;
 use raftline_proto::ids::{EntryId, HardState, Index, NodeId, Term};
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::{
-    Alarm, AppendResult, Entry, Input, LogStart, Message, Output, ProposeError, Recovered, Role, Round,
+    Alarm, AppendResult, Entry, Input, LogStart, Message, Output, ProposeError, Recovered, Role,
+    Round,
 };
 use std::time::Duration;
 
@@ -16,15 +18,25 @@ use std::time::Duration;
 #[test]
 fn all_servers_become_followers_on_a_newer_term() {
     for message in [
-        Message::VoteReply { term: Term(9), granted: false },
+        Message::VoteReply {
+            term: Term(9),
+            granted: false,
+        },
         rejected(9, 1, EntryId::ZERO),
-        Message::PreVoteReply { term: Term(9), granted: false, leader: None },
+        Message::PreVoteReply {
+            term: Term(9),
+            granted: false,
+            leader: None,
+        },
         Message::SteppedDown { term: Term(9) },
     ] {
         let mut tested = TestReplica::fresh();
         tested.win();
         let outputs = tested.receive(B, message);
-        assert_eq!((tested.raft.role(), tested.raft.term()), (Role::Follower, Term(9)));
+        assert_eq!(
+            (tested.raft.role(), tested.raft.term()),
+            (Role::Follower, Term(9))
+        );
         assert!(outputs.contains(&Output::SaveHardState(HardState {
             term: Term(9),
             voted_for: None,
@@ -41,7 +53,10 @@ fn all_servers_report_commits_in_order() {
     let mut through = 0;
     for _ in 0..5 {
         let mut outputs = Vec::new();
-        tested.raft.propose(tested.now, 100, None, &mut outputs).unwrap();
+        tested
+            .raft
+            .propose(tested.now, 100, None, &mut outputs)
+            .unwrap();
         let now = committed(&tested.synced()).unwrap();
         assert!(now > through);
         through = now;
@@ -89,14 +104,26 @@ fn followers_restart_the_timer_when_they_grant_a_vote() {
 fn candidates_request_votes_once_their_new_term_and_vote_are_durable() {
     let mut tested = TestReplica::new(config(3), recovered(4, Some(B), &[id(1, 1)]));
     let outputs = tested.time_out();
-    let hard_state = HardState { term: Term(5), voted_for: Some(NODE), ..HardState::default() };
+    let hard_state = HardState {
+        term: Term(5),
+        voted_for: Some(NODE),
+        ..HardState::default()
+    };
     assert!(outputs.contains(&Output::SaveHardState(hard_state)));
     assert_eq!(sent(&outputs), []);
     // The late completion of an earlier save does not count.
     tested.step(Input::HardStateDurable {
-        hard_state: HardState { term: Term(4), voted_for: Some(B), ..HardState::default() },
+        hard_state: HardState {
+            term: Term(4),
+            voted_for: Some(B),
+            ..HardState::default()
+        },
     });
-    let request = Message::Vote { term: Term(5), last: id(1, 1), transfer: false };
+    let request = Message::Vote {
+        term: Term(5),
+        last: id(1, 1),
+        transfer: false,
+    };
     assert_eq!(sent(&tested.saved()), [(A, request.clone()), (B, request)]);
 }
 
@@ -140,7 +167,10 @@ fn candidates_follow_a_leader_of_their_term() {
     tested.time_out();
     tested.saved();
     tested.append(A, 1, EntryId::ZERO, &[], 0);
-    assert_eq!((tested.raft.role(), tested.raft.leader()), (Role::Follower, Some(A)));
+    assert_eq!(
+        (tested.raft.role(), tested.raft.leader()),
+        (Role::Follower, Some(A))
+    );
     // A late vote does not make a follower the leader.
     tested.receive(B, vote_reply(1, true));
     assert_eq!(tested.raft.role(), Role::Follower);
@@ -152,7 +182,10 @@ fn candidates_start_a_new_election_when_the_round_times_out() {
     tested.time_out();
     tested.saved();
     tested.time_out();
-    assert_eq!((tested.raft.role(), tested.raft.term()), (Role::Candidate, Term(2)));
+    assert_eq!(
+        (tested.raft.role(), tested.raft.term()),
+        (Role::Candidate, Term(2))
+    );
     // A vote from the first election does not count in the second.
     tested.saved();
     tested.receive(A, vote_reply(1, true));
@@ -165,10 +198,21 @@ fn candidates_start_a_new_election_when_the_round_times_out() {
 fn leaders_immediately_replicate_an_entry_of_their_term() {
     let mut tested = TestReplica::new(config(3), recovered(2, None, &[id(1, 1), id(2, 2)]));
     let outputs = tested.win();
-    assert!(outputs.contains(&Output::Append(Entry { id: id(3, 3), entry_bytes: 48, membership: None })));
+    assert!(outputs.contains(&Output::Append(Entry {
+        id: id(3, 3),
+        entry_bytes: 48,
+        membership: None
+    })));
     for peer in [A, B] {
-        let order = |output: &&Output| matches!(output, Output::Replicate { to, .. } if *to == peer);
-        let Some(Output::Replicate { previous, from, up_to, .. }) = outputs.iter().find(order) else {
+        let order =
+            |output: &&Output| matches!(output, Output::Replicate { to, .. } if *to == peer);
+        let Some(Output::Replicate {
+            previous,
+            from,
+            up_to,
+            ..
+        }) = outputs.iter().find(order)
+        else {
             panic!("nothing for {peer}")
         };
         assert_eq!((*previous, *from, *up_to), (id(2, 2), Index(3), Index(4)));
@@ -178,7 +222,11 @@ fn leaders_immediately_replicate_an_entry_of_their_term() {
 #[test]
 fn leaders_record_the_membership_if_the_log_has_none() {
     let mut tested = TestReplica::fresh();
-    let first = Entry { id: id(1, 1), entry_bytes: 48, membership: Some(membership(3)) };
+    let first = Entry {
+        id: id(1, 1),
+        entry_bytes: 48,
+        membership: Some(membership(3)),
+    };
     assert!(tested.win().contains(&Output::Append(first)));
 }
 
@@ -192,8 +240,14 @@ fn only_leaders_accept_proposals() {
     let accepted = tested.raft.propose(tested.now, 100, None, &mut outputs);
     assert_eq!(accepted, Ok(id(1, 2)));
     assert_eq!(outputs, [Output::Append(entry(1, 2))]);
-    let refusal = tested.raft.propose(tested.now, 100, Some(membership(5)), &mut outputs);
-    assert_eq!(refusal, Err(ProposeError::ChangeUnderWay), "nothing of its term is committed");
+    let refusal = tested
+        .raft
+        .propose(tested.now, 100, Some(membership(5)), &mut outputs);
+    assert_eq!(
+        refusal,
+        Err(ProposeError::ChangeUnderWay),
+        "nothing of its term is committed"
+    );
 }
 
 #[test]
@@ -203,12 +257,22 @@ fn leaders_send_from_next_index_and_advance_it() {
     tested.matched(A, 1, 1);
     let next = |tested: &TestReplica| tested.raft.peers().next().unwrap().next;
     assert_eq!(next(&tested), Index(2));
-    tested.raft.propose(tested.now, 100, None, &mut Vec::new()).unwrap();
-    tested.raft.propose(tested.now, 100, None, &mut Vec::new()).unwrap();
+    tested
+        .raft
+        .propose(tested.now, 100, None, &mut Vec::new())
+        .unwrap();
+    tested
+        .raft
+        .propose(tested.now, 100, None, &mut Vec::new())
+        .unwrap();
     // New entries are pipelined, without waiting for an acknowledgement.
     let outputs = tested.matched(A, 1, 1);
-    let order = outputs.iter().find(|output| matches!(output, Output::Replicate { .. }));
-    let Some(Output::Replicate { from, up_to, .. }) = order else { panic!("nothing was sent") };
+    let order = outputs
+        .iter()
+        .find(|output| matches!(output, Output::Replicate { .. }));
+    let Some(Output::Replicate { from, up_to, .. }) = order else {
+        panic!("nothing was sent")
+    };
     assert_eq!((*from, *up_to), (Index(2), Index(4)));
     assert_eq!(next(&tested), Index(4));
 }
@@ -244,9 +308,20 @@ fn leaders_never_lower_a_followers_match_index() {
 fn leaders_forget_memory_acknowledgements_when_a_node_restarts() {
     let mut tested = TestReplica::fresh();
     tested.win();
-    let result =
-        AppendResult::Matched { durable: Index(0), received: Index(1), commit: Index(0), joining: false };
-    tested.receive(A, Message::AppendReply { term: Term(1), result, round: Round(0) });
+    let result = AppendResult::Matched {
+        durable: Index(0),
+        received: Index(1),
+        commit: Index(0),
+        joining: false,
+    };
+    tested.receive(
+        A,
+        Message::AppendReply {
+            term: Term(1),
+            result,
+            round: Round(0),
+        },
+    );
     assert_eq!(tested.raft.peers().next().unwrap().received, Index(1));
     tested.step(Input::PeerReset { node: A });
     assert_eq!(tested.raft.peers().next().unwrap().received, Index(0));
@@ -265,7 +340,10 @@ fn leaders_commit_entries_that_are_durable_on_a_majority() {
     assert_eq!(committed(&tested.matched(B, 1, 1)), None);
     assert_eq!(committed(&tested.synced()), Some(1));
     // Three followers also form a majority without the leader.
-    tested.raft.propose(tested.now, 100, None, &mut Vec::new()).unwrap();
+    tested
+        .raft
+        .propose(tested.now, 100, None, &mut Vec::new())
+        .unwrap();
     tested.matched(A, 1, 2);
     tested.matched(B, 1, 2);
     assert_eq!(committed(&tested.matched(NodeId(4), 1, 2)), Some(2));
@@ -287,7 +365,11 @@ fn leaders_ignore_acknowledgements_of_other_terms_and_alarm_at_impossible_ones()
     tested.win();
     tested.matched(A, 2, 2);
     assert_eq!(tested.raft.peers().next().unwrap().matched, Index(0));
-    let alarm = Alarm::MatchPastEnd { node: A, claimed: Index(9), last: Index(3) };
+    let alarm = Alarm::MatchPastEnd {
+        node: A,
+        claimed: Index(9),
+        last: Index(3),
+    };
     assert_eq!(tested.matched(A, 3, 9), [Output::Alarm(alarm)]);
     assert_eq!(tested.raft.peers().next().unwrap().matched, Index(0));
 }
@@ -296,12 +378,26 @@ fn leaders_ignore_acknowledgements_of_other_terms_and_alarm_at_impossible_ones()
 fn two_leaders_in_one_term_raise_an_alarm() {
     let mut tested = TestReplica::fresh();
     tested.append(A, 1, EntryId::ZERO, &[], 0);
-    let alarm = |known, other| Output::Alarm(Alarm::TwoLeaders { term: Term(1), known, other });
-    assert!(tested.append(B, 1, EntryId::ZERO, &[entry(1, 1)], 0).contains(&alarm(A, B)));
+    let alarm = |known, other| {
+        Output::Alarm(Alarm::TwoLeaders {
+            term: Term(1),
+            known,
+            other,
+        })
+    };
+    assert!(
+        tested
+            .append(B, 1, EntryId::ZERO, &[entry(1, 1)], 0)
+            .contains(&alarm(A, B))
+    );
     assert_eq!(tested.raft.last(), EntryId::ZERO);
     let mut leader = TestReplica::fresh();
     leader.win();
-    assert!(leader.append(B, 1, EntryId::ZERO, &[], 0).contains(&alarm(NODE, B)));
+    assert!(
+        leader
+            .append(B, 1, EntryId::ZERO, &[], 0)
+            .contains(&alarm(NODE, B))
+    );
     assert_eq!(leader.raft.role(), Role::Leader);
 }
 
@@ -313,14 +409,24 @@ fn late_fsync_does_not_make_a_replacement_entry_durable() {
     tested.saved();
     assert_eq!(tested.step(Input::LogDurable { last: id(1, 2) }), []);
     assert_eq!(tested.raft.durable(), Index(0));
-    assert_eq!(committed(&tested.step(Input::LogDurable { last: id(2, 2) })), Some(2));
+    assert_eq!(
+        committed(&tested.step(Input::LogDurable { last: id(2, 2) })),
+        Some(2)
+    );
 }
 
 #[test]
 fn trimmed_prefix_counts_as_matching() {
-    let start = LogStart { previous: id(2, 5), ..LogStart::default() };
+    let start = LogStart {
+        previous: id(2, 5),
+        ..LogStart::default()
+    };
     let recovered = Recovered {
-        hard_state: HardState { term: Term(2), voted_for: None, ..HardState::default() },
+        hard_state: HardState {
+            term: Term(2),
+            voted_for: None,
+            ..HardState::default()
+        },
         start,
         term_starts: vec![id(2, 6)],
         last: id(2, 7),
@@ -328,14 +434,39 @@ fn trimmed_prefix_counts_as_matching() {
         ..Recovered::default()
     };
     let mut tested = TestReplica::new(config(3), recovered);
-    let entries = [entry(1, 4), entry(2, 5), entry(2, 6), entry(2, 7), entry(3, 8)];
-    assert!(tested.append(A, 3, id(1, 3), &entries, 0).contains(&Output::Accept { skip: 4 }));
+    let entries = [
+        entry(1, 4),
+        entry(2, 5),
+        entry(2, 6),
+        entry(2, 7),
+        entry(3, 8),
+    ];
+    assert!(
+        tested
+            .append(A, 3, id(1, 3), &entries, 0)
+            .contains(&Output::Accept { skip: 4 })
+    );
     assert_eq!(tested.raft.last(), id(3, 8));
     // A reset to the log's current start, or to an entry that it holds, discards nothing.
-    for start in [start, LogStart { previous: id(2, 7), ..start }] {
-        let reset = Message::Reset { term: Term(3), start, membership: None, commit: Index(5) };
+    for start in [
+        start,
+        LogStart {
+            previous: id(2, 7),
+            ..start
+        },
+    ] {
+        let reset = Message::Reset {
+            term: Term(3),
+            start,
+            membership: None,
+            commit: Index(5),
+        };
         let outputs = tested.receive(A, reset);
-        assert!(!outputs.iter().any(|output| matches!(output, Output::Reset { .. })));
+        assert!(
+            !outputs
+                .iter()
+                .any(|output| matches!(output, Output::Reset { .. }))
+        );
     }
     assert_eq!(tested.raft.last(), id(3, 8));
 }
@@ -369,7 +500,10 @@ fn a_majority_is_not_enough_for_an_entry_of_an_older_term() {
     leader.matched(A, 4, 3);
     assert_eq!(committed(&leader.matched(B, 4, 3)), Some(3));
     let mut follower = TestReplica::new(config(5), recovered(4, &[id(1, 1), id(2, 2), id(4, 3)]));
-    assert_eq!(sent(&follower.vote(NodeId(5), 5, id(3, 2))), [(NodeId(5), vote_reply(5, false))]);
+    assert_eq!(
+        sent(&follower.vote(NodeId(5), 5, id(3, 2))),
+        [(NodeId(5), vote_reply(5, false))]
+    );
 }
 
 /// The leader finds the last matching entry in at most one round trip per term, even if 100,000 entries of the follower
@@ -379,8 +513,12 @@ fn back_off_takes_one_round_trip_per_term() {
     // Both logs share entries 1 to 10. The next 100,000 span 20 odd terms on the leader and 20 even terms on the
     // follower.
     let tail = |first_term: u64| {
-        let run = move |run: u64| (0..5_000).map(move |n| id(first_term + 2 * run, 11 + run * 5_000 + n));
-        (1..=10).map(|n| id(1, n)).chain((0..20).flat_map(run)).collect::<Vec<EntryId>>()
+        let run =
+            move |run: u64| (0..5_000).map(move |n| id(first_term + 2 * run, 11 + run * 5_000 + n));
+        (1..=10)
+            .map(|n| id(1, n))
+            .chain((0..20).flat_map(run))
+            .collect::<Vec<EntryId>>()
     };
     let mut leader = TestReplica::new(config(3), recovered(50, None, &tail(3)));
     leader.win();
@@ -391,11 +529,16 @@ fn back_off_takes_one_round_trip_per_term() {
     loop {
         trips += 1;
         let answers = sent(&follower.append(A, term, previous, &[], 0));
-        let Some((_, refusal)) = answers.into_iter().next() else { break };
-        let next = leader.receive(A, refusal).into_iter().find_map(|output| match output {
-            Output::Replicate { to, previous, .. } if to == A => Some(previous),
-            _ => None,
-        });
+        let Some((_, refusal)) = answers.into_iter().next() else {
+            break;
+        };
+        let next = leader
+            .receive(A, refusal)
+            .into_iter()
+            .find_map(|output| match output {
+                Output::Replicate { to, previous, .. } if to == A => Some(previous),
+                _ => None,
+            });
         previous = next.expect("a refusal leads to a probe");
     }
     assert_eq!(previous, id(1, 10));

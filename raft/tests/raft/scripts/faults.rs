@@ -21,14 +21,22 @@ pub enum DiskFault {
 }
 
 impl DiskFault {
-    pub const ALL: [Self; 5] = [Self::LostWrites, Self::TornWrite, Self::FailedSync, Self::Full, Self::Slow];
+    pub const ALL: [Self; 5] = [
+        Self::LostWrites,
+        Self::TornWrite,
+        Self::FailedSync,
+        Self::Full,
+        Self::Slow,
+    ];
 }
 
 impl Stage {
     /// Returns each running replica, and whether it is a leader.
     pub fn running(&self) -> Vec<(NodeId, bool)> {
         let running = self.replicas.iter().filter(|(_, actor)| actor.running);
-        running.map(|(node, actor)| (*node, actor.replica.raft.role() == Role::Leader)).collect()
+        running
+            .map(|(node, actor)| (*node, actor.replica.raft.role() == Role::Leader))
+            .collect()
     }
 
     pub fn inject_fault(&mut self, node: NodeId, fault: DiskFault) {
@@ -75,11 +83,19 @@ impl Stage {
         let mut proposed = None;
         for _ in 0..TIMERS_MAX {
             self.settle(None);
-            let leaders = self.running().into_iter().filter(|(_, leads)| *leads).map(|(node, _)| node);
-            if let Some(leader) = leaders.max_by_key(|node| self.replicas[node].replica.raft.term()) {
+            let leaders = self
+                .running()
+                .into_iter()
+                .filter(|(_, leads)| *leads)
+                .map(|(node, _)| node);
+            if let Some(leader) = leaders.max_by_key(|node| self.replicas[node].replica.raft.term())
+            {
                 let term = self.actor(leader).replica.raft.term();
                 if proposed.is_none_or(|id: EntryId| id.term != term)
-                    && !self.propose(leader, 100, None).iter().any(|line| line.contains("refuses"))
+                    && !self
+                        .propose(leader, 100, None)
+                        .iter()
+                        .any(|line| line.contains("refuses"))
                 {
                     proposed = Some(self.actor(leader).replica.raft.last());
                     self.settle(None);
@@ -102,7 +118,9 @@ impl Stage {
         let members = self.replicas[&leader].replica.raft.membership().all();
         members
             .filter_map(|node| self.replicas.get(&node))
-            .all(|actor| actor.replica.raft.commit() >= id.index && actor.replica.disk.durable.holds(id))
+            .all(|actor| {
+                actor.replica.raft.commit() >= id.index && actor.replica.disk.durable.holds(id)
+            })
     }
 }
 

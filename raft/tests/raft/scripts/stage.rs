@@ -57,15 +57,21 @@ struct Actor {
 }
 
 fn number(word: &str) -> u64 {
-    word.parse().unwrap_or_else(|_| panic!("not a number: {word}"))
+    word.parse()
+        .unwrap_or_else(|_| panic!("not a number: {word}"))
 }
 
 fn name(word: &str) -> NodeId {
-    NodeId(word.parse().unwrap_or_else(|_| panic!("not a node: {word}")))
+    NodeId(
+        word.parse()
+            .unwrap_or_else(|_| panic!("not a node: {word}")),
+    )
 }
 
 fn link(word: &str) -> (NodeId, NodeId) {
-    let (from, to) = word.split_once('>').unwrap_or_else(|| panic!("not a link: {word}"));
+    let (from, to) = word
+        .split_once('>')
+        .unwrap_or_else(|| panic!("not a link: {word}"));
     (name(from), name(to))
 }
 
@@ -92,7 +98,8 @@ impl Stage {
                 Vec::new()
             }
             ["lose", node] => {
-                self.links.retain(|(from, to), _| *from != name(node) && *to != name(node));
+                self.links
+                    .retain(|(from, to), _| *from != name(node) && *to != name(node));
                 Vec::new()
             }
             ["save", node] => self.save(name(node)),
@@ -101,14 +108,23 @@ impl Stage {
             ["settle", "quietly"] => self.settle_quietly(None),
             ["settle", "quietly", "without", node] => self.settle_quietly(Some(name(node))),
             ["propose", node] => self.propose(name(node), 100, None),
-            ["propose", node, "times", count] => {
-                (0..number(count)).flat_map(|_| self.propose(name(node), 100, None)).collect()
-            }
+            ["propose", node, "times", count] => (0..number(count))
+                .flat_map(|_| self.propose(name(node), 100, None))
+                .collect(),
             ["propose", node, bytes] => self.propose(name(node), number(bytes), None),
             ["learners", node, learners @ ..] => {
-                let voters = self.actor(name(node)).replica.raft.membership().voters.clone();
+                let voters = self
+                    .actor(name(node))
+                    .replica
+                    .raft
+                    .membership()
+                    .voters
+                    .clone();
                 let learners = learners.iter().map(|word| name(word)).collect();
-                let target = Membership { learners, ..Membership::of_voters(voters) };
+                let target = Membership {
+                    learners,
+                    ..Membership::of_voters(voters)
+                };
                 self.propose(name(node), 100, Some(target))
             }
             ["voters", node, voters @ ..] => {
@@ -133,10 +149,17 @@ impl Stage {
             ["full", node] => self.set_full(name(node), true),
             ["room", node] => self.set_full(name(node), false),
             ["busy", node] => {
-                self.actor(name(node)).replica.outcomes.push_back(ReplicateOutcome::Busy);
+                self.actor(name(node))
+                    .replica
+                    .outcomes
+                    .push_back(ReplicateOutcome::Busy);
                 Vec::new()
             }
-            ["status"] => self.replicas.keys().map(|node| self.status(*node)).collect(),
+            ["status"] => self
+                .replicas
+                .keys()
+                .map(|node| self.status(*node))
+                .collect(),
             ["status", node] => vec![self.status(name(node))],
             ["peers", node] => self.peers(name(node)),
             ["logs"] => self.logs(),
@@ -146,7 +169,9 @@ impl Stage {
     }
 
     fn actor(&mut self, node: NodeId) -> &mut Actor {
-        self.replicas.get_mut(&node).unwrap_or_else(|| panic!("no replica {node}"))
+        self.replicas
+            .get_mut(&node)
+            .unwrap_or_else(|| panic!("no replica {node}"))
     }
 
     fn group(&mut self, options: &[&str]) -> Vec<String> {
@@ -181,7 +206,9 @@ impl Stage {
                 }
                 ["uncommitted", count, rest @ ..] => {
                     let count = usize::try_from(number(count)).unwrap();
-                    settings.push(Box::new(move |config| config.uncommitted_entries_max = count));
+                    settings.push(Box::new(move |config| {
+                        config.uncommitted_entries_max = count
+                    }));
                     rest
                 }
                 ["budget", bytes, rest @ ..] => {
@@ -209,7 +236,13 @@ impl Stage {
             let mut config = Config::new(node, membership.clone(), u64::from(node.get()));
             settings.iter().for_each(|setting| setting(&mut config));
             let replica = Replica::new(config, Disk::default(), self.now);
-            self.replicas.insert(node, Actor { replica, running: false });
+            self.replicas.insert(
+                node,
+                Actor {
+                    replica,
+                    running: false,
+                },
+            );
             self.start(node);
         }
         Vec::new()
@@ -219,20 +252,37 @@ impl Stage {
         let known: Vec<NodeId> = self.replicas.keys().copied().chain([node]).collect();
         let config = Config::new(node, Membership::of_voters(known), u64::from(node.get()));
         let replica = Replica::new(config, Disk::default(), self.now);
-        self.replicas.insert(node, Actor { replica, running: false });
+        self.replicas.insert(
+            node,
+            Actor {
+                replica,
+                running: false,
+            },
+        );
         self.start(node)
     }
 
     fn join(&mut self, node: NodeId) -> Vec<String> {
         let config = Config::new(node, Membership::default(), u64::from(node.get()));
         let replica = Replica::new(config, Disk::default(), self.now);
-        self.replicas.insert(node, Actor { replica, running: false });
+        self.replicas.insert(
+            node,
+            Actor {
+                replica,
+                running: false,
+            },
+        );
         self.start(node)
     }
 
     /// Starts a replica that sees all other nodes as up. After a restart, its peers need an `up` or `reset` command.
     fn start(&mut self, node: NodeId) -> Vec<String> {
-        let peers: Vec<NodeId> = self.replicas.keys().copied().filter(|peer| *peer != node).collect();
+        let peers: Vec<NodeId> = self
+            .replicas
+            .keys()
+            .copied()
+            .filter(|peer| *peer != node)
+            .collect();
         let (now, memory_acks) = (self.now, self.memory_acks);
         let first = self.actor(node).replica.raft.term().get() == 0;
         let actor = self.actor(node);
@@ -278,18 +328,33 @@ impl Stage {
             return Vec::new();
         }
         let done = actor.replica.handle(now, event);
-        self.tell(node, done, if let Event::Wire(wire) = event { wire.entries.len() } else { 0 })
+        self.tell(
+            node,
+            done,
+            if let Event::Wire(wire) = event {
+                wire.entries.len()
+            } else {
+                0
+            },
+        )
     }
 
     /// Checks a batch, queues its messages and returns its output lines. `taken` is the number of entries in the input.
     fn tell(&mut self, node: NodeId, done: Done, taken: usize) -> Vec<String> {
         let all: Vec<&Replica> = self.replicas.values().map(|actor| &actor.replica).collect();
-        self.checker.after(&self.replicas[&node].replica, &done, taken, &all);
-        let mut lines: Vec<String> =
-            done.outputs.iter().filter_map(|output| text::output(node, output)).collect();
+        self.checker
+            .after(&self.replicas[&node].replica, &done, taken, &all);
+        let mut lines: Vec<String> = done
+            .outputs
+            .iter()
+            .filter_map(|output| text::output(node, output))
+            .collect();
         for wire in done.wires {
             lines.push(text::wire(&wire));
-            self.links.entry((wire.from, wire.to)).or_default().push_back(wire);
+            self.links
+                .entry((wire.from, wire.to))
+                .or_default()
+                .push_back(wire);
         }
         lines
     }
@@ -297,7 +362,10 @@ impl Stage {
     fn propose(&mut self, node: NodeId, bytes: u64, membership: Option<Membership>) -> Vec<String> {
         self.value += 1;
         let (now, value) = (self.now, self.value);
-        let (result, done) = self.actor(node).replica.propose(now, value, bytes, membership);
+        let (result, done) = self
+            .actor(node)
+            .replica
+            .propose(now, value, bytes, membership);
         let mut lines = match result {
             Ok(_) => Vec::new(),
             Err(error) => vec![format!("{node} refuses: {error:?}")],
@@ -312,7 +380,10 @@ impl Stage {
         if wires.is_empty() {
             return vec!["nothing is queued".to_string()];
         }
-        wires.into_iter().flat_map(|wire| self.handle(pair.1, &Event::Wire(wire))).collect()
+        wires
+            .into_iter()
+            .flat_map(|wire| self.handle(pair.1, &Event::Wire(wire)))
+            .collect()
     }
 
     fn deliver_last(&mut self, pair: (NodeId, NodeId)) -> Vec<String> {
@@ -385,7 +456,10 @@ impl Stage {
 
     fn settle_quietly(&mut self, without: Option<NodeId>) -> Vec<String> {
         let lines = self.settle(without);
-        lines.into_iter().filter(|line| line.contains("ALARM")).collect()
+        lines
+            .into_iter()
+            .filter(|line| line.contains("ALARM"))
+            .collect()
     }
 
     fn status(&self, node: NodeId) -> String {
@@ -420,10 +494,19 @@ impl Stage {
                 peer.next,
                 peer.commit,
                 peer.in_flight_bytes,
-                if peer.streaming { "streaming" } else { "probing" }
+                if peer.streaming {
+                    "streaming"
+                } else {
+                    "probing"
+                }
             )
         };
-        self.replicas[&node].replica.raft.peers().map(view).collect()
+        self.replicas[&node]
+            .replica
+            .raft
+            .peers()
+            .map(view)
+            .collect()
     }
 
     fn logs(&self) -> Vec<String> {
@@ -431,7 +514,11 @@ impl Stage {
             let log = &actor.replica.disk.live;
             let ids: Vec<EntryId> = log.entries.iter().map(|stored| stored.entry.id).collect();
             let values: Vec<u64> = log.entries.iter().map(|stored| stored.value).collect();
-            format!("{node} after {}: {} values {values:?}", log.start.previous, text::ids(&ids))
+            format!(
+                "{node} after {}: {} values {values:?}",
+                log.start.previous,
+                text::ids(&ids)
+            )
         };
         self.replicas.iter().map(log).collect()
     }

@@ -18,7 +18,11 @@ pub fn node(node: Option<NodeId>) -> String {
 }
 
 fn list(nodes: &[NodeId]) -> String {
-    nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ")
+    nodes
+        .iter()
+        .map(NodeId::to_string)
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 pub fn membership(membership: &Membership) -> String {
@@ -28,7 +32,10 @@ pub fn membership(membership: &Membership) -> String {
         ("outgoing", &membership.outgoing),
     ];
     let parts = parts.iter().filter(|(_, nodes)| !nodes.is_empty());
-    parts.map(|(what, nodes)| format!("{what} {}", list(nodes))).collect::<Vec<_>>().join(", ")
+    parts
+        .map(|(what, nodes)| format!("{what} {}", list(nodes)))
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 fn entry(entry: &Entry) -> String {
@@ -71,24 +78,50 @@ fn round(round: Round) -> String {
 pub fn message(message: &Message) -> String {
     match message {
         Message::PreVote { term, last } => format!("prevote term {term} last {last}"),
-        Message::PreVoteReply { term, granted, leader } => {
+        Message::PreVoteReply {
+            term,
+            granted,
+            leader,
+        } => {
             let verdict = if *granted { "granted" } else { "refused" };
             let because = leader.map_or(String::new(), |leader| format!(", {leader} leads"));
             format!("prevote-reply term {term} {verdict}{because}")
         }
-        Message::Vote { term, last, transfer } => {
+        Message::Vote {
+            term,
+            last,
+            transfer,
+        } => {
             let transfer = if *transfer { " for a transfer" } else { "" };
             format!("vote term {term} last {last}{transfer}")
         }
         Message::VoteReply { term, granted } => {
-            format!("vote-reply term {term} {}", if *granted { "granted" } else { "refused" })
+            format!(
+                "vote-reply term {term} {}",
+                if *granted { "granted" } else { "refused" }
+            )
         }
-        Message::Append { term, previous, commit, ack: wanted, round: asked } => {
+        Message::Append {
+            term,
+            previous,
+            commit,
+            ack: wanted,
+            round: asked,
+        } => {
             let (wanted, asked) = (ack(*wanted), round(*asked));
             format!("append term {term} previous {previous} commit {commit} ack {wanted}{asked}")
         }
-        Message::AppendReply { term, result, round: told } => match result {
-            AppendResult::Matched { durable, received, commit, joining } => {
+        Message::AppendReply {
+            term,
+            result,
+            round: told,
+        } => match result {
+            AppendResult::Matched {
+                durable,
+                received,
+                commit,
+                joining,
+            } => {
                 let held = format!("durable {durable} received {received} commit {commit}");
                 let joining = if *joining { " joining" } else { "" };
                 format!("append-reply term {term} {held}{joining}{}", round(*told))
@@ -101,35 +134,68 @@ pub fn message(message: &Message) -> String {
         Message::TimeoutNow { term } => format!("timeout-now term {term}"),
         Message::SteppedDown { term } => format!("stepped-down term {term}"),
         Message::Vouched { term, entry } => format!("vouched term {term} for {entry}"),
-        Message::Reset { term, start, membership: _, commit } => {
-            format!("reset term {term} start after {} commit {commit}", start.previous)
+        Message::Reset {
+            term,
+            start,
+            membership: _,
+            commit,
+        } => {
+            format!(
+                "reset term {term} start after {} commit {commit}",
+                start.previous
+            )
         }
     }
 }
 
 pub fn wire(wire: &Wire) -> String {
     let entries: Vec<EntryId> = wire.entries.iter().map(|stored| stored.entry.id).collect();
-    let entries = if entries.is_empty() { String::new() } else { format!(" entries {}", ids(&entries)) };
-    format!("{} -> {} {}{entries}", wire.from, wire.to, message(&wire.message))
+    let entries = if entries.is_empty() {
+        String::new()
+    } else {
+        format!(" entries {}", ids(&entries))
+    };
+    format!(
+        "{} -> {} {}{entries}",
+        wire.from,
+        wire.to,
+        message(&wire.message)
+    )
 }
 
 /// Formats a replica's local action. Returns `None` for sends, which are printed as messages.
 pub fn output(by: NodeId, output: &Output) -> Option<String> {
     let text = match output {
         Output::SaveHardState(hard_state) => {
-            format!("saves term {} vote {}", hard_state.term, node(hard_state.voted_for))
+            format!(
+                "saves term {} vote {}",
+                hard_state.term,
+                node(hard_state.voted_for)
+            )
         }
         Output::Append(appended) => format!("appends {}", entry(appended)),
         Output::Accept { skip: 0 } => "accepts".to_string(),
         Output::Accept { skip } => format!("accepts without the first {skip}"),
         Output::Truncate { from } => format!("truncates from {from}"),
         Output::Reset { start, .. } => format!("begins anew after {}", start.previous),
-        Output::Replicate { .. } | Output::Send { .. } | Output::SendUnhurried { .. } => return None,
+        Output::Replicate { .. } | Output::Send { .. } | Output::SendUnhurried { .. } => {
+            return None;
+        }
         Output::Committed { through } => format!("commits through {through}"),
         Output::Received { through } => format!("has a majority in memory through {through}"),
-        Output::Confirmed { through } => format!("is confirmed as the leader in round {}", through.0),
-        Output::RoleChanged { role: changed, term, leader } => {
-            format!("is {} in term {term}, leader {}", role(*changed), node(*leader))
+        Output::Confirmed { through } => {
+            format!("is confirmed as the leader in round {}", through.0)
+        }
+        Output::RoleChanged {
+            role: changed,
+            term,
+            leader,
+        } => {
+            format!(
+                "is {} in term {term}, leader {}",
+                role(*changed),
+                node(*leader)
+            )
         }
         Output::MembershipChanged(changed) => format!("has {}", membership(changed)),
         Output::Alarm(alarm) => format!("ALARM {alarm:?}"),

@@ -60,7 +60,10 @@ impl Marks {
             self.changes,
             self.old_term_pending_at_election,
         ];
-        assert!(marks.iter().all(|mark| *mark > 0), "a coverage counter is zero: {self:#?}");
+        assert!(
+            marks.iter().all(|mark| *mark > 0),
+            "a coverage counter is zero: {self:#?}"
+        );
     }
 }
 
@@ -96,13 +99,19 @@ impl Checker {
                 Output::Accept { .. } => self.contents(replica, taken),
                 Output::Committed { through } => self.committed(replica, *through, membership, all),
                 Output::MembershipChanged(changed) => membership = changed,
-                Output::RoleChanged { role: Role::Leader, term, .. } => self.leader(replica, *term),
+                Output::RoleChanged {
+                    role: Role::Leader,
+                    term,
+                    ..
+                } => self.leader(replica, *term),
                 Output::Alarm(alarm) => panic!("node {}: {alarm:?}", replica.config.node),
                 Output::Truncate { .. } => self.marks.truncations += 1,
                 Output::Reset { .. } => self.marks.resets += 1,
                 Output::Received { through } => {
                     self.marks.memory_commits += 1;
-                    assert!(*through <= replica.raft.last().index && *through >= replica.raft.commit());
+                    assert!(
+                        *through <= replica.raft.last().index && *through >= replica.raft.commit()
+                    );
                 }
                 Output::SaveHardState(_)
                 | Output::Replicate { .. }
@@ -112,7 +121,10 @@ impl Checker {
                 | Output::RoleChanged { .. } => {}
             }
         }
-        for leader in all.iter().filter(|replica| replica.raft.role() == Role::Leader) {
+        for leader in all
+            .iter()
+            .filter(|replica| replica.raft.role() == Role::Leader)
+        {
             Self::matched(leader, all);
         }
     }
@@ -125,10 +137,17 @@ impl Checker {
         assert_eq!(known, node, "ELECT: two leaders in term {term}");
         let start = replica.disk.live.start.previous;
         for id in self.committed.iter().filter(|id| id.index > start.index) {
-            assert!(replica.disk.live.holds(*id), "LEADER-COMP: node {node} leads {term} without {id}");
+            assert!(
+                replica.disk.live.holds(*id),
+                "LEADER-COMP: node {node} leads {term} without {id}"
+            );
         }
         if start.index > Index::ZERO {
-            assert_eq!(self.committed_at(start.index), start, "a log starts after something uncommitted");
+            assert_eq!(
+                self.committed_at(start.index),
+                start,
+                "a log starts after something uncommitted"
+            );
         }
         let before = replica.disk.live.last().index.get().saturating_sub(1);
         if before > self.committed_through().get() {
@@ -154,7 +173,13 @@ impl Checker {
     }
 
     /// Checks QUORUM-DUR (committed entries are durable on a majority) and SM-SAFETY (all commit the same entries).
-    fn committed(&mut self, replica: &Replica, through: Index, membership: &Membership, all: &[&Replica]) {
+    fn committed(
+        &mut self,
+        replica: &Replica,
+        through: Index,
+        membership: &Membership,
+        all: &[&Replica],
+    ) {
         let node = replica.config.node;
         let log = &replica.disk.live;
         if replica.raft.durable() < through && replica.raft.role() == Role::Leader {
@@ -163,13 +188,23 @@ impl Checker {
         let first = log.start.previous.index.next();
         let mut index = first;
         while index <= through {
-            let id =
-                log.get(index).unwrap_or_else(|| panic!("node {node} commits {index} without it")).entry.id;
+            let id = log
+                .get(index)
+                .unwrap_or_else(|| panic!("node {node} commits {index} without it"))
+                .entry
+                .id;
             if index <= self.committed_through() {
-                assert_eq!(self.committed_at(index), id, "SM-SAFETY: node {node} at {index}");
+                assert_eq!(
+                    self.committed_at(index),
+                    id,
+                    "SM-SAFETY: node {node} at {index}"
+                );
             } else {
                 let holds = |node: NodeId| {
-                    let disk = all.iter().find(|other| other.config.node == node).map(|other| &other.disk);
+                    let disk = all
+                        .iter()
+                        .find(|other| other.config.node == node)
+                        .map(|other| &other.disk);
                     disk.is_some_and(|disk| {
                         disk.durable.holds(id) || disk.durable.start.previous.index >= index
                     })
@@ -195,7 +230,9 @@ impl Checker {
     /// later term.
     fn matched(leader: &Replica, all: &[&Replica]) {
         for view in leader.raft.peers() {
-            let Some(peer) = all.iter().find(|peer| peer.config.node == view.node) else { continue };
+            let Some(peer) = all.iter().find(|peer| peer.config.node == view.node) else {
+                continue;
+            };
             // A deposed leader may not know that the peer was removed and lost its state.
             let has_forgotten = peer.raft.hard_state().joining || peer.raft.term() == Term::ZERO;
             let terms = peer.raft.term().max(peer.disk.hard_state.term);

@@ -22,36 +22,59 @@ pub struct Log {
 
 impl Log {
     pub fn last(&self) -> EntryId {
-        self.entries.back().map_or(self.start.previous, |stored| stored.entry.id)
+        self.entries
+            .back()
+            .map_or(self.start.previous, |stored| stored.entry.id)
     }
 
     pub fn get(&self, index: Index) -> Option<&Stored> {
-        let place = index.get().checked_sub(self.start.previous.index.get() + 1)?;
+        let place = index
+            .get()
+            .checked_sub(self.start.previous.index.get() + 1)?;
         self.entries.get(usize::try_from(place).unwrap())
     }
 
     /// Returns whether the log holds this entry or starts right after it.
     pub fn holds(&self, id: EntryId) -> bool {
-        id == self.start.previous || self.get(id.index).is_some_and(|stored| stored.entry.id == id)
+        id == self.start.previous
+            || self
+                .get(id.index)
+                .is_some_and(|stored| stored.entry.id == id)
     }
 
     fn apply(&mut self, write: Write) {
         match write {
             Write::Append(stored) => {
-                assert_eq!(stored.entry.id.index, self.last().index.next(), "a gap in the log");
+                assert_eq!(
+                    stored.entry.id.index,
+                    self.last().index.next(),
+                    "a gap in the log"
+                );
                 self.entries.push_back(stored);
             }
             Write::Truncate(from) => self.entries.retain(|stored| stored.entry.id.index < from),
-            Write::Reset(start, membership) => *self = Self { start, membership, entries: VecDeque::new() },
+            Write::Reset(start, membership) => {
+                *self = Self {
+                    start,
+                    membership,
+                    entries: VecDeque::new(),
+                }
+            }
         }
     }
 
     fn trim(&mut self, start: LogStart) {
         if self.holds(start.previous) {
-            let gone = self.entries.iter().take_while(|stored| stored.entry.id.index <= start.previous.index);
-            let newest = gone.filter_map(|stored| stored.entry.membership.clone()).last();
+            let gone = self
+                .entries
+                .iter()
+                .take_while(|stored| stored.entry.id.index <= start.previous.index);
+            let newest = gone
+                .filter_map(|stored| stored.entry.membership.clone())
+                .last();
             self.membership = newest.or(self.membership.take());
-            self.entries.retain(|stored| stored.entry.id.index > start.previous.index);
+            self.entries
+                .retain(|stored| stored.entry.id.index > start.previous.index);
             self.start = start;
         }
     }
@@ -109,7 +132,10 @@ impl Disk {
         if !self.durable.holds(stored.entry.id) {
             return None;
         }
-        let start = LogStart { previous: stored.entry.id, ..LogStart::default() };
+        let start = LogStart {
+            previous: stored.entry.id,
+            ..LogStart::default()
+        };
         self.live.trim(start);
         self.durable.trim(start);
         Some(start)
@@ -131,7 +157,9 @@ impl Disk {
     /// Returns the last entry that the live and durable logs share.
     pub fn last_durable(&self) -> EntryId {
         let live = self.live.entries.iter().rev().map(|stored| stored.entry.id);
-        live.chain([self.live.start.previous]).find(|id| self.durable.holds(*id)).unwrap_or(EntryId::ZERO)
+        live.chain([self.live.start.previous])
+            .find(|id| self.durable.holds(*id))
+            .unwrap_or(EntryId::ZERO)
     }
 
     /// Makes the oldest pending hard state durable and returns it.
@@ -154,11 +182,17 @@ impl Disk {
 
     /// Returns the state that a restart finds.
     pub fn recover(&self) -> Recovered {
-        assert!(self.pending.is_empty() && self.saving.is_empty(), "recovered without a crash");
+        assert!(
+            self.pending.is_empty() && self.saving.is_empty(),
+            "recovered without a crash"
+        );
         let mut term_starts: Vec<EntryId> = Vec::new();
         let mut memberships = Vec::new();
         for Stored { entry, .. } in &self.live.entries {
-            if term_starts.last().is_none_or(|start| start.term < entry.id.term) {
+            if term_starts
+                .last()
+                .is_none_or(|start| start.term < entry.id.term)
+            {
                 term_starts.push(entry.id);
             }
             if let Some(membership) = &entry.membership {

@@ -4,8 +4,8 @@ use super::disk::{Disk, Stored};
 use raftline_proto::ids::{EntryId, Index, Membership, NodeId, Term};
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::{
-    AppendResult, Entry, Input, LogStart, Message, Output, ProposeError, Recovered, ReplicateOutcome,
-    Replicated,
+    AppendResult, Entry, Input, LogStart, Message, Output, ProposeError, Recovered,
+    ReplicateOutcome, Replicated,
 };
 use raftline_raft::{Config, Pursuit, Raft};
 use std::collections::VecDeque;
@@ -57,7 +57,13 @@ pub struct Replica {
 impl Replica {
     pub fn new(config: Config, disk: Disk, now: Monotonic) -> Self {
         let raft = Raft::new(config.clone(), disk.recover(), now);
-        Self { config, raft, disk, outcomes: VecDeque::new(), batch_max: usize::MAX }
+        Self {
+            config,
+            raft,
+            disk,
+            outcomes: VecDeque::new(),
+            batch_max: usize::MAX,
+        }
     }
 
     /// Restarts from the state that survived a crash.
@@ -69,7 +75,10 @@ impl Replica {
     /// had an earlier replica that was removed.
     pub fn restart_after(&mut self, now: Monotonic, left: Option<Term>) {
         self.outcomes.clear();
-        let recovered = Recovered { left, ..self.disk.recover() };
+        let recovered = Recovered {
+            left,
+            ..self.disk.recover()
+        };
         self.raft = Raft::new(self.config.clone(), recovered, now);
     }
 
@@ -81,8 +90,13 @@ impl Replica {
         membership: Option<Membership>,
     ) -> (Result<EntryId, ProposeError>, Done) {
         let (mut outputs, before) = (Vec::new(), self.raft.membership().clone());
-        let result = self.raft.propose(now, entry_bytes, membership, &mut outputs);
-        let mut done = Done { before, ..Done::default() };
+        let result = self
+            .raft
+            .propose(now, entry_bytes, membership, &mut outputs);
+        let mut done = Done {
+            before,
+            ..Done::default()
+        };
         self.finish(now, outputs, &[], value, &mut done);
         (result, done)
     }
@@ -91,7 +105,10 @@ impl Replica {
     pub fn pursue(&mut self, now: Monotonic, target: &Membership) -> (Pursuit, Done) {
         let (mut outputs, before) = (Vec::new(), self.raft.membership().clone());
         let pursuit = self.raft.pursue(now, target, &mut outputs);
-        let mut done = Done { before, ..Done::default() };
+        let mut done = Done {
+            before,
+            ..Done::default()
+        };
         self.finish(now, outputs, &[], 0, &mut done);
         (pursuit, done)
     }
@@ -104,31 +121,54 @@ impl Replica {
             Event::Tick => self.raft.step(now, Input::Tick, &mut outputs),
             Event::Wire(wire) => {
                 beside = &wire.entries;
-                let entries: Vec<Entry> = wire.entries.iter().map(|stored| stored.entry.clone()).collect();
+                let entries: Vec<Entry> = wire
+                    .entries
+                    .iter()
+                    .map(|stored| stored.entry.clone())
+                    .collect();
                 let message = wire.message.clone();
-                let input = Input::Message { from: wire.from, message, entries: &entries };
+                let input = Input::Message {
+                    from: wire.from,
+                    message,
+                    entries: &entries,
+                };
                 self.raft.step(now, input, &mut outputs);
             }
             Event::Synced(count) => {
                 let last = self.disk.synced(*count);
-                self.raft.step(now, Input::LogDurable { last }, &mut outputs);
+                self.raft
+                    .step(now, Input::LogDurable { last }, &mut outputs);
             }
             Event::Saved => {
                 if let Some(hard_state) = self.disk.saved() {
-                    self.raft.step(now, Input::HardStateDurable { hard_state }, &mut outputs);
+                    self.raft
+                        .step(now, Input::HardStateDurable { hard_state }, &mut outputs);
                 }
             }
-            Event::PeerUp(node) => self.raft.step(now, Input::PeerUp { node: *node }, &mut outputs),
-            Event::PeerDown(node) => self.raft.step(now, Input::PeerDown { node: *node }, &mut outputs),
-            Event::PeerReset(node) => self.raft.step(now, Input::PeerReset { node: *node }, &mut outputs),
-            Event::Transfer(to) => self.raft.step(now, Input::Transfer { to: *to }, &mut outputs),
+            Event::PeerUp(node) => self
+                .raft
+                .step(now, Input::PeerUp { node: *node }, &mut outputs),
+            Event::PeerDown(node) => {
+                self.raft
+                    .step(now, Input::PeerDown { node: *node }, &mut outputs)
+            }
+            Event::PeerReset(node) => {
+                self.raft
+                    .step(now, Input::PeerReset { node: *node }, &mut outputs)
+            }
+            Event::Transfer(to) => self
+                .raft
+                .step(now, Input::Transfer { to: *to }, &mut outputs),
             Event::Trim(through) => {
                 if let Some(start) = self.disk.trim(*through) {
                     self.raft.step(now, Input::Trimmed { start }, &mut outputs);
                 }
             }
         }
-        let mut done = Done { before, ..Done::default() };
+        let mut done = Done {
+            before,
+            ..Done::default()
+        };
         self.finish(now, outputs, beside, 0, &mut done);
         done
     }
@@ -161,9 +201,20 @@ impl Replica {
             }
         }
         let durable = self.raft.durable();
-        assert!(durable <= self.disk.last_durable().index, "PERSIST: {durable} is not durable on disk");
-        assert_eq!(self.raft.last(), self.disk.live.last(), "engine and log disagree on the last entry");
-        assert_eq!(self.raft.start(), self.disk.live.start, "engine and log disagree on the start");
+        assert!(
+            durable <= self.disk.last_durable().index,
+            "PERSIST: {durable} is not durable on disk"
+        );
+        assert_eq!(
+            self.raft.last(),
+            self.disk.live.last(),
+            "engine and log disagree on the last entry"
+        );
+        assert_eq!(
+            self.raft.start(),
+            self.disk.live.start,
+            "engine and log disagree on the start"
+        );
     }
 
     fn carry_out(
@@ -179,7 +230,13 @@ impl Replica {
             match output {
                 Output::SaveHardState(hard_state) => self.disk.saving.push_back(*hard_state),
                 Output::Append(entry) => {
-                    self.append(Stored { entry: entry.clone(), value }, &mut failed);
+                    self.append(
+                        Stored {
+                            entry: entry.clone(),
+                            value,
+                        },
+                        &mut failed,
+                    );
                 }
                 Output::Accept { skip } => {
                     for stored in &beside[*skip..] {
@@ -187,10 +244,15 @@ impl Replica {
                     }
                 }
                 Output::Truncate { from } => {
-                    assert!(*from > self.raft.commit(), "COMMIT-TRUNC: cutting committed {from}");
+                    assert!(
+                        *from > self.raft.commit(),
+                        "COMMIT-TRUNC: cutting committed {from}"
+                    );
                     self.disk.truncate(*from);
                 }
-                Output::Reset { start, membership } => self.disk.reset(*start, membership.as_deref()),
+                Output::Reset { start, membership } => {
+                    self.disk.reset(*start, membership.as_deref())
+                }
                 Output::Replicate { .. } => answers.push(self.replicate(output, done)),
                 Output::Send { to, message } | Output::SendUnhurried { to, message } => {
                     self.check_promise(*to, message);
@@ -225,7 +287,18 @@ impl Replica {
 
     /// Builds an append from the log, as storage would.
     fn replicate(&mut self, order: &Output, done: &mut Done) -> Input<'static> {
-        let &Output::Replicate { to, term, previous, from, up_to, bytes_max, commit, ack, round, .. } = order
+        let &Output::Replicate {
+            to,
+            term,
+            previous,
+            from,
+            up_to,
+            bytes_max,
+            commit,
+            ack,
+            round,
+            ..
+        } = order
         else {
             unreachable!("only called for orders to replicate");
         };
@@ -240,8 +313,11 @@ impl Replica {
             let mut entries = Vec::new();
             // On a full disk, the log is shorter than the engine assumes until `AppendFailed` arrives.
             while left < up_to {
-                let Some(stored) = self.disk.live.get(left) else { break };
-                let fits = bytes + stored.entry.entry_bytes <= bytes_max && entries.len() < self.batch_max;
+                let Some(stored) = self.disk.live.get(left) else {
+                    break;
+                };
+                let fits =
+                    bytes + stored.entry.entry_bytes <= bytes_max && entries.len() < self.batch_max;
                 if !entries.is_empty() && !fits {
                     break;
                 }
@@ -249,10 +325,28 @@ impl Replica {
                 entries.push(stored.clone());
                 left = left.next();
             }
-            let message = Message::Append { term, previous, commit, ack, round };
-            done.wires.push(Wire { from: self.config.node, to, message, entries });
+            let message = Message::Append {
+                term,
+                previous,
+                commit,
+                ack,
+                round,
+            };
+            done.wires.push(Wire {
+                from: self.config.node,
+                to,
+                message,
+                entries,
+            });
         }
-        Input::Replicated(Replicated { to, term, from, up_to: left, bytes, outcome })
+        Input::Replicated(Replicated {
+            to,
+            term,
+            from,
+            up_to: left,
+            bytes,
+            outcome,
+        })
     }
 
     /// Checks VOTE-DUR and ACK: a vote or acknowledgement is sent only after the state that it promises is durable.
@@ -266,10 +360,21 @@ impl Replica {
                     "VOTE-DUR: request"
                 );
             }
-            Message::VoteReply { term, granted: true } => {
-                assert_eq!((saved.term, saved.voted_for), (*term, Some(to)), "VOTE-DUR: grant");
+            Message::VoteReply {
+                term,
+                granted: true,
+            } => {
+                assert_eq!(
+                    (saved.term, saved.voted_for),
+                    (*term, Some(to)),
+                    "VOTE-DUR: grant"
+                );
             }
-            Message::AppendReply { term, result: AppendResult::Matched { durable, .. }, .. } => {
+            Message::AppendReply {
+                term,
+                result: AppendResult::Matched { durable, .. },
+                ..
+            } => {
                 assert_eq!(saved.term, *term, "ACK: in a term that is not durable");
                 let held = self.disk.last_durable().index;
                 assert!(*durable <= held, "ACK: of {durable}, durable is {held}");

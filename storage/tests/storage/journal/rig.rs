@@ -7,7 +7,8 @@ use raftline_proto::ids::{EntryId, GroupId, Incarnation, Position, Term};
 use raftline_proto::time::Monotonic;
 use raftline_storage::journal::{self, Replayed};
 use raftline_storage::{
-    Disk, LapLimits, Log, OpenError, SharedJournal, SimDisk, SyncSet, SyncTicket, TailLimits, log_dir,
+    Disk, LapLimits, Log, OpenError, SharedJournal, SimDisk, SyncSet, SyncTicket, TailLimits,
+    log_dir,
 };
 use rand::Rng;
 use std::io;
@@ -78,7 +79,8 @@ impl Rig {
         let disk = disk();
         disk.create_dir_all(shard()).unwrap();
         disk.sync_dir(data()).unwrap();
-        let mut rig = Self::start(disk, limits, segment_bytes, vec![Position::ZERO; count]).unwrap();
+        let mut rig =
+            Self::start(disk, limits, segment_bytes, vec![Position::ZERO; count]).unwrap();
         rig.append_to_all(10);
         rig.sync();
         rig
@@ -97,12 +99,22 @@ impl Rig {
         segment_bytes: u64,
         floors: Vec<Position>,
     ) -> Result<Self, OpenError> {
-        let (journal, _) = SharedJournal::open(disk.clone(), data(), shard(), OWNER, limits).unwrap();
+        let (journal, _) =
+            SharedJournal::open(disk.clone(), data(), shard(), OWNER, limits).unwrap();
         let open = |log| {
-            Log::open(disk.clone(), &dir(log), GroupId(log as u64), options(segment_bytes), floors[log])
+            Log::open(
+                disk.clone(),
+                &dir(log),
+                GroupId(log as u64),
+                options(segment_bytes),
+                floors[log],
+            )
         };
         let logs = (0..floors.len()).map(open).collect::<Result<Vec<_>, _>>()?;
-        let (durable, floors) = logs.iter().map(|log| (contents(log), log.durable_position())).unzip();
+        let (durable, floors) = logs
+            .iter()
+            .map(|log| (contents(log), log.durable_position()))
+            .unzip();
         Ok(Self {
             disk,
             journal,
@@ -120,16 +132,36 @@ impl Rig {
     pub fn restart(&self, disk: SimDisk) -> Self {
         let next = Self::start(disk, self.limits, self.segment_bytes, self.floors.clone()).unwrap();
         for (before, after) in self.durable.iter().zip(&next.durable) {
-            assert!(after.starts_with(before), "{} entries of {} are left", after.len(), before.len());
+            assert!(
+                after.starts_with(before),
+                "{} entries of {} are left",
+                after.len(),
+                before.len()
+            );
         }
-        Self { tails: self.tails.clone(), ..next }
+        Self {
+            tails: self.tails.clone(),
+            ..next
+        }
     }
 
     /// Replays the journal on `disk`, and returns the result and the logs that are then corrupt.
     pub fn damaged(&self, disk: &SimDisk) -> (Replayed, Vec<usize>) {
         let replayed = journal::replay(disk, data(), shard(), OWNER).unwrap();
-        let inspect = |log| Log::inspect(disk.durable(), &dir(log), GroupId(log as u64), self.floors[log]);
-        (replayed, (0..LOGS).filter(|log| matches!(inspect(*log), Err(OpenError::Corrupt { .. }))).collect())
+        let inspect = |log| {
+            Log::inspect(
+                disk.durable(),
+                &dir(log),
+                GroupId(log as u64),
+                self.floors[log],
+            )
+        };
+        (
+            replayed,
+            (0..LOGS)
+                .filter(|log| matches!(inspect(*log), Err(OpenError::Corrupt { .. })))
+                .collect(),
+        )
     }
 
     pub fn append(&mut self, log: usize, term: u64, bytes: usize) -> bool {
@@ -137,14 +169,24 @@ impl Rig {
         let id = EntryId::new(Term(term).max(log.last().term), log.last().index.next());
         let mut payload = vec![0; bytes];
         random(id.term.0 << 40 | id.index.0 << 8 | log.group().0).fill(&mut payload[..]);
-        let (group, base_offset, payload_bytes) = (log.group(), log.next_offset(), bytes.try_into().unwrap());
-        let header =
-            EntryHeader { group, id, kind: EntryKind::Data, base_offset, record_count: 1, payload_bytes };
+        let (group, base_offset, payload_bytes) =
+            (log.group(), log.next_offset(), bytes.try_into().unwrap());
+        let header = EntryHeader {
+            group,
+            id,
+            kind: EntryKind::Data,
+            base_offset,
+            record_count: 1,
+            payload_bytes,
+        };
         // Logs with even numbers lead, and the others follow.
         if group.0 % 2 == 0 {
             log.append(header, [payload.into(), Bytes::new()]);
         } else {
-            log.append_encoded(&[header], [&header.encode(&[&payload])[..], &payload].concat().into());
+            log.append_encoded(
+                &[header],
+                [&header.encode(&[&payload])[..], &payload].concat().into(),
+            );
         }
         match &self.tails {
             Some(limits) => log.write_lazily(limits).is_ok(),
@@ -158,25 +200,50 @@ impl Rig {
 
     pub fn begin_round(&mut self) -> Round {
         let ticket = |(nth, log): (usize, &mut Log<SimDisk>)| Some((nth, log.begin_sync()?));
-        let mut tickets: Vec<_> = self.logs.iter_mut().enumerate().filter_map(ticket).collect();
-        let write =
-            self.journal.absorb_tickets(self.now, tickets.iter_mut().map(|(_, ticket)| ticket), || true);
-        let (mut set, journaled) =
-            (SyncSet::new(self.disk.clone()), write.as_ref().map_or(0, |write| write.logs()));
+        let mut tickets: Vec<_> = self
+            .logs
+            .iter_mut()
+            .enumerate()
+            .filter_map(ticket)
+            .collect();
+        let write = self.journal.absorb_tickets(
+            self.now,
+            tickets.iter_mut().map(|(_, ticket)| ticket),
+            || true,
+        );
+        let (mut set, journaled) = (
+            SyncSet::new(self.disk.clone()),
+            write.as_ref().map_or(0, |write| write.logs()),
+        );
         tickets.iter().for_each(|(_, ticket)| set.add(ticket));
-        write.into_iter().for_each(|write| set.add_journal(&Arc::new(write)));
-        Round { set, tickets, journaled }
+        write
+            .into_iter()
+            .for_each(|write| set.add_journal(&Arc::new(write)));
+        Round {
+            set,
+            tickets,
+            journaled,
+        }
     }
 
     /// Runs and confirms a batch of fsyncs. Returns the number of logs that the journal covered.
-    pub fn end_round(&mut self, Round { set, tickets, journaled }: Round) -> io::Result<usize> {
+    pub fn end_round(
+        &mut self,
+        Round {
+            set,
+            tickets,
+            journaled,
+        }: Round,
+    ) -> io::Result<usize> {
         set.run()?;
         for (nth, ticket) in tickets {
             let log = &mut self.logs[nth];
             let last = log.durable_through(ticket.through());
             self.floors[nth] = log.durable_position();
-            self.durable[nth] =
-                contents(log).into_iter().filter(|(it, _)| it.id.index <= last.index).collect();
+            self.durable[nth] = contents(log)
+                .into_iter()
+                .filter(|(it, _)| it.id.index <= last.index)
+                .collect();
         }
         Ok(journaled)
     }

@@ -10,7 +10,11 @@ use rand::Rng;
 
 /// Returns limits under which small appends may hold `small_bytes` in total.
 pub fn limits(small_bytes: u64, direct_bytes_min: u64) -> TailLimits {
-    TailLimits { budget: TailBudget::new(2 * small_bytes), log_bytes_max: 4000, direct_bytes_min }
+    TailLimits {
+        budget: TailBudget::new(2 * small_bytes),
+        log_bytes_max: 4000,
+        direct_bytes_min,
+    }
 }
 
 fn lazy_rig(limits: &TailLimits) -> Rig {
@@ -28,8 +32,15 @@ fn segments_are_written_once_and_before_their_journal_space_is_reused() {
         rig.append_to_all(100);
         assert_eq!(rig.sync(), LOGS);
     }
-    assert_eq!(rig.disk.counters().writes - before, 5, "only the journal is written");
-    assert!(rig.durable.iter().all(|entries| entries.len() == 6), "the entries are readable");
+    assert_eq!(
+        rig.disk.counters().writes - before,
+        5,
+        "only the journal is written"
+    );
+    assert!(
+        rig.durable.iter().all(|entries| entries.len() == 6),
+        "the entries are readable"
+    );
     rig.restart(rig.disk.durable());
 
     rig.checkpoint();
@@ -51,8 +62,16 @@ fn reads_cross_from_the_file_into_memory_also_on_another_thread() {
     let log = &rig.logs[0];
     assert!(log.tail_bytes() > 500);
     for from in 0..6 {
-        let batches = log.read_batches(Offset(from), Offset(6), u64::MAX).unwrap().batches;
-        assert!(batches.iter().eq(contents(log).iter().skip(from.try_into().unwrap()).map(|(_, it)| it)));
+        let batches = log
+            .read_batches(Offset(from), Offset(6), u64::MAX)
+            .unwrap()
+            .batches;
+        assert!(
+            batches.iter().eq(contents(log)
+                .iter()
+                .skip(from.try_into().unwrap())
+                .map(|(_, it)| it))
+        );
     }
     let deferred = log.defer_entries(Index(1), Index(7), u64::MAX).unwrap();
     assert_eq!(deferred.run().unwrap().up_to, Index(7));
@@ -65,8 +84,14 @@ fn the_budget_and_the_limit_per_log_bound_the_memory() {
         let mut rig = lazy_rig(&limits);
         for _ in 0..50 {
             rig.append_to_all(300);
-            assert_eq!(limits.budget.held(), rig.logs.iter().map(Log::tail_bytes).sum::<u64>());
-            assert!(limits.budget.held() <= small_bytes && rig.logs[0].tail_bytes() <= limits.log_bytes_max);
+            assert_eq!(
+                limits.budget.held(),
+                rig.logs.iter().map(Log::tail_bytes).sum::<u64>()
+            );
+            assert!(
+                limits.budget.held() <= small_bytes
+                    && rig.logs[0].tail_bytes() <= limits.log_bytes_max
+            );
         }
         rig.sync();
         rig.restart(rig.disk.durable());
@@ -108,7 +133,14 @@ fn only_followers_without_consumers_use_direct_writes() {
 
 #[test]
 fn a_journal_that_many_logs_use_is_enlarged_without_losing_entries() {
-    let mut rig = Rig::of(LOGS, LapLimits { large_bytes: 4 * LIMITS.bytes, ..LIMITS }, SEGMENT_BYTES);
+    let mut rig = Rig::of(
+        LOGS,
+        LapLimits {
+            large_bytes: 4 * LIMITS.bytes,
+            ..LIMITS
+        },
+        SEGMENT_BYTES,
+    );
     rig.tails = Some(limits(1 << 20, u64::MAX));
     rig.work().unwrap();
     let journaled = [(); 3].map(|()| {
@@ -120,7 +152,11 @@ fn a_journal_that_many_logs_use_is_enlarged_without_losing_entries() {
         (0..10).for_each(|seed| drop(rig.restart(rig.disk.crash(seed))));
         journaled
     });
-    assert_eq!(journaled, [LOGS, 0, LOGS], "the logs fsync their own files while the journal is replaced");
+    assert_eq!(
+        journaled,
+        [LOGS, 0, LOGS],
+        "the logs fsync their own files while the journal is replaced"
+    );
     assert!(rig.disk.open(&file()).unwrap().len().unwrap() > 8 * LIMITS.bytes);
 }
 
@@ -131,12 +167,21 @@ fn concurrent_direct_writes_to_a_real_file_keep_every_byte() {
     println!("seed {seed}");
     let open = || {
         let disk = RealDisk::new(root.path()).unwrap();
-        Log::open(disk, &root.path().join("groups/7"), GROUP, options(16 << 20), Position::ZERO).unwrap()
+        Log::open(
+            disk,
+            &root.path().join("groups/7"),
+            GROUP,
+            options(16 << 20),
+            Position::ZERO,
+        )
+        .unwrap()
     };
-    let (mut log, mut rng, limits, mut written) = (open(), random(seed), limits(64 << 20, 1), Vec::new());
+    let (mut log, mut rng, limits, mut written) =
+        (open(), random(seed), limits(64 << 20, 1), Vec::new());
     std::thread::scope(|scope| {
         for index in 1..=120 {
-            let mut payload = vec![0; [1, 4096, 5000, 150_000, 2_500_000][rng.random_range(0..30) % 25 / 6]];
+            let mut payload =
+                vec![0; [1, 4096, 5000, 150_000, 2_500_000][rng.random_range(0..30) % 25 / 6]];
             rng.fill(&mut payload[..]);
             let header = EntryHeader {
                 group: GROUP,
@@ -146,10 +191,15 @@ fn concurrent_direct_writes_to_a_real_file_keep_every_byte() {
                 record_count: 1,
                 payload_bytes: payload.len().try_into().unwrap(),
             };
-            log.append_encoded(&[header], [&header.encode(&[&payload])[..], &payload].concat().into());
+            log.append_encoded(
+                &[header],
+                [&header.encode(&[&payload])[..], &payload].concat().into(),
+            );
             log.write_lazily(&limits).unwrap();
             assert_eq!(
-                log.read_entries(Index(index), Index(index + 1), 1).unwrap().bytes,
+                log.read_entries(Index(index), Index(index + 1), 1)
+                    .unwrap()
+                    .bytes,
                 header.entry_bytes()
             );
             written.push((header, payload.into()));

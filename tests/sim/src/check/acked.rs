@@ -22,17 +22,29 @@ impl Check for AckedRecordsKept {
 
     fn observe(&mut self, fact: &Fact<'_>, ledger: &Ledger) -> Result<(), String> {
         match fact {
-            Fact::Acked { group, base_offset, content, record_count, durability: Durability::Quorum } => {
-                self.ack(*group, *base_offset, (*content, *record_count), ledger)
-            }
-            Fact::Final { life, group, log, .. } => {
-                let start = log.first().map_or(Offset::ZERO, |entry| entry.header.base_offset);
+            Fact::Acked {
+                group,
+                base_offset,
+                content,
+                record_count,
+                durability: Durability::Quorum,
+            } => self.ack(*group, *base_offset, (*content, *record_count), ledger),
+            Fact::Final {
+                life, group, log, ..
+            } => {
+                let start = log
+                    .first()
+                    .map_or(Offset::ZERO, |entry| entry.header.base_offset);
                 let held: BTreeMap<Offset, &Digest> = log
                     .iter()
                     .filter(|entry| entry.header.record_count > 0)
                     .map(|entry| (entry.header.base_offset, entry))
                     .collect();
-                let acked = self.acked.get(group).into_iter().flat_map(|acked| acked.range(start..));
+                let acked = self
+                    .acked
+                    .get(group)
+                    .into_iter()
+                    .flat_map(|acked| acked.range(start..));
                 for (offset, content) in acked {
                     match held.get(offset) {
                         Some(entry) if entry.content == *content || !entry.is_uncompacted() => {}
@@ -59,15 +71,21 @@ impl AckedRecordsKept {
         (content, record_count): (u64, u32),
         ledger: &Ledger,
     ) -> Result<(), String> {
-        let truth = ledger.at_offset(group, base_offset).map(|entry| &entry.digest);
-        let same = |truth: &Digest| (truth.content, truth.header.record_count) == (content, record_count);
+        let truth = ledger
+            .at_offset(group, base_offset)
+            .map(|entry| &entry.digest);
+        let same =
+            |truth: &Digest| (truth.content, truth.header.record_count) == (content, record_count);
         if !truth.is_some_and(same) {
             return Err(format!(
                 "a batch of {record_count} records was acknowledged at offset {base_offset} of group {group} where \
                  the committed log has {truth:?}"
             ));
         }
-        self.acked.entry(group).or_default().insert(base_offset, content);
+        self.acked
+            .entry(group)
+            .or_default()
+            .insert(base_offset, content);
         Ok(())
     }
 }
@@ -114,7 +132,10 @@ mod tests {
     #[test]
     fn rejects_an_ack_for_a_different_batch() {
         let log = [data(1, 1, 0, 2)];
-        let other = Digest { content: 8, ..log[0] };
+        let other = Digest {
+            content: 8,
+            ..log[0]
+        };
         must_fail(
             AckedRecordsKept::default(),
             &[first_committed(1, &log), acked(&other, Durability::Quorum)],
@@ -125,7 +146,13 @@ mod tests {
     #[test]
     fn rejects_a_final_log_without_an_acknowledged_batch() {
         let log = [data(1, 1, 0, 2), data(1, 2, 2, 1)];
-        let history = |log_end| [first_committed(1, &log), acked(&log[1], Durability::Quorum), last(log_end)];
+        let history = |log_end| {
+            [
+                first_committed(1, &log),
+                acked(&log[1], Durability::Quorum),
+                last(log_end),
+            ]
+        };
         must_fail(
             AckedRecordsKept::default(),
             &history(&log[..1]),
@@ -136,6 +163,9 @@ mod tests {
 
     #[test]
     fn ignores_acks_without_quorum_durability() {
-        must_pass(AckedRecordsKept::default(), &[acked(&data(1, 1, 0, 2), Durability::Leader), last(&[])]);
+        must_pass(
+            AckedRecordsKept::default(),
+            &[acked(&data(1, 1, 0, 2), Durability::Leader), last(&[])],
+        );
     }
 }

@@ -29,15 +29,21 @@ impl Check for AppendDurable {
 
     fn observe(&mut self, fact: &Fact<'_>, _: &Ledger) -> Result<(), String> {
         match fact {
-            Fact::Sent { life, group, message: Message::AppendReply { term, result, .. }, disk, .. } => {
-                match result {
-                    AppendResult::Matched { durable, .. } => {
-                        self.check_ack(*life, *group, *term, *durable, disk)
-                    }
-                    AppendResult::Rejected { .. } | AppendResult::Torn { .. } => Ok(()),
+            Fact::Sent {
+                life,
+                group,
+                message: Message::AppendReply { term, result, .. },
+                disk,
+                ..
+            } => match result {
+                AppendResult::Matched { durable, .. } => {
+                    self.check_ack(*life, *group, *term, *durable, disk)
                 }
-            }
-            Fact::Truncated { life, group, from, .. } => {
+                AppendResult::Rejected { .. } | AppendResult::Torn { .. } => Ok(()),
+            },
+            Fact::Truncated {
+                life, group, from, ..
+            } => {
                 if let Some(claim) = self.claims.get_mut(&(life.node, *group)) {
                     claim.durable = claim.durable.min(from.previous().unwrap_or_default());
                 }
@@ -57,9 +63,12 @@ impl Check for AppendDurable {
                 self.claims.remove(&(*node, *group));
                 Ok(())
             }
-            Fact::Reopened { life, group, last, hard_state } => {
-                self.check_reopened(*life, *group, *last, *hard_state)
-            }
+            Fact::Reopened {
+                life,
+                group,
+                last,
+                hard_state,
+            } => self.check_reopened(*life, *group, *last, *hard_state),
             _ => Ok(()),
         }
     }
@@ -82,7 +91,10 @@ impl AppendDurable {
             ));
         }
         let claim = self.claims.entry((life.node, group)).or_default();
-        *claim = Claim { term: claim.term.max(term), durable: claim.durable.max(durable) };
+        *claim = Claim {
+            term: claim.term.max(term),
+            durable: claim.durable.max(durable),
+        };
         Ok(())
     }
 
@@ -93,7 +105,11 @@ impl AppendDurable {
         last: EntryId,
         found: HardState,
     ) -> Result<(), String> {
-        let claim = self.claims.get(&(life.node, group)).copied().unwrap_or_default();
+        let claim = self
+            .claims
+            .get(&(life.node, group))
+            .copied()
+            .unwrap_or_default();
         if last.index < claim.durable || found.term < claim.term {
             return Err(format!(
                 "{life} came back with group {group} through {last} in term {}, having acknowledged {} in term {}",
@@ -117,20 +133,49 @@ mod tests {
             commit: Index(0),
             joining: false,
         };
-        Message::AppendReply { term: Term(term), result, round: Round(0) }
+        Message::AppendReply {
+            term: Term(term),
+            result,
+            round: Round(0),
+        }
     }
 
     fn check_ack<'a>(message: &'a Message, disk: &'a OnDisk) -> Fact<'a> {
-        Fact::Sent { life: life(1), group: GROUP, to: NodeId(2), message, disk }
+        Fact::Sent {
+            life: life(1),
+            group: GROUP,
+            to: NodeId(2),
+            message,
+            disk,
+        }
     }
 
     fn disk(term: u64, last: EntryId) -> OnDisk {
-        OnDisk { hard_state: HardState { term: Term(term), voted_for: None, ..HardState::default() }, last }
+        OnDisk {
+            hard_state: HardState {
+                term: Term(term),
+                voted_for: None,
+                ..HardState::default()
+            },
+            last,
+        }
     }
 
     fn check_reopened(term: u64, last: EntryId) -> Fact<'static> {
-        let hard_state = HardState { term: Term(term), voted_for: None, ..HardState::default() };
-        Fact::Reopened { life: Life { start: 1, ..life(1) }, group: GROUP, last, hard_state }
+        let hard_state = HardState {
+            term: Term(term),
+            voted_for: None,
+            ..HardState::default()
+        };
+        Fact::Reopened {
+            life: Life {
+                start: 1,
+                ..life(1)
+            },
+            group: GROUP,
+            last,
+            hard_state,
+        }
     }
 
     #[test]
@@ -140,23 +185,49 @@ mod tests {
             &[check_ack(&reply(2, 5), &disk(2, id(2, 4)))],
             "its disk ends at 2.4",
         );
-        must_fail(AppendDurable::default(), &[check_ack(&reply(3, 4), &disk(2, id(2, 4)))], "knows term 2");
-        must_pass(AppendDurable::default(), &[check_ack(&reply(2, 4), &disk(2, id(2, 4)))]);
+        must_fail(
+            AppendDurable::default(),
+            &[check_ack(&reply(3, 4), &disk(2, id(2, 4)))],
+            "knows term 2",
+        );
+        must_pass(
+            AppendDurable::default(),
+            &[check_ack(&reply(2, 4), &disk(2, id(2, 4)))],
+        );
     }
 
     #[test]
     fn rejects_a_crash_that_loses_an_acknowledged_entry_or_term() {
         let (ack, good) = (reply(2, 5), disk(2, id(2, 5)));
         let history = |after| [check_ack(&ack, &good), after];
-        must_fail(AppendDurable::default(), &history(check_reopened(2, id(2, 4))), "having acknowledged 5");
-        must_fail(AppendDurable::default(), &history(check_reopened(1, id(2, 5))), "in term 2");
-        must_pass(AppendDurable::default(), &history(check_reopened(2, id(2, 6))));
+        must_fail(
+            AppendDurable::default(),
+            &history(check_reopened(2, id(2, 4))),
+            "having acknowledged 5",
+        );
+        must_fail(
+            AppendDurable::default(),
+            &history(check_reopened(1, id(2, 5))),
+            "in term 2",
+        );
+        must_pass(
+            AppendDurable::default(),
+            &history(check_reopened(2, id(2, 6))),
+        );
     }
 
     #[test]
     fn accepts_the_loss_of_entries_that_a_leader_truncated() {
         let (ack, good) = (reply(2, 5), disk(2, id(2, 5)));
-        let cut = Fact::Truncated { life: life(1), group: GROUP, from: Index(3), commit: Index(2) };
-        must_pass(AppendDurable::default(), &[check_ack(&ack, &good), cut, check_reopened(2, id(1, 2))]);
+        let cut = Fact::Truncated {
+            life: life(1),
+            group: GROUP,
+            from: Index(3),
+            commit: Index(2),
+        };
+        must_pass(
+            AppendDurable::default(),
+            &[check_ack(&ack, &good), cut, check_reopened(2, id(1, 2))],
+        );
     }
 }

@@ -52,22 +52,24 @@ impl Check for Atomicity {
     fn observe(&mut self, fact: &Fact<'_>, _: &Ledger) -> Result<(), String> {
         match fact {
             Fact::Transaction(number, step) => self.step(*number, *step),
-            Fact::FirstCommitted { group, entries, .. } => {
-                entries.iter().try_for_each(|entry| self.committed(*group, entry))
-            }
+            Fact::FirstCommitted { group, entries, .. } => entries
+                .iter()
+                .try_for_each(|entry| self.committed(*group, entry)),
             Fact::Groups { records, .. } => records.iter().try_for_each(|record| match record {
-                GroupRecord::Offset { group, value: Some(_), .. }
-                    if let Some(number) = transaction_of(group) =>
-                {
+                GroupRecord::Offset {
+                    group,
+                    value: Some(_),
+                    ..
+                } if let Some(number) = transaction_of(group) => {
                     self.resolve(number, Outcome::Commit, Some(Part::Offset))
                 }
                 _ => Ok(()),
             }),
             Fact::Settled => self.transactions.iter().try_for_each(|(number, history)| {
                 match (history.outcome, history.unresolved.first()) {
-                    (Some((Outcome::Commit, _)), Some(part)) if !history.is_exempt => {
-                        Err(format!("transaction {number} was committed, but its {part:?} is lost"))
-                    }
+                    (Some((Outcome::Commit, _)), Some(part)) if !history.is_exempt => Err(format!(
+                        "transaction {number} was committed, but its {part:?} is lost"
+                    )),
                     _ => Ok(()),
                 }
             }),
@@ -80,11 +82,21 @@ impl Atomicity {
     fn step(&mut self, number: u64, step: TransactionFact) -> Result<(), String> {
         if let TransactionFact::Begun(producer, version) = step {
             let (serial, asked, outcome, unresolved, is_exempt) = Default::default();
-            let history = History { producer, version, serial, asked, outcome, unresolved, is_exempt };
+            let history = History {
+                producer,
+                version,
+                serial,
+                asked,
+                outcome,
+                unresolved,
+                is_exempt,
+            };
             self.transactions.insert(number, history);
             self.latest.insert(producer, number);
         }
-        let Some(history) = self.transactions.get_mut(&number) else { return Ok(()) };
+        let Some(history) = self.transactions.get_mut(&number) else {
+            return Ok(());
+        };
         let is_version_one = history.version == TransactionVersion::One;
         match step {
             TransactionFact::Begun(..) => {}
@@ -100,7 +112,10 @@ impl Atomicity {
             }
             TransactionFact::EndAsked(outcome) => history.asked = Some(outcome),
             TransactionFact::EndArrived => {
-                let later = self.latest.get(&history.producer).filter(|latest| **latest != number);
+                let later = self
+                    .latest
+                    .get(&history.producer)
+                    .filter(|latest| **latest != number);
                 if let Some(later) = later.and_then(|later| self.transactions.get_mut(later)) {
                     later.is_exempt |= is_version_one;
                 }
@@ -111,16 +126,22 @@ impl Atomicity {
     }
 
     fn committed(&mut self, group: GroupId, entry: &Digest) -> Result<(), String> {
-        let Some(producer) = entry.producer else { return Ok(()) };
+        let Some(producer) = entry.producer else {
+            return Ok(());
+        };
         match entry.role {
             BatchRole::Plain => {}
-            BatchRole::Transactional => {
-                self.open.entry((group, producer.id)).or_default().push(entry.content)
-            }
+            BatchRole::Transactional => self
+                .open
+                .entry((group, producer.id))
+                .or_default()
+                .push(entry.content),
             BatchRole::Marker(marker) => {
                 for content in self.open.remove(&(group, producer.id)).unwrap_or_default() {
-                    let number =
-                        *self.owners.get(&content).ok_or("a transactional batch has no transaction")?;
+                    let number = *self
+                        .owners
+                        .get(&content)
+                        .ok_or("a transactional batch has no transaction")?;
                     self.resolve(number, marker.outcome, Some(Part::Batch(content)))?;
                 }
             }
@@ -130,13 +151,19 @@ impl Atomicity {
 
     /// Records the outcome of a part, or of EndTxn for `None`.
     fn resolve(&mut self, number: u64, outcome: Outcome, part: Option<Part>) -> Result<(), String> {
-        let Some(history) = self.transactions.get_mut(&number).filter(|it| !it.is_exempt) else {
+        let Some(history) = self
+            .transactions
+            .get_mut(&number)
+            .filter(|it| !it.is_exempt)
+        else {
             return Ok(());
         };
         if let Some(part) = part {
             history.unresolved.remove(&part);
         }
-        let name = |part: Option<Part>| part.map_or_else(|| "EndTxn".to_owned(), |part| format!("{part:?}"));
+        let name = |part: Option<Part>| {
+            part.map_or_else(|| "EndTxn".to_owned(), |part| format!("{part:?}"))
+        };
         if outcome == Outcome::Commit && history.asked != Some(Outcome::Commit) {
             return Err(format!(
                 "{} of transaction {number} is committed, but no commit was requested",
@@ -165,7 +192,10 @@ mod tests {
     use raftline_coordinators::consumer_groups::record::OffsetValue;
     use raftline_proto::time::Timestamp;
 
-    const PRODUCER: Producer = Producer { id: ProducerId(1), epoch: 0 };
+    const PRODUCER: Producer = Producer {
+        id: ProducerId(1),
+        epoch: 0,
+    };
 
     /// Builds the steps of transaction `number`, which writes the batches in `log`, followed by `rest`.
     fn steps(
@@ -174,10 +204,14 @@ mod tests {
         log: &[Digest],
         rest: &[TransactionFact],
     ) -> Vec<Fact<'static>> {
-        let batches = log.iter().filter(|entry| entry.role == BatchRole::Transactional);
+        let batches = log
+            .iter()
+            .filter(|entry| entry.role == BatchRole::Transactional);
         let writes = batches.map(|entry| Wrote(Part::Batch(entry.content)));
-        let all =
-            [Begun(PRODUCER, version), Joined(Serial(1))].into_iter().chain(writes).chain(rest.to_vec());
+        let all = [Begun(PRODUCER, version), Joined(Serial(1))]
+            .into_iter()
+            .chain(writes)
+            .chain(rest.to_vec());
         all.map(|step| Fact::Transaction(number, step)).collect()
     }
 
@@ -199,19 +233,35 @@ mod tests {
     #[test]
     fn accepts_a_complete_commit_and_an_incomplete_abort() {
         let (log, stored) = ([transactional(1, 0), marker(2, Commit, 1)], offset(1));
-        let asked = steps(1, Two, &log, &[Wrote(Part::Offset), EndAsked(Commit), Ended(Commit)]);
-        let history = [asked, vec![first_committed(1, &log), groups(&stored), Fact::Settled]].concat();
+        let asked = steps(
+            1,
+            Two,
+            &log,
+            &[Wrote(Part::Offset), EndAsked(Commit), Ended(Commit)],
+        );
+        let history = [
+            asked,
+            vec![first_committed(1, &log), groups(&stored), Fact::Settled],
+        ]
+        .concat();
         must_pass(Atomicity::default(), &history);
         let log = [transactional(1, 0), marker(2, Abort, 1)];
         let asked = steps(1, Two, &log, &[Wrote(Part::Offset), EndAsked(Commit)]);
-        must_pass(Atomicity::default(), &[asked, vec![first_committed(1, &log), Fact::Settled]].concat());
+        must_pass(
+            Atomicity::default(),
+            &[asked, vec![first_committed(1, &log), Fact::Settled]].concat(),
+        );
     }
 
     #[test]
     fn rejects_a_lost_batch_or_offset() {
         let log = [transactional(1, 0), marker(2, Commit, 1)];
         let asked = steps(1, Two, &log, &[EndAsked(Commit), Ended(Commit)]);
-        must_fail(Atomicity::default(), &[asked, vec![Fact::Settled]].concat(), "is lost");
+        must_fail(
+            Atomicity::default(),
+            &[asked, vec![Fact::Settled]].concat(),
+            "is lost",
+        );
         let asked = steps(1, Two, &log, &[Wrote(Part::Offset), EndAsked(Commit)]);
         let history = [asked, vec![first_committed(1, &log), Fact::Settled]].concat();
         must_fail(Atomicity::default(), &history, "its Offset is lost");
@@ -219,9 +269,18 @@ mod tests {
 
     #[test]
     fn rejects_a_torn_transaction() {
-        let log = [transactional(1, 0), marker(2, Abort, 1), transactional(3, 1), marker(4, Commit, 2)];
+        let log = [
+            transactional(1, 0),
+            marker(2, Abort, 1),
+            transactional(3, 1),
+            marker(4, Commit, 2),
+        ];
         let asked = steps(1, One, &log, &[EndAsked(Commit)]);
-        must_fail(Atomicity::default(), &[asked.clone(), vec![first_committed(1, &log)]].concat(), "is torn");
+        must_fail(
+            Atomicity::default(),
+            &[asked.clone(), vec![first_committed(1, &log)]].concat(),
+            "is torn",
+        );
         let stored = offset(1);
         for last in [groups(&stored), Fact::Transaction(1, Ended(Commit))] {
             let history = [asked.clone(), vec![first_committed(1, &log[..2]), last]].concat();
@@ -243,13 +302,21 @@ mod tests {
         let log = [transactional(1, 0), marker(2, Commit, 2)];
         let late_end = |version| {
             let end = vec![Fact::Transaction(1, EndArrived), first_committed(1, &log)];
-            [steps(1, version, &[], &[EndAsked(Commit)]), steps(2, version, &log, &[]), end].concat()
+            [
+                steps(1, version, &[], &[EndAsked(Commit)]),
+                steps(2, version, &log, &[]),
+                end,
+            ]
+            .concat()
         };
         let late_write = |version| {
             let asked = steps(1, version, &log, &[EndAsked(Abort), Joined(Serial(2))]);
             [asked, vec![first_committed(1, &log)]].concat()
         };
-        for (one, two) in [(late_end(One), late_end(Two)), (late_write(One), late_write(Two))] {
+        for (one, two) in [
+            (late_end(One), late_end(Two)),
+            (late_write(One), late_write(Two)),
+        ] {
             must_pass(Atomicity::default(), &one);
             must_fail(Atomicity::default(), &two, "no commit was requested");
         }

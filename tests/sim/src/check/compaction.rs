@@ -34,7 +34,17 @@ impl Check for CompactionSafety {
     }
 
     fn observe(&mut self, fact: &Fact<'_>, ledger: &Ledger) -> Result<(), String> {
-        let Fact::Contents { life, group, start, clean, committed, records } = fact else { return Ok(()) };
+        let Fact::Contents {
+            life,
+            group,
+            start,
+            clean,
+            committed,
+            records,
+        } = fact
+        else {
+            return Ok(());
+        };
         let agreed = ledger.rule(*group);
         if clean.through > agreed.through || clean.tombstones_before > agreed.tombstones_before {
             return Err(format!(
@@ -42,25 +52,39 @@ impl Check for CompactionSafety {
             ));
         }
         let through = (*committed).max(clean.through);
-        let (by_clean, by_agreed) =
-            (Survivors::new(*group, ledger, *clean), Survivors::new(*group, ledger, agreed));
+        let (by_clean, by_agreed) = (
+            Survivors::new(*group, ledger, *clean),
+            Survivors::new(*group, ledger, agreed),
+        );
         let last_held: BTreeMap<u64, Offset> = committed_records(*group, ledger)
-            .filter(|it| it.is_committed() && it.index <= clean.through && records.contains_key(&it.offset))
+            .filter(|it| {
+                it.is_committed() && it.index <= clean.through && records.contains_key(&it.offset)
+            })
             .filter_map(|it| Some((it.record.key?, it.offset)))
             .collect();
         let needed_markers: BTreeSet<Offset> = committed_records(*group, ledger)
             .filter(|it| it.offset >= *start && records.contains_key(&it.offset))
-            .filter_map(
-                |it| if let Standing::Ended(ending) = it.standing { Some(ending.marker) } else { None },
-            )
+            .filter_map(|it| {
+                if let Standing::Ended(ending) = it.standing {
+                    Some(ending.marker)
+                } else {
+                    None
+                }
+            })
             .collect();
         let stands_in = |offset, record: RecordFact| {
             record.key.is_some_and(|key| {
-                last_held.get(&key) == Some(&offset) && by_clean.last.get(&key) != by_agreed.last.get(&key)
+                last_held.get(&key) == Some(&offset)
+                    && by_clean.last.get(&key) != by_agreed.last.get(&key)
             })
         };
         for logged in committed_records(*group, ledger) {
-            let Logged { index, offset, record, standing } = logged;
+            let Logged {
+                index,
+                offset,
+                record,
+                standing,
+            } = logged;
             if offset < *start || index > through {
                 continue;
             }
@@ -121,29 +145,41 @@ enum Standing {
 impl Logged {
     /// Returns whether `read_committed` readers see the record. Only such a record supersedes others.
     fn is_committed(&self) -> bool {
-        matches!(self.standing, Standing::Plain | Standing::Ended(Ending { outcome: Outcome::Commit, .. }))
+        matches!(
+            self.standing,
+            Standing::Plain
+                | Standing::Ended(Ending {
+                    outcome: Outcome::Commit,
+                    ..
+                })
+        )
     }
 }
 
 /// Returns all records of a Raft group's committed log.
 fn committed_records(group: GroupId, ledger: &Ledger) -> impl Iterator<Item = Logged> + '_ {
-    ledger.entries(group).iter().filter(|entry| entry.digest.is_data()).flat_map(move |entry| {
-        let (index, base) = (entry.digest.id().index, entry.digest.header.base_offset);
-        let standing = match entry.digest.role {
-            BatchRole::Plain => Standing::Plain,
-            BatchRole::Transactional => {
-                ledger.transactions(group).ending(base).map_or(Standing::Open, Standing::Ended)
-            }
-            BatchRole::Marker(_) => Standing::Marker,
-        };
-        let records = ledger.batch(entry.digest.content).iter();
-        records.zip(0..).map(move |(record, delta)| Logged {
-            index,
-            offset: base + delta,
-            record: *record,
-            standing,
+    ledger
+        .entries(group)
+        .iter()
+        .filter(|entry| entry.digest.is_data())
+        .flat_map(move |entry| {
+            let (index, base) = (entry.digest.id().index, entry.digest.header.base_offset);
+            let standing = match entry.digest.role {
+                BatchRole::Plain => Standing::Plain,
+                BatchRole::Transactional => ledger
+                    .transactions(group)
+                    .ending(base)
+                    .map_or(Standing::Open, Standing::Ended),
+                BatchRole::Marker(_) => Standing::Marker,
+            };
+            let records = ledger.batch(entry.digest.content).iter();
+            records.zip(0..).map(move |(record, delta)| Logged {
+                index,
+                offset: base + delta,
+                record: *record,
+                standing,
+            })
         })
-    })
 }
 
 /// The set of records that a compaction command keeps.
@@ -156,13 +192,20 @@ struct Survivors {
 impl Survivors {
     fn new(group: GroupId, ledger: &Ledger, rule: Rule) -> Self {
         let covered = committed_records(group, ledger).take_while(|it| it.index <= rule.through);
-        let last =
-            covered.filter(Logged::is_committed).filter_map(|it| Some((it.record.key?, it.offset))).collect();
+        let last = covered
+            .filter(Logged::is_committed)
+            .filter_map(|it| Some((it.record.key?, it.offset)))
+            .collect();
         Self { rule, last }
     }
 
     fn keeps(&self, logged: Logged) -> bool {
-        let Logged { index, offset, record, standing } = logged;
+        let Logged {
+            index,
+            offset,
+            record,
+            standing,
+        } = logged;
         if index > self.rule.through {
             return true;
         }
@@ -170,7 +213,10 @@ impl Survivors {
             return standing == Standing::Marker && offset >= self.rule.tombstones_before;
         }
         let buried = record.value.is_none() && offset < self.rule.tombstones_before;
-        !buried && record.key.is_none_or(|key| self.last.get(&key) == Some(&offset))
+        !buried
+            && record
+                .key
+                .is_none_or(|key| self.last.get(&key) == Some(&offset))
     }
 }
 
@@ -180,14 +226,32 @@ mod tests {
     use super::*;
     use crate::facts::Digest;
 
-    const A1: RecordFact = RecordFact { key: Some(1), value: Some(10) };
-    const A2: RecordFact = RecordFact { key: Some(1), value: Some(20) };
-    const A_GONE: RecordFact = RecordFact { key: Some(1), value: None };
-    const B1: RecordFact = RecordFact { key: Some(2), value: Some(30) };
+    const A1: RecordFact = RecordFact {
+        key: Some(1),
+        value: Some(10),
+    };
+    const A2: RecordFact = RecordFact {
+        key: Some(1),
+        value: Some(20),
+    };
+    const A_GONE: RecordFact = RecordFact {
+        key: Some(1),
+        value: None,
+    };
+    const B1: RecordFact = RecordFact {
+        key: Some(2),
+        value: Some(30),
+    };
 
     fn compact(index: u64, offset: u64, through: u64, before: u64) -> Digest {
-        let rule = Rule { through: Index(through), tombstones_before: Offset(before) };
-        Digest { rule: Some(rule), ..no_op(1, index, offset) }
+        let rule = Rule {
+            through: Index(through),
+            tombstones_before: Offset(before),
+        };
+        Digest {
+            rule: Some(rule),
+            ..no_op(1, index, offset)
+        }
     }
 
     /// Commits the records `sent`, one per batch, followed by the compaction `command`. Then runs the checker on a
@@ -198,8 +262,11 @@ mod tests {
         clean: (u64, u64),
         held: &[(u64, RecordFact)],
     ) -> Result<(), String> {
-        let sent: Vec<_> =
-            sent.iter().zip(1..).map(|(record, index)| (data(1, index, index - 1, 1), *record)).collect();
+        let sent: Vec<_> = sent
+            .iter()
+            .zip(1..)
+            .map(|(record, index)| (data(1, index, index - 1, 1), *record))
+            .collect();
         judge_entries(&sent, command, clean, held)
     }
 
@@ -212,14 +279,23 @@ mod tests {
         let mut ledger = Ledger::default();
         let mut log: Vec<Digest> = Vec::new();
         for (entry, record) in sent {
-            ledger.observe(&Fact::Batch { content: entry.content, records: &[*record] });
+            ledger.observe(&Fact::Batch {
+                content: entry.content,
+                records: &[*record],
+            });
             log.push(*entry);
         }
         let end = sent.len() as u64;
         log.push(compact(end + 1, end, command.0, command.1));
         ledger.observe(&first_committed(1, &log));
-        let records = held.iter().map(|(offset, record)| (Offset(*offset), *record)).collect();
-        let clean = Rule { through: Index(clean.0), tombstones_before: Offset(clean.1) };
+        let records = held
+            .iter()
+            .map(|(offset, record)| (Offset(*offset), *record))
+            .collect();
+        let clean = Rule {
+            through: Index(clean.0),
+            tombstones_before: Offset(clean.1),
+        };
         let fact = Fact::Contents {
             life: life(2),
             group: GROUP,
@@ -234,19 +310,26 @@ mod tests {
     #[test]
     fn requires_each_keys_last_record_and_all_records_above_the_compaction_point() {
         let sent = [A1, B1, A2, A1];
-        let (raw, compacted) = (vec![(0, A1), (1, B1), (2, A2), (3, A1)], vec![(1, B1), (2, A2), (3, A1)]);
+        let (raw, compacted) = (
+            vec![(0, A1), (1, B1), (2, A2), (3, A1)],
+            vec![(1, B1), (2, A2), (3, A1)],
+        );
         judge(&sent, (3, 0), (0, 0), &raw).expect("not compacted yet");
         judge(&sent, (3, 0), (3, 0), &compacted).expect("compacted");
-        judge(&sent, (3, 0), (0, 0), &compacted).expect("received from a leader that has compacted");
+        judge(&sent, (3, 0), (0, 0), &compacted)
+            .expect("received from a leader that has compacted");
         let error = judge(&sent, (3, 0), (3, 0), &raw).expect_err("nothing was compacted");
         assert!(error.contains("holds offset 0"), "{error}");
-        let error = judge(&sent, (3, 0), (3, 0), &compacted[..2]).expect_err("one above the point is lost");
+        let error =
+            judge(&sent, (3, 0), (3, 0), &compacted[..2]).expect_err("one above the point is lost");
         assert!(error.contains("lost offset 3"), "{error}");
-        let error = judge(&sent, (3, 0), (3, 0), &compacted[1..]).expect_err("a key's last record is lost");
+        let error =
+            judge(&sent, (3, 0), (3, 0), &compacted[1..]).expect_err("a key's last record is lost");
         assert!(error.contains("lost offset 1"), "{error}");
         let error = judge(&sent, (2, 0), (3, 0), &compacted).expect_err("more than agreed on");
         assert!(error.contains("the group agreed on"), "{error}");
-        let error = judge(&sent, (3, 0), (3, 0), &[(1, B1), (2, A1), (3, A1)]).expect_err("another value");
+        let error =
+            judge(&sent, (3, 0), (3, 0), &[(1, B1), (2, A1), (3, A1)]).expect_err("another value");
         assert!(error.contains("committed is"), "{error}");
     }
 
@@ -257,10 +340,12 @@ mod tests {
         judge(&sent, (4, 0), (3, 0), &sent_the_rest)
             .expect("what took its place was missing when it was sent");
         judge(&sent, (4, 0), (4, 0), &sent_the_rest).expect_err("the later rule is obeyed");
-        judge(&sent, (3, 0), (3, 0), &sent_the_rest).expect_err("no later rule let the missing one go");
-        judge(&[A1, A_GONE, B1], (3, 2), (2, 0), &[(0, A1), (2, B1)]).expect_err("a tombstone that was here");
-        let error =
-            judge(&sent, (4, 0), (3, 0), &[(0, A1), (1, A1), (3, A1), (4, B1)]).expect_err("two of a key");
+        judge(&sent, (3, 0), (3, 0), &sent_the_rest)
+            .expect_err("no later rule let the missing one go");
+        judge(&[A1, A_GONE, B1], (3, 2), (2, 0), &[(0, A1), (2, B1)])
+            .expect_err("a tombstone that was here");
+        let error = judge(&sent, (4, 0), (3, 0), &[(0, A1), (1, A1), (3, A1), (4, B1)])
+            .expect_err("two of a key");
         assert!(error.contains("holds offset 0"), "{error}");
         let error = judge(&sent, (4, 0), (3, 0), &[(1, A1), (2, A2), (3, A1), (4, B1)])
             .expect_err("it is not missing");
@@ -269,7 +354,10 @@ mod tests {
 
     #[test]
     fn aborted_records_go_and_markers_outlive_their_records() {
-        const END: RecordFact = RecordFact { key: Some(9), value: Some(9) };
+        const END: RecordFact = RecordFact {
+            key: Some(9),
+            value: Some(9),
+        };
         let sent = [
             (transactional(1, 0), A1),
             (marker(2, Outcome::Commit, 1), END),
@@ -281,14 +369,19 @@ mod tests {
         judge((4, 4), &[(0, A1), (1, END)]).expect("its marker has expired");
         for (rule, held, words) in [
             ((4, 0), &[(1, END), (3, END)][..], "lost offset 0"),
-            ((4, 0), &[(0, A1), (1, END), (2, A2), (3, END)], "holds offset 2"),
+            (
+                (4, 0),
+                &[(0, A1), (1, END), (2, A2), (3, END)],
+                "holds offset 2",
+            ),
             ((4, 0), &[(0, A1), (1, END)], "lost offset 3"),
             ((4, 4), &[(0, A1)], "lost offset 1"),
         ] {
             let error = judge(rule, held).expect_err(words);
             assert!(error.contains(words), "{error}");
         }
-        let error = judge_entries(&sent[..1], (1, 0), (0, 0), &[(0, A1)]).expect_err("it may still abort");
+        let error =
+            judge_entries(&sent[..1], (1, 0), (0, 0), &[(0, A1)]).expect_err("it may still abort");
         assert!(error.contains("open transaction"), "{error}");
     }
 
@@ -300,7 +393,8 @@ mod tests {
         judge(&sent, (3, 0), (3, 0), &gone).expect_err("it went too early");
         judge(&sent, (3, 2), (3, 2), &gone).expect("it may go");
         judge(&sent, (3, 2), (3, 2), &kept).expect_err("and so it has to");
-        let error = judge(&sent, (3, 2), (3, 2), &[(0, A1), (2, B1)]).expect_err("what it deleted is back");
+        let error =
+            judge(&sent, (3, 2), (3, 2), &[(0, A1), (2, B1)]).expect_err("what it deleted is back");
         assert!(error.contains("holds offset 0"), "{error}");
     }
 }

@@ -16,7 +16,14 @@ impl Check for CurrentTerm {
     }
 
     fn observe(&mut self, fact: &Fact<'_>, _: &Ledger) -> Result<(), String> {
-        let Fact::FirstCommitted { group, term, is_commit_index: true, entries, .. } = fact else {
+        let Fact::FirstCommitted {
+            group,
+            term,
+            is_commit_index: true,
+            entries,
+            ..
+        } = fact
+        else {
             return Ok(());
         };
         match entries.last().map(|entry| entry.id()) {
@@ -35,7 +42,13 @@ mod tests {
 
     #[test]
     fn an_older_terms_entry_commits_only_together_with_a_current_one() {
-        must_pass(CurrentTerm, &[first_committed(4, &[no_op(2, 1, 0), no_op(2, 2, 0), no_op(4, 3, 0)])]);
+        must_pass(
+            CurrentTerm,
+            &[first_committed(
+                4,
+                &[no_op(2, 1, 0), no_op(2, 2, 0), no_op(4, 3, 0)],
+            )],
+        );
         must_fail(
             CurrentTerm,
             &[first_committed(4, &[no_op(2, 1, 0), no_op(2, 2, 0)])],

@@ -20,7 +20,10 @@ impl Check for DeletionPermanence {
 
     fn observe(&mut self, fact: &Fact<'_>, ledger: &Ledger) -> Result<(), String> {
         match fact {
-            Fact::Deleted { group, start_offset } => {
+            Fact::Deleted {
+                group,
+                start_offset,
+            } => {
                 let committed = ledger.next_offset(*group);
                 if *start_offset > committed {
                     return Err(format!(
@@ -31,7 +34,11 @@ impl Check for DeletionPermanence {
                 *known = (*known).max(*start_offset);
                 Ok(())
             }
-            Fact::FinalStart { life, group, start_offset } => {
+            Fact::FinalStart {
+                life,
+                group,
+                start_offset,
+            } => {
                 let deleted = self.deleted.get(group).copied().unwrap_or_default();
                 if *start_offset < deleted {
                     return Err(format!(
@@ -51,11 +58,18 @@ mod tests {
     use super::*;
 
     fn deleted(offset: u64) -> Fact<'static> {
-        Fact::Deleted { group: GROUP, start_offset: Offset(offset) }
+        Fact::Deleted {
+            group: GROUP,
+            start_offset: Offset(offset),
+        }
     }
 
     fn last(offset: u64) -> Fact<'static> {
-        Fact::FinalStart { life: life(1), group: GROUP, start_offset: Offset(offset) }
+        Fact::FinalStart {
+            life: life(1),
+            group: GROUP,
+            start_offset: Offset(offset),
+        }
     }
 
     #[test]
@@ -63,12 +77,23 @@ mod tests {
         let log = [data(1, 1, 0, 9)];
         let committed = first_committed(1, &log);
         let history = [committed.clone(), deleted(3), deleted(2), last(2)];
-        must_fail(DeletionPermanence::default(), &history, "all below 3 was deleted");
-        must_pass(DeletionPermanence::default(), &[committed, deleted(3), last(3)]);
+        must_fail(
+            DeletionPermanence::default(),
+            &history,
+            "all below 3 was deleted",
+        );
+        must_pass(
+            DeletionPermanence::default(),
+            &[committed, deleted(3), last(3)],
+        );
     }
 
     #[test]
     fn rejects_a_deletion_past_the_committed_end() {
-        must_fail(DeletionPermanence::default(), &[deleted(1)], "committed is only up to 0");
+        must_fail(
+            DeletionPermanence::default(),
+            &[deleted(1)],
+            "committed is only up to 0",
+        );
     }
 }

@@ -19,14 +19,19 @@ impl Check for ElectionSafety {
     }
 
     fn observe(&mut self, fact: &Fact<'_>, _: &Ledger) -> Result<(), String> {
-        let Fact::Elected { life, group, term, .. } = fact else {
+        let Fact::Elected {
+            life, group, term, ..
+        } = fact
+        else {
             return Ok(());
         };
         let known = *self.leaders.entry((*group, *term)).or_insert(*life);
         if known == *life {
             return Ok(());
         }
-        Err(format!("group {group} has two leaders in term {term}: {known} and {life}"))
+        Err(format!(
+            "group {group} has two leaders in term {term}: {known} and {life}"
+        ))
     }
 }
 
@@ -47,18 +52,28 @@ mod tests {
     #[test]
     fn rejects_a_restarted_node_that_leads_in_the_same_term() {
         let again = Fact::Elected {
-            life: Life { start: 1, ..life(1) },
+            life: Life {
+                start: 1,
+                ..life(1)
+            },
             group: GROUP,
             term: Term(3),
             log: &[],
             log_start: id(0, 0),
             memberships: &*THREE_VOTERS,
         };
-        must_fail(ElectionSafety::default(), &[elected(1, 3, &[]), again], "two leaders");
+        must_fail(
+            ElectionSafety::default(),
+            &[elected(1, 3, &[]), again],
+            "two leaders",
+        );
     }
 
     #[test]
     fn accepts_one_leader_per_term() {
-        must_pass(ElectionSafety::default(), &[elected(1, 3, &[]), elected(2, 4, &[]), elected(1, 5, &[])]);
+        must_pass(
+            ElectionSafety::default(),
+            &[elected(1, 3, &[]), elected(2, 4, &[]), elected(1, 5, &[])],
+        );
     }
 }

@@ -17,7 +17,10 @@ pub(super) static THREE_VOTERS: LazyLock<[Membership; 1]> =
     LazyLock::new(|| [Membership::of_voters([1, 2, 3].map(NodeId).to_vec())]);
 
 pub(super) fn life(node: u32) -> Life {
-    Life { node: NodeId(node), start: 0 }
+    Life {
+        node: NodeId(node),
+        start: 0,
+    }
 }
 
 pub(super) fn id(term: u64, index: u64) -> EntryId {
@@ -35,25 +38,53 @@ pub(super) fn data(term: u64, index: u64, offset: u64, records: u32) -> Digest {
 }
 
 /// Builds a data entry from an idempotent producer.
-pub(super) fn stamped(term: u64, index: u64, offset: u64, records: u32, base_sequence: u32) -> Digest {
-    let producer = ProducerBatch { id: ProducerId(1), epoch: 0, base_sequence };
-    Digest { producer: Some(producer), ..data(term, index, offset, records) }
+pub(super) fn stamped(
+    term: u64,
+    index: u64,
+    offset: u64,
+    records: u32,
+    base_sequence: u32,
+) -> Digest {
+    let producer = ProducerBatch {
+        id: ProducerId(1),
+        epoch: 0,
+        base_sequence,
+    };
+    Digest {
+        producer: Some(producer),
+        ..data(term, index, offset, records)
+    }
 }
 
 /// Builds a transactional batch of one record, for a log in which every entry has one offset.
 pub(super) fn transactional(index: u64, base_sequence: u32) -> Digest {
-    Digest { role: BatchRole::Transactional, ..stamped(1, index, index - 1, 1, base_sequence) }
+    Digest {
+        role: BatchRole::Transactional,
+        ..stamped(1, index, index - 1, 1, base_sequence)
+    }
 }
 
 /// Builds a marker, for a log in which every entry has one offset.
 pub(super) fn marker(index: u64, outcome: Outcome, serial: u32) -> Digest {
-    let role = BatchRole::Marker(Marker { outcome, serial: Serial(serial), coordinator_epoch: 1 });
-    Digest { role, ..stamped(1, index, index - 1, 1, serial) }
+    let role = BatchRole::Marker(Marker {
+        outcome,
+        serial: Serial(serial),
+        coordinator_epoch: 1,
+    });
+    Digest {
+        role,
+        ..stamped(1, index, index - 1, 1, serial)
+    }
 }
 
 /// Builds the observation of a leading group coordinator's committed state.
 pub(super) fn groups(records: &[GroupRecord]) -> Fact<'_> {
-    Fact::Groups { life: life(1), of: GROUP, term: Term(1), records }
+    Fact::Groups {
+        life: life(1),
+        of: GROUP,
+        term: Term(1),
+        records,
+    }
 }
 
 fn digest(term: u64, index: u64, offset: u64, kind: EntryKind, record_count: u32) -> Digest {
@@ -65,7 +96,11 @@ fn digest(term: u64, index: u64, offset: u64, kind: EntryKind, record_count: u32
         record_count,
         payload_bytes: 0,
     };
-    let content = if record_count == 0 { 0 } else { term * 1_000_000 + index };
+    let content = if record_count == 0 {
+        0
+    } else {
+        term * 1_000_000 + index
+    };
     let bytes = term * 1_000_000 + index;
     Digest {
         header,
@@ -93,11 +128,21 @@ pub(super) fn first_committed(term: u64, entries: &[Digest]) -> Fact<'_> {
 }
 
 pub(super) fn committed(node: u32, term: u64, entries: &[Digest]) -> Fact<'_> {
-    Fact::Committed { life: life(node), group: GROUP, term: Term(term), entries }
+    Fact::Committed {
+        life: life(node),
+        group: GROUP,
+        term: Term(term),
+        entries,
+    }
 }
 
 pub(super) fn appended(node: u32, previous: EntryId, entry: &Digest) -> Fact<'_> {
-    Fact::Appended { life: life(node), group: GROUP, previous, entry }
+    Fact::Appended {
+        life: life(node),
+        group: GROUP,
+        previous,
+        entry,
+    }
 }
 
 pub(super) fn elected(node: u32, term: u64, log: &[Digest]) -> Fact<'_> {
@@ -118,10 +163,14 @@ pub(super) fn must_fail(mut check: impl Check, history: &[Fact<'_>], words: &str
     let mut ledger = Ledger::default();
     let (last, before) = history.split_last().expect("a history has facts");
     for fact in before {
-        check.observe(fact, &ledger).unwrap_or_else(|text| panic!("tripped early at {fact:?}: {text}"));
+        check
+            .observe(fact, &ledger)
+            .unwrap_or_else(|text| panic!("tripped early at {fact:?}: {text}"));
         ledger.observe(fact);
     }
-    let text = check.observe(last, &ledger).expect_err("the bad history passed");
+    let text = check
+        .observe(last, &ledger)
+        .expect_err("the bad history passed");
     assert!(text.contains(words), "tripped with other words: {text}");
 }
 

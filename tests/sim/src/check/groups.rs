@@ -39,10 +39,19 @@ impl Check for ConsumerGroupSafety {
         match fact {
             Fact::GroupFetchAsked { request, group } => {
                 let known = self.offsets.iter().filter(|((of, _), _)| of == group);
-                self.fetches.insert(*request, known.map(|((_, partition), at)| (*partition, *at)).collect());
+                self.fetches.insert(
+                    *request,
+                    known
+                        .map(|((_, partition), at)| (*partition, *at))
+                        .collect(),
+                );
                 Ok(())
             }
-            Fact::GroupFetched { life, request, offsets } => {
+            Fact::GroupFetched {
+                life,
+                request,
+                offsets,
+            } => {
                 let known = self.fetches.remove(request).unwrap_or_default();
                 offsets.iter().try_for_each(|(partition, told)| match known.get(partition) {
                     Some(known) if told < known => Err(format!(
@@ -51,20 +60,37 @@ impl Check for ConsumerGroupSafety {
                     _ => Ok(()),
                 })
             }
-            Fact::GroupCommitAsked { request, group, generation } => {
-                if let Some(live) = self.generations.get(*group).filter(|live| generation < live) {
+            Fact::GroupCommitAsked {
+                request,
+                group,
+                generation,
+            } => {
+                if let Some(live) = self
+                    .generations
+                    .get(*group)
+                    .filter(|live| generation < live)
+                {
                     self.outdated.insert(*request, (*generation, *live));
                 }
                 Ok(())
             }
-            Fact::GroupCommitted { life, request, group, partition, offset } => {
+            Fact::GroupCommitted {
+                life,
+                request,
+                group,
+                partition,
+                offset,
+            } => {
                 if let Some((generation, live)) = self.outdated.remove(request) {
                     return Err(format!(
                         "{life} lets a member of generation {generation} commit for group {group}, which had come to \
                          generation {live}"
                     ));
                 }
-                let known = self.offsets.entry(((*group).to_owned(), *partition)).or_insert(*offset);
+                let known = self
+                    .offsets
+                    .entry(((*group).to_owned(), *partition))
+                    .or_insert(*offset);
                 if offset < known {
                     return Err(format!(
                         "{life} acknowledged offset {offset} of partition {partition} to a member of group \
@@ -74,7 +100,12 @@ impl Check for ConsumerGroupSafety {
                 *known = *offset;
                 Ok(())
             }
-            Fact::Groups { life, of, term, records } => {
+            Fact::Groups {
+                life,
+                of,
+                term,
+                records,
+            } => {
                 let latest = self.terms.entry(*of).or_default();
                 // This coordinator was deposed without noticing, so its changes will never be committed.
                 if *term < *latest {
@@ -94,7 +125,13 @@ impl ConsumerGroupSafety {
     fn check_offsets(&mut self, life: Life, records: &[GroupRecord]) -> Result<(), String> {
         let mut shown = BTreeMap::new();
         for record in records {
-            if let GroupRecord::Offset { group, partition, value: Some(value), .. } = record {
+            if let GroupRecord::Offset {
+                group,
+                partition,
+                value: Some(value),
+                ..
+            } = record
+            {
                 shown.insert((group.clone(), *partition), value.offset);
             }
         }
@@ -113,17 +150,26 @@ impl ConsumerGroupSafety {
     fn check_epochs(&mut self, life: Life, records: &[GroupRecord]) -> Result<(), String> {
         for record in records {
             let epoch = match record {
-                GroupRecord::Classic { value: Some(value), .. } => value.generation,
-                GroupRecord::Consumer { value: Some(value), .. } => value.epoch,
+                GroupRecord::Classic {
+                    value: Some(value), ..
+                } => value.generation,
+                GroupRecord::Consumer {
+                    value: Some(value), ..
+                } => value.epoch,
                 _ => continue,
             };
             if matches!(record, GroupRecord::Classic { .. }) {
                 self.generations.insert(record.group().to_owned(), epoch);
             }
-            let known = self.epochs.insert(record.group().to_owned(), epoch).unwrap_or(epoch);
+            let known = self
+                .epochs
+                .insert(record.group().to_owned(), epoch)
+                .unwrap_or(epoch);
             if epoch < known {
                 let group = record.group();
-                return Err(format!("{life} has group {group} in epoch {epoch}; it was in {known}"));
+                return Err(format!(
+                    "{life} has group {group} in epoch {epoch}; it was in {known}"
+                ));
             }
         }
         Ok(())
@@ -141,7 +187,10 @@ fn check_single_owner(life: Life, records: &[GroupRecord]) -> Result<(), String>
     };
     for record in records {
         match record {
-            GroupRecord::Classic { group, value: Some(value) } => {
+            GroupRecord::Classic {
+                group,
+                value: Some(value),
+            } => {
                 for member in &value.members {
                     // The simulated group leaders encode an assignment as one byte per partition.
                     for partition in &member.assignment {
@@ -149,8 +198,14 @@ fn check_single_owner(life: Life, records: &[GroupRecord]) -> Result<(), String>
                     }
                 }
             }
-            GroupRecord::ConsumerCurrent { group, member_id, value: Some(value) } => {
-                let CurrentValue { assigned, revoking, .. } = value;
+            GroupRecord::ConsumerCurrent {
+                group,
+                member_id,
+                value: Some(value),
+            } => {
+                let CurrentValue {
+                    assigned, revoking, ..
+                } = value;
                 for (topic, partitions) in assigned.iter().chain(revoking) {
                     for partition in partitions {
                         own(group, format!("{topic}/{partition}"), member_id)?;
@@ -174,31 +229,70 @@ mod tests {
 
     fn offset(offset: i64) -> GroupRecord {
         let (metadata, commit_timestamp) = (String::new(), Timestamp(1));
-        let value = Some(OffsetValue { offset, leader_epoch: -1, metadata, commit_timestamp });
-        GroupRecord::Offset { group: "g".to_owned(), topic: "t".to_owned(), partition: 0, value }
+        let value = Some(OffsetValue {
+            offset,
+            leader_epoch: -1,
+            metadata,
+            commit_timestamp,
+        });
+        GroupRecord::Offset {
+            group: "g".to_owned(),
+            topic: "t".to_owned(),
+            partition: 0,
+            value,
+        }
     }
 
     fn epoch(epoch: i32) -> GroupRecord {
-        let value = Some(ConsumerValue { epoch, topics_digest: 1, epoch_timestamp: Timestamp(1) });
-        GroupRecord::Consumer { group: "g".to_owned(), value }
+        let value = Some(ConsumerValue {
+            epoch,
+            topics_digest: 1,
+            epoch_timestamp: Timestamp(1),
+        });
+        GroupRecord::Consumer {
+            group: "g".to_owned(),
+            value,
+        }
     }
 
     fn owner(member: &str, partition: i32) -> GroupRecord {
         let assigned = [("t".to_owned(), [partition].into())].into();
-        let value = Some(CurrentValue { assigned, ..CurrentValue::default() });
-        GroupRecord::ConsumerCurrent { group: "g".to_owned(), member_id: member.to_owned(), value }
+        let value = Some(CurrentValue {
+            assigned,
+            ..CurrentValue::default()
+        });
+        GroupRecord::ConsumerCurrent {
+            group: "g".to_owned(),
+            member_id: member.to_owned(),
+            value,
+        }
     }
 
     fn groups(node: u32, term: u64, records: &[GroupRecord]) -> Fact<'_> {
-        Fact::Groups { life: life(node), of: GROUP, term: Term(term), records }
+        Fact::Groups {
+            life: life(node),
+            of: GROUP,
+            term: Term(term),
+            records,
+        }
     }
 
     const fn committed(offset: i64) -> Fact<'static> {
-        Fact::GroupCommitted { life: LIFE, request: RequestId(1), group: "g", partition: 0, offset }
+        Fact::GroupCommitted {
+            life: LIFE,
+            request: RequestId(1),
+            group: "g",
+            partition: 0,
+            offset,
+        }
     }
 
     const fn asked(generation: i32) -> Fact<'static> {
-        Fact::GroupCommitAsked { request: RequestId(1), group: "g", generation }
+        Fact::GroupCommitAsked {
+            request: RequestId(1),
+            group: "g",
+            generation,
+        }
     }
 
     /// Builds the record of a classic group whose two members have `assignments`.
@@ -221,47 +315,112 @@ mod tests {
             state_timestamp: Timestamp(1),
             members: assignments.iter().enumerate().map(member).collect(),
         };
-        GroupRecord::Classic { group: "g".to_owned(), value: Some(value) }
+        GroupRecord::Classic {
+            group: "g".to_owned(),
+            value: Some(value),
+        }
     }
 
-    const LIFE: Life = Life { node: raftline_proto::ids::NodeId(1), start: 0 };
+    const LIFE: Life = Life {
+        node: raftline_proto::ids::NodeId(1),
+        start: 0,
+    };
 
     #[test]
     fn rejects_a_committed_offset_that_decreases_or_disappears() {
         let (five, seven) = ([offset(5)], [offset(7)]);
         let check = ConsumerGroupSafety::default;
-        must_fail(check(), &[committed(7), committed(5)], "acknowledged offset 5");
-        must_fail(check(), &[groups(1, 1, &seven), committed(7), groups(2, 2, &five)], "has Some(5)");
-        must_fail(check(), &[groups(1, 1, &seven), groups(2, 2, &[])], "has None");
-        must_pass(check(), &[groups(2, 2, &seven), groups(1, 1, &five), committed(7), committed(8)]);
+        must_fail(
+            check(),
+            &[committed(7), committed(5)],
+            "acknowledged offset 5",
+        );
+        must_fail(
+            check(),
+            &[groups(1, 1, &seven), committed(7), groups(2, 2, &five)],
+            "has Some(5)",
+        );
+        must_fail(
+            check(),
+            &[groups(1, 1, &seven), groups(2, 2, &[])],
+            "has None",
+        );
+        must_pass(
+            check(),
+            &[
+                groups(2, 2, &seven),
+                groups(1, 1, &five),
+                committed(7),
+                committed(8),
+            ],
+        );
     }
 
     #[test]
     fn rejects_a_fetched_offset_that_was_stale_when_requested() {
-        let asked = || Fact::GroupFetchAsked { request: RequestId(2), group: "g" };
-        let told = || Fact::GroupFetched { life: LIFE, request: RequestId(2), offsets: &[(0, 10)] };
-        must_fail(ConsumerGroupSafety::default(), &[committed(40), asked(), told()], "tells offset 10");
-        must_pass(ConsumerGroupSafety::default(), &[committed(10), asked(), committed(40), told()]);
+        let asked = || Fact::GroupFetchAsked {
+            request: RequestId(2),
+            group: "g",
+        };
+        let told = || Fact::GroupFetched {
+            life: LIFE,
+            request: RequestId(2),
+            offsets: &[(0, 10)],
+        };
+        must_fail(
+            ConsumerGroupSafety::default(),
+            &[committed(40), asked(), told()],
+            "tells offset 10",
+        );
+        must_pass(
+            ConsumerGroupSafety::default(),
+            &[committed(10), asked(), committed(40), told()],
+        );
     }
 
     #[test]
     fn rejects_two_owners_and_a_decreasing_epoch() {
         let two = [owner("a", 1), owner("b", 1)];
-        must_fail(ConsumerGroupSafety::default(), &[groups(1, 1, &two)], "t/1 of group g with a and b");
+        must_fail(
+            ConsumerGroupSafety::default(),
+            &[groups(1, 1, &two)],
+            "t/1 of group g with a and b",
+        );
         let two = [classic(1, [&[1, 2], &[3, 2]])];
-        must_fail(ConsumerGroupSafety::default(), &[groups(1, 1, &two)], "2 of group g with m0 and m1");
-        must_pass(ConsumerGroupSafety::default(), &[groups(1, 1, &[owner("a", 1), owner("b", 2)])]);
+        must_fail(
+            ConsumerGroupSafety::default(),
+            &[groups(1, 1, &two)],
+            "2 of group g with m0 and m1",
+        );
+        must_pass(
+            ConsumerGroupSafety::default(),
+            &[groups(1, 1, &[owner("a", 1), owner("b", 2)])],
+        );
         let (four, three) = ([epoch(4)], [epoch(3)]);
-        must_fail(ConsumerGroupSafety::default(), &[groups(1, 1, &four), groups(1, 1, &three)], "in epoch 3");
+        must_fail(
+            ConsumerGroupSafety::default(),
+            &[groups(1, 1, &four), groups(1, 1, &three)],
+            "in epoch 3",
+        );
     }
 
     #[test]
     fn rejects_a_commit_from_an_older_generation() {
-        let (four, five) = ([classic(4, [&[1], &[]])], [classic(5, [&[], &[1]]), offset(7)]);
+        let (four, five) = (
+            [classic(4, [&[1], &[]])],
+            [classic(5, [&[], &[1]]), offset(7)],
+        );
         let (first, second) = (groups(1, 1, &four), groups(1, 1, &five));
-        must_fail(ConsumerGroupSafety::default(), &[second, asked(4), committed(7)], "generation 4 commit");
+        must_fail(
+            ConsumerGroupSafety::default(),
+            &[second, asked(4), committed(7)],
+            "generation 4 commit",
+        );
         // The commit is requested while its generation is still current.
         let second = groups(1, 1, &five);
-        must_pass(ConsumerGroupSafety::default(), &[first, asked(4), committed(7), second, asked(5)]);
+        must_pass(
+            ConsumerGroupSafety::default(),
+            &[first, asked(4), committed(7), second, asked(5)],
+        );
     }
 }

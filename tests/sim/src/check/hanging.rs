@@ -25,22 +25,27 @@ impl Check for NothingHangs {
             Fact::Groups { term, records, .. } if *term >= self.term => {
                 self.term = *term;
                 self.pending = records.iter().find_map(|record| match record {
-                    GroupRecord::PendingOffset { key, value: Some(_) } => Some(key.clone()),
+                    GroupRecord::PendingOffset {
+                        key,
+                        value: Some(_),
+                    } => Some(key.clone()),
                     _ => None,
                 });
                 Ok(())
             }
             Fact::Settled => {
                 for group in ledger.groups() {
-                    if let Some((offset, producer)) = ledger.transactions(group).first_open(Offset::ZERO) {
+                    if let Some((offset, producer)) =
+                        ledger.transactions(group).first_open(Offset::ZERO)
+                    {
                         return Err(format!(
                             "no marker ends producer {producer}'s batch at offset {offset} of group {group}"
                         ));
                     }
                 }
-                self.pending
-                    .as_ref()
-                    .map_or(Ok(()), |key| Err(format!("an offset is still pending: {key:?}")))
+                self.pending.as_ref().map_or(Ok(()), |key| {
+                    Err(format!("an offset is still pending: {key:?}"))
+                })
             }
             _ => Ok(()),
         }
@@ -58,9 +63,20 @@ mod tests {
 
     #[test]
     fn rejects_a_batch_after_the_last_marker() {
-        let log = [transactional(1, 0), marker(2, Outcome::Abort, 1), transactional(3, 1)];
-        must_pass(NothingHangs::default(), &[first_committed(1, &log[..2]), Fact::Settled]);
-        must_fail(NothingHangs::default(), &[first_committed(1, &log), Fact::Settled], "at offset 2");
+        let log = [
+            transactional(1, 0),
+            marker(2, Outcome::Abort, 1),
+            transactional(3, 1),
+        ];
+        must_pass(
+            NothingHangs::default(),
+            &[first_committed(1, &log[..2]), Fact::Settled],
+        );
+        must_fail(
+            NothingHangs::default(),
+            &[first_committed(1, &log), Fact::Settled],
+            "at offset 2",
+        );
     }
 
     #[test]
@@ -77,9 +93,21 @@ mod tests {
             metadata: String::new(),
             commit_timestamp: Timestamp(0),
         };
-        let value = Some(PendingValue { offset, epoch: 0, serial: Serial(1), order: 0 });
+        let value = Some(PendingValue {
+            offset,
+            epoch: 0,
+            serial: Serial(1),
+            order: 0,
+        });
         let pending = [GroupRecord::PendingOffset { key, value }];
-        must_pass(NothingHangs::default(), &[groups(&pending), groups(&[]), Fact::Settled]);
-        must_fail(NothingHangs::default(), &[groups(&pending), Fact::Settled], "still pending");
+        must_pass(
+            NothingHangs::default(),
+            &[groups(&pending), groups(&[]), Fact::Settled],
+        );
+        must_fail(
+            NothingHangs::default(),
+            &[groups(&pending), Fact::Settled],
+            "still pending",
+        );
     }
 }

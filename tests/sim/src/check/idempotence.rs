@@ -42,7 +42,13 @@ impl Check for Idempotence {
                 *newest = (*newest).max(*term);
                 Ok(())
             }
-            Fact::SequenceRefused { life, group, term, producer, expected } => {
+            Fact::SequenceRefused {
+                life,
+                group,
+                term,
+                producer,
+                expected,
+            } => {
                 let next = self.next.get(&(*group, producer.id)).copied();
                 match next {
                     Some((epoch, next))
@@ -59,9 +65,12 @@ impl Check for Idempotence {
                     Some(_) | None => Ok(()),
                 }
             }
-            Fact::Producers { life, group, term, next } if !self.is_replaced(*group, *term) => {
-                self.check_producer_state(*life, *group, next)
-            }
+            Fact::Producers {
+                life,
+                group,
+                term,
+                next,
+            } if !self.is_replaced(*group, *term) => self.check_producer_state(*life, *group, next),
             _ => Ok(()),
         }
     }
@@ -124,8 +133,14 @@ impl Idempotence {
         producer: ProducerBatch,
         Serial(serial): Serial,
     ) -> Result<(), String> {
-        let last = self.serials.insert((group, producer.id), serial).unwrap_or(0);
-        let (epoch, next) = self.next.entry((group, producer.id)).or_insert((producer.epoch, 0));
+        let last = self
+            .serials
+            .insert((group, producer.id), serial)
+            .unwrap_or(0);
+        let (epoch, next) = self
+            .next
+            .entry((group, producer.id))
+            .or_insert((producer.epoch, 0));
         if serial <= last || producer.epoch < *epoch {
             return Err(format!(
                 "entry {} of group {group} is a stale marker of producer {}: serial {serial} (epoch {}) follows serial \
@@ -148,8 +163,14 @@ impl Idempotence {
         producer: ProducerBatch,
     ) -> Result<(), String> {
         let next = (producer.base_sequence + entry.header.record_count) & SEQUENCE_MAX;
-        let known = self.next.insert((group, producer.id), (producer.epoch, next));
-        let first = if entry.role == BatchRole::Plain { first_sequence(producer.id) } else { 0 };
+        let known = self
+            .next
+            .insert((group, producer.id), (producer.epoch, next));
+        let first = if entry.role == BatchRole::Plain {
+            first_sequence(producer.id)
+        } else {
+            0
+        };
         let (epoch, expected) = known.unwrap_or((producer.epoch, first));
         let expected = if producer.epoch > epoch { 0 } else { expected };
         if producer.epoch < epoch || producer.base_sequence != expected {
@@ -179,18 +200,40 @@ mod tests {
 
     #[test]
     fn rejects_a_duplicate_batch() {
-        let log = [data(1, 1, 0, 1), Digest { content: data(1, 1, 0, 1).content, ..data(1, 2, 1, 1) }];
-        must_fail(Idempotence::default(), &[first_committed(1, &log)], "repeats a batch");
+        let log = [
+            data(1, 1, 0, 1),
+            Digest {
+                content: data(1, 1, 0, 1).content,
+                ..data(1, 2, 1, 1)
+            },
+        ];
+        must_fail(
+            Idempotence::default(),
+            &[first_committed(1, &log)],
+            "repeats a batch",
+        );
         let log = [stamped(1, 1, 0, 2, 0), stamped(1, 2, 2, 2, 0)];
-        must_fail(Idempotence::default(), &[first_committed(1, &log)], "where 2 (epoch 0) comes next");
+        must_fail(
+            Idempotence::default(),
+            &[first_committed(1, &log)],
+            "where 2 (epoch 0) comes next",
+        );
     }
 
     #[test]
     fn rejects_a_sequence_gap_and_a_wrong_first_sequence() {
         let gap = [stamped(1, 1, 0, 2, 0), stamped(1, 2, 2, 1, 3)];
-        must_fail(Idempotence::default(), &[first_committed(1, &gap)], "where 2 (epoch 0) comes next");
+        must_fail(
+            Idempotence::default(),
+            &[first_committed(1, &gap)],
+            "where 2 (epoch 0) comes next",
+        );
         let late = [stamped(1, 1, 0, 2, 5)];
-        must_fail(Idempotence::default(), &[first_committed(1, &late)], "where 0 (epoch 0) comes next");
+        must_fail(
+            Idempotence::default(),
+            &[first_committed(1, &late)],
+            "where 0 (epoch 0) comes next",
+        );
     }
 
     #[test]
@@ -200,7 +243,11 @@ mod tests {
             life: life(1),
             group: GROUP,
             term: Term(1),
-            producer: ProducerBatch { id: ProducerId(1), epoch: 0, base_sequence: 4 },
+            producer: ProducerBatch {
+                id: ProducerId(1),
+                epoch: 0,
+                base_sequence: 4,
+            },
             expected,
         };
         let before = [elected(1, 1, &[]), first_committed(1, &log)];
@@ -210,46 +257,94 @@ mod tests {
             &[leads.clone(), commits.clone(), refused(2)],
             "committed is up to 4",
         );
-        must_pass(Idempotence::default(), &[leads.clone(), commits.clone(), refused(6)]);
+        must_pass(
+            Idempotence::default(),
+            &[leads.clone(), commits.clone(), refused(6)],
+        );
         let replaced = elected(2, 2, &log);
-        must_pass(Idempotence::default(), &[leads.clone(), commits.clone(), replaced, refused(2)]);
+        must_pass(
+            Idempotence::default(),
+            &[leads.clone(), commits.clone(), replaced, refused(2)],
+        );
     }
 
     #[test]
     fn rejects_a_replica_that_forgot_a_producer() {
         let log = [stamped(1, 1, 0, 4, 0)];
         let [leads, commits] = [elected(1, 1, &[]), first_committed(1, &log)];
-        let stamp = |epoch, base_sequence| [ProducerBatch { id: ProducerId(1), epoch, base_sequence }];
+        let stamp = |epoch, base_sequence| {
+            [ProducerBatch {
+                id: ProducerId(1),
+                epoch,
+                base_sequence,
+            }]
+        };
         for (known, words) in [
             (&stamp(0, 2)[..], "knows sequence 2 of producer 1"),
             (&stamp(0, SEQUENCE_MAX), "committed is up to 4"),
             (&stamp(0, SEQUENCE_MAX + 1 + 4), "knows sequence 2147483652"),
             (&[], "knows nothing of producer 1"),
         ] {
-            let forgot = Fact::Producers { life: life(2), group: GROUP, term: Term(1), next: known };
-            must_fail(Idempotence::default(), &[leads.clone(), commits.clone(), forgot.clone()], words);
+            let forgot = Fact::Producers {
+                life: life(2),
+                group: GROUP,
+                term: Term(1),
+                next: known,
+            };
+            must_fail(
+                Idempotence::default(),
+                &[leads.clone(), commits.clone(), forgot.clone()],
+                words,
+            );
             let replaced = elected(3, 2, &log);
-            must_pass(Idempotence::default(), &[leads.clone(), commits.clone(), replaced, forgot]);
+            must_pass(
+                Idempotence::default(),
+                &[leads.clone(), commits.clone(), replaced, forgot],
+            );
         }
         for known in [&stamp(0, 4)[..], &stamp(0, 6), &stamp(1, 0)] {
-            let knows = Fact::Producers { life: life(2), group: GROUP, term: Term(1), next: known };
-            must_pass(Idempotence::default(), &[leads.clone(), commits.clone(), knows]);
+            let knows = Fact::Producers {
+                life: life(2),
+                group: GROUP,
+                term: Term(1),
+                next: known,
+            };
+            must_pass(
+                Idempotence::default(),
+                &[leads.clone(), commits.clone(), knows],
+            );
         }
         let mut check = Idempotence::default();
         check.next.insert((GROUP, ProducerId(1)), (1, 0));
-        let older = Fact::Producers { life: life(2), group: GROUP, term: Term(1), next: &stamp(0, 4) };
+        let older = Fact::Producers {
+            life: life(2),
+            group: GROUP,
+            term: Term(1),
+            next: &stamp(0, 4),
+        };
         must_fail(check, &[older], "knows epoch 0");
     }
 
     #[test]
     fn markers_use_no_sequence_and_appear_once() {
         use raftline_proto::transactions::Outcome::{Abort, Commit};
-        let log = [transactional(1, 0), marker(2, Commit, 1), transactional(3, 1), marker(4, Abort, 2)];
+        let log = [
+            transactional(1, 0),
+            marker(2, Commit, 1),
+            transactional(3, 1),
+            marker(4, Abort, 2),
+        ];
         must_pass(Idempotence::default(), &[first_committed(1, &log)]);
         let repeated = [log[0], log[1], log[2], marker(4, Commit, 1)];
-        must_fail(Idempotence::default(), &[first_committed(1, &repeated)], "stale marker");
-        let fencing =
-            Digest { producer: log[1].producer.map(|it| ProducerBatch { epoch: 1, ..it }), ..log[1] };
+        must_fail(
+            Idempotence::default(),
+            &[first_committed(1, &repeated)],
+            "stale marker",
+        );
+        let fencing = Digest {
+            producer: log[1].producer.map(|it| ProducerBatch { epoch: 1, ..it }),
+            ..log[1]
+        };
         must_fail(
             Idempotence::default(),
             &[first_committed(1, &[log[0], fencing, log[2]])],
@@ -266,22 +361,45 @@ mod tests {
     #[test]
     fn producers_with_even_ids_start_just_before_the_wraparound() {
         let of = |base_sequence| {
-            let producer = ProducerBatch { id: ProducerId(2), epoch: 0, base_sequence };
-            [Digest { producer: Some(producer), ..data(1, 1, 0, 2) }]
+            let producer = ProducerBatch {
+                id: ProducerId(2),
+                epoch: 0,
+                base_sequence,
+            };
+            [Digest {
+                producer: Some(producer),
+                ..data(1, 1, 0, 2)
+            }]
         };
-        must_pass(Idempotence::default(), &[first_committed(1, &of(SEQUENCE_MAX - 20))]);
-        must_fail(Idempotence::default(), &[first_committed(1, &of(0))], "where 2147483627 (epoch 0)");
+        must_pass(
+            Idempotence::default(),
+            &[first_committed(1, &of(SEQUENCE_MAX - 20))],
+        );
+        must_fail(
+            Idempotence::default(),
+            &[first_committed(1, &of(0))],
+            "where 2147483627 (epoch 0)",
+        );
     }
 
     #[test]
     fn accepts_a_new_epoch_and_a_wrapping_sequence() {
         let mut log = [stamped(1, 1, 0, 2, 0), stamped(1, 2, 2, 2, 2)];
         must_pass(Idempotence::default(), &[first_committed(1, &log)]);
-        log[1].producer =
-            log[1].producer.map(|producer| ProducerBatch { epoch: 1, base_sequence: 0, ..producer });
+        log[1].producer = log[1].producer.map(|producer| ProducerBatch {
+            epoch: 1,
+            base_sequence: 0,
+            ..producer
+        });
         must_pass(Idempotence::default(), &[first_committed(1, &log)]);
         let mut check = Idempotence::default();
         check.next.insert((GROUP, ProducerId(1)), (0, SEQUENCE_MAX));
-        must_pass(check, &[first_committed(1, &[stamped(1, 1, 0, 2, SEQUENCE_MAX), stamped(1, 2, 2, 1, 1)])]);
+        must_pass(
+            check,
+            &[first_committed(
+                1,
+                &[stamped(1, 1, 0, 2, SEQUENCE_MAX), stamped(1, 2, 2, 1, 1)],
+            )],
+        );
     }
 }

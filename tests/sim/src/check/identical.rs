@@ -17,8 +17,20 @@ impl Check for IdenticalReplicas {
 
     fn observe(&mut self, fact: &Fact<'_>, ledger: &Ledger) -> Result<(), String> {
         match fact {
-            Fact::Committed { life, group, entries, .. } => compare(*life, *group, entries, ledger),
-            Fact::Final { life, group, commit, log, log_start, .. } => {
+            Fact::Committed {
+                life,
+                group,
+                entries,
+                ..
+            } => compare(*life, *group, entries, ledger),
+            Fact::Final {
+                life,
+                group,
+                commit,
+                log,
+                log_start,
+                ..
+            } => {
                 compare(*life, *group, log, ledger)?;
                 let last = log.last().map_or(log_start.index, |entry| entry.id().index);
                 let truth = ledger.last(*group);
@@ -36,7 +48,13 @@ impl Check for IdenticalReplicas {
 
 fn compare(life: Life, group: GroupId, entries: &[Digest], ledger: &Ledger) -> Result<(), String> {
     let truth = |index: Index| ledger.get(group, index).map(|entry| &entry.digest);
-    let place = |entry: &Digest| (entry.id(), entry.header.base_offset, entry.header.record_count);
+    let place = |entry: &Digest| {
+        (
+            entry.id(),
+            entry.header.base_offset,
+            entry.header.record_count,
+        )
+    };
     let differs = |entry: &&Digest| {
         truth(entry.id().index).is_some_and(|known| match entry.is_uncompacted() {
             true => known.bytes != entry.bytes,
@@ -73,9 +91,20 @@ mod tests {
     #[test]
     fn rejects_different_bytes_under_the_same_entry_id() {
         let good = [data(1, 1, 0, 1)];
-        let bad = [Digest { bytes: 5, ..good[0] }];
-        must_fail(IdenticalReplicas, &[first_committed(1, &good), committed(2, 1, &bad)], "other bytes");
-        must_fail(IdenticalReplicas, &[first_committed(1, &good), last(&bad, 1)], "other bytes");
+        let bad = [Digest {
+            bytes: 5,
+            ..good[0]
+        }];
+        must_fail(
+            IdenticalReplicas,
+            &[first_committed(1, &good), committed(2, 1, &bad)],
+            "other bytes",
+        );
+        must_fail(
+            IdenticalReplicas,
+            &[first_committed(1, &good), last(&bad, 1)],
+            "other bytes",
+        );
     }
 
     #[test]
@@ -86,7 +115,18 @@ mod tests {
             &[first_committed(1, &log), last(&log[..1], 1)],
             "last entry 1 and commit 1",
         );
-        must_fail(IdenticalReplicas, &[first_committed(1, &log), last(&log, 1)], "last entry 2 and commit 1");
-        must_pass(IdenticalReplicas, &[first_committed(1, &log), committed(2, 1, &log), last(&log, 2)]);
+        must_fail(
+            IdenticalReplicas,
+            &[first_committed(1, &log), last(&log, 1)],
+            "last entry 2 and commit 1",
+        );
+        must_pass(
+            IdenticalReplicas,
+            &[
+                first_committed(1, &log),
+                committed(2, 1, &log),
+                last(&log, 2),
+            ],
+        );
     }
 }

@@ -23,16 +23,28 @@ impl Check for ReadIsolation {
 
     fn observe(&mut self, fact: &Fact<'_>, ledger: &Ledger) -> Result<(), String> {
         match *fact {
-            Fact::ReadCommitted { life, group, start_offset, last_stable_offset, batches } => {
+            Fact::ReadCommitted {
+                life,
+                group,
+                start_offset,
+                last_stable_offset,
+                batches,
+            } => {
                 let stable = ledger.stable_offset(group, start_offset);
                 if last_stable_offset > stable {
                     return Err(format!(
                         "{life} reports the last stable offset {last_stable_offset} of group {group}; it is {stable}"
                     ));
                 }
-                batches.iter().try_for_each(|batch| check_batch(life, group, *batch, stable, ledger))
+                batches
+                    .iter()
+                    .try_for_each(|batch| check_batch(life, group, *batch, stable, ledger))
             }
-            Fact::FinalStable { life, group, last_stable_offset } => {
+            Fact::FinalStable {
+                life,
+                group,
+                last_stable_offset,
+            } => {
                 let stable = ledger.stable_offset(group, Offset::ZERO);
                 if last_stable_offset != stable {
                     return Err(format!(
@@ -59,16 +71,17 @@ fn check_batch(
             "{life} served offset {offset} of group {group}, where the last stable offset is {stable}"
         ));
     }
-    let is_marker =
-        ledger.at_offset(group, offset).is_some_and(|it| matches!(it.digest.role, BatchRole::Marker(_)));
+    let is_marker = ledger
+        .at_offset(group, offset)
+        .is_some_and(|it| matches!(it.digest.role, BatchRole::Marker(_)));
     let is_hidden = is_marker || ledger.transactions(group).is_aborted(offset);
     match (batch.is_visible, is_hidden) {
-        (true, true) => {
-            Err(format!("a reader of {life} sees the aborted batch at offset {offset} of group {group}"))
-        }
-        (false, false) => {
-            Err(format!("a reader of {life} skips the committed batch at offset {offset} of group {group}"))
-        }
+        (true, true) => Err(format!(
+            "a reader of {life} sees the aborted batch at offset {offset} of group {group}"
+        )),
+        (false, false) => Err(format!(
+            "a reader of {life} skips the committed batch at offset {offset} of group {group}"
+        )),
         (true, false) | (false, true) => Ok(()),
     }
 }
@@ -93,18 +106,38 @@ mod tests {
     }
 
     fn batch(offset: u64, is_visible: bool) -> FilteredBatch {
-        FilteredBatch { base_offset: Offset(offset), is_visible }
+        FilteredBatch {
+            base_offset: Offset(offset),
+            is_visible,
+        }
     }
 
     fn read(start: u64, stable: u64, batches: &[FilteredBatch]) -> Fact<'_> {
         let (start_offset, last_stable_offset) = (Offset(start), Offset(stable));
-        Fact::ReadCommitted { life: life(2), group: GROUP, start_offset, last_stable_offset, batches }
+        Fact::ReadCommitted {
+            life: life(2),
+            group: GROUP,
+            start_offset,
+            last_stable_offset,
+            batches,
+        }
     }
 
     #[test]
     fn requires_exactly_the_committed_batches() {
-        let (log, good) = (log(), [batch(0, false), batch(1, false), batch(2, true), batch(3, false)]);
-        must_pass(ReadIsolation, &[first_committed(1, &log), read(0, 4, &good)]);
+        let (log, good) = (
+            log(),
+            [
+                batch(0, false),
+                batch(1, false),
+                batch(2, true),
+                batch(3, false),
+            ],
+        );
+        must_pass(
+            ReadIsolation,
+            &[first_committed(1, &log), read(0, 4, &good)],
+        );
         must_fail(
             ReadIsolation,
             &[first_committed(1, &log), read(0, 4, &[batch(0, true)])],
@@ -120,18 +153,40 @@ mod tests {
     #[test]
     fn rejects_a_read_past_an_open_transaction_unless_its_records_are_deleted() {
         let (log, plain) = (log(), [batch(5, true)]);
-        must_fail(ReadIsolation, &[first_committed(1, &log), read(0, 4, &plain)], "served offset 5");
-        must_fail(ReadIsolation, &[first_committed(1, &log), read(0, 6, &[])], "it is 4");
-        must_fail(ReadIsolation, &[first_committed(1, &log[..3]), read(0, 3, &[])], "it is 2");
-        must_pass(ReadIsolation, &[first_committed(1, &log), read(5, 6, &plain)]);
+        must_fail(
+            ReadIsolation,
+            &[first_committed(1, &log), read(0, 4, &plain)],
+            "served offset 5",
+        );
+        must_fail(
+            ReadIsolation,
+            &[first_committed(1, &log), read(0, 6, &[])],
+            "it is 4",
+        );
+        must_fail(
+            ReadIsolation,
+            &[first_committed(1, &log[..3]), read(0, 3, &[])],
+            "it is 2",
+        );
+        must_pass(
+            ReadIsolation,
+            &[first_committed(1, &log), read(5, 6, &plain)],
+        );
     }
 
     #[test]
     fn rejects_a_replica_that_ends_with_another_last_stable_offset() {
         let log = log();
-        let ends =
-            |offset| Fact::FinalStable { life: life(2), group: GROUP, last_stable_offset: Offset(offset) };
+        let ends = |offset| Fact::FinalStable {
+            life: life(2),
+            group: GROUP,
+            last_stable_offset: Offset(offset),
+        };
         must_pass(ReadIsolation, &[first_committed(1, &log[..4]), ends(4)]);
-        must_fail(ReadIsolation, &[first_committed(1, &log[..4]), ends(2)], "it is 4");
+        must_fail(
+            ReadIsolation,
+            &[first_committed(1, &log[..4]), ends(2)],
+            "it is 4",
+        );
     }
 }

@@ -27,12 +27,20 @@ impl Election {
     fn new(life: Life, log: &[Digest], start: EntryId) -> Self {
         let mut term_starts: Vec<EntryId> = Vec::new();
         for entry in log {
-            if term_starts.last().is_none_or(|known| known.term != entry.id().term) {
+            if term_starts
+                .last()
+                .is_none_or(|known| known.term != entry.id().term)
+            {
                 term_starts.push(entry.id());
             }
         }
         let last = log.last().map_or(start.index, |entry| entry.id().index);
-        Self { life, start: start.index, term_starts, last }
+        Self {
+            life,
+            start: start.index,
+            term_starts,
+            last,
+        }
     }
 
     /// Returns whether the leader's log held this entry at the election. Entries before the log's start count as held,
@@ -41,8 +49,13 @@ impl Election {
         if id.index <= self.start {
             return true;
         }
-        let run = self.term_starts.partition_point(|first| first.index <= id.index);
-        let term = run.checked_sub(1).and_then(|run| self.term_starts.get(run)).map(|first| first.term);
+        let run = self
+            .term_starts
+            .partition_point(|first| first.index <= id.index);
+        let term = run
+            .checked_sub(1)
+            .and_then(|run| self.term_starts.get(run))
+            .map(|first| first.term);
         id.index <= self.last && term == Some(id.term)
     }
 }
@@ -54,7 +67,14 @@ impl Check for LeaderComplete {
 
     fn observe(&mut self, fact: &Fact<'_>, ledger: &Ledger) -> Result<(), String> {
         match fact {
-            Fact::Elected { life, group, term, log, log_start, memberships: _ } => {
+            Fact::Elected {
+                life,
+                group,
+                term,
+                log,
+                log_start,
+                memberships: _,
+            } => {
                 let election = Election::new(*life, log, *log_start);
                 let missing = ledger
                     .entries(*group)
@@ -69,15 +89,32 @@ impl Check for LeaderComplete {
                         entry.committed_in,
                     ));
                 }
-                self.elected.entry(*group).or_default().insert(*term, election);
+                self.elected
+                    .entry(*group)
+                    .or_default()
+                    .insert(*term, election);
                 Ok(())
             }
-            Fact::FirstCommitted { group, term, entries, .. } => {
-                let later =
-                    self.elected.get(group).into_iter().flat_map(|elected| elected.range(term.next()..));
+            Fact::FirstCommitted {
+                group,
+                term,
+                entries,
+                ..
+            } => {
+                let later = self
+                    .elected
+                    .get(group)
+                    .into_iter()
+                    .flat_map(|elected| elected.range(term.next()..));
                 for (leader_term, election) in later {
                     if let Some(entry) = entries.iter().find(|entry| !election.holds(entry.id())) {
-                        return Err(missing_entry_message(*group, *leader_term, election, entry.id(), *term));
+                        return Err(missing_entry_message(
+                            *group,
+                            *leader_term,
+                            election,
+                            entry.id(),
+                            *term,
+                        ));
                     }
                 }
                 Ok(())
@@ -111,7 +148,11 @@ mod tests {
         let log = [no_op(1, 1, 0), data(1, 2, 0, 1)];
         must_fail(
             LeaderComplete::default(),
-            &[elected(1, 1, &[]), first_committed(1, &log), elected(2, 2, &log[..1])],
+            &[
+                elected(1, 1, &[]),
+                first_committed(1, &log),
+                elected(2, 2, &log[..1]),
+            ],
             "without entry 1.2",
         );
     }

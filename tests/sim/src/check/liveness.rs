@@ -21,10 +21,19 @@ impl Check for Liveness {
     fn observe(&mut self, fact: &Fact<'_>, _: &Ledger) -> Result<(), String> {
         match fact {
             Fact::NotLive { what } => Err((*what).to_owned()),
-            Fact::Final { life, group, leader: None, .. } => {
-                Err(format!("{life} knows no leader of group {group}"))
-            }
-            Fact::Final { life, group, leader: Some(leader), term, .. } => {
+            Fact::Final {
+                life,
+                group,
+                leader: None,
+                ..
+            } => Err(format!("{life} knows no leader of group {group}")),
+            Fact::Final {
+                life,
+                group,
+                leader: Some(leader),
+                term,
+                ..
+            } => {
                 let known = *self.leaders.entry(*group).or_insert((*leader, *term));
                 if known == (*leader, *term) {
                     return Ok(());
@@ -59,14 +68,35 @@ mod tests {
 
     #[test]
     fn rejects_an_unknown_leader_and_disagreement_about_it() {
-        must_fail(Liveness::default(), &[last(1, Some(1), 3), last(2, None, 3)], "knows no leader");
-        must_fail(Liveness::default(), &[last(1, Some(1), 3), last(2, Some(3), 3)], "follows node 3");
-        must_fail(Liveness::default(), &[last(1, Some(1), 3), last(2, Some(1), 2)], "in term 2");
-        must_pass(Liveness::default(), &[last(1, Some(1), 3), last(2, Some(1), 3)]);
+        must_fail(
+            Liveness::default(),
+            &[last(1, Some(1), 3), last(2, None, 3)],
+            "knows no leader",
+        );
+        must_fail(
+            Liveness::default(),
+            &[last(1, Some(1), 3), last(2, Some(3), 3)],
+            "follows node 3",
+        );
+        must_fail(
+            Liveness::default(),
+            &[last(1, Some(1), 3), last(2, Some(1), 2)],
+            "in term 2",
+        );
+        must_pass(
+            Liveness::default(),
+            &[last(1, Some(1), 3), last(2, Some(1), 3)],
+        );
     }
 
     #[test]
     fn rejects_a_cluster_that_does_not_become_idle() {
-        must_fail(Liveness::default(), &[Fact::NotLive { what: "node 2 keeps sending" }], "keeps sending");
+        must_fail(
+            Liveness::default(),
+            &[Fact::NotLive {
+                what: "node 2 keeps sending",
+            }],
+            "keeps sending",
+        );
     }
 }

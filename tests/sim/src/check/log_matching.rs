@@ -36,23 +36,45 @@ impl Check for LogMatching {
         if let Fact::Elected { group, term, .. } = fact {
             self.led.insert((*group, *term));
         }
-        if let Fact::Reopened { life, group, last, hard_state } = fact {
+        if let Fact::Reopened {
+            life,
+            group,
+            last,
+            hard_state,
+        } = fact
+        {
             let forgotten = last.term.max(hard_state.term).next();
-            let range = (*group, EntryId::new(forgotten, Index::ZERO))..(GroupId(group.0 + 1), EntryId::ZERO);
+            let range = (*group, EntryId::new(forgotten, Index::ZERO))
+                ..(GroupId(group.0 + 1), EntryId::ZERO);
             let is_free = |(_, id): &(GroupId, EntryId), seen: &mut Seen| {
-                seen.by.node == life.node && !seen.is_copied && !self.led.contains(&(*group, id.term))
+                seen.by.node == life.node
+                    && !seen.is_copied
+                    && !self.led.contains(&(*group, id.term))
             };
             self.entries.extract_if(range, is_free).for_each(drop);
         }
-        let Fact::Appended { life, group, previous, entry } = fact else {
+        let Fact::Appended {
+            life,
+            group,
+            previous,
+            entry,
+        } = fact
+        else {
             return Ok(());
         };
         let id = entry.id();
         if previous.index.next() != id.index || previous.term > id.term {
-            return Err(format!("{life} appended {id} of group {group} right after {previous}"));
+            return Err(format!(
+                "{life} appended {id} of group {group} right after {previous}"
+            ));
         }
         let bytes = entry.is_uncompacted().then_some(entry.bytes);
-        let seen = Seen { by: *life, is_copied: false, previous: *previous, bytes };
+        let seen = Seen {
+            by: *life,
+            is_copied: false,
+            previous: *previous,
+            bytes,
+        };
         let known = self.entries.entry((*group, id)).or_insert(seen);
         known.bytes = known.bytes.or(bytes);
         known.is_copied |= known.by.node != life.node;
@@ -104,19 +126,35 @@ mod tests {
     fn a_lost_id_may_be_reused_unless_a_leader_issued_it_or_another_node_has_it() {
         let entry = no_op(3, 2, 0);
         let after = |node, term| appended(node, id(term, 1), &entry);
-        let lost =
-            || Fact::Reopened { life: life(1), group: GROUP, last: id(1, 1), hard_state: Default::default() };
+        let lost = || Fact::Reopened {
+            life: life(1),
+            group: GROUP,
+            last: id(1, 1),
+            hard_state: Default::default(),
+        };
         must_pass(LogMatching::default(), &[after(1, 1), lost(), after(1, 2)]);
         for known in [elected(1, 3, &[]), after(2, 1)] {
-            must_fail(LogMatching::default(), &[after(1, 1), known, lost(), after(1, 2)], "follows 1.1 on");
+            must_fail(
+                LogMatching::default(),
+                &[after(1, 1), known, lost(), after(1, 2)],
+                "follows 1.1 on",
+            );
         }
     }
 
     #[test]
     fn rejects_an_index_gap_and_a_decreasing_term() {
         let entry = no_op(3, 3, 0);
-        must_fail(LogMatching::default(), &[appended(1, id(1, 1), &entry)], "right after 1.1");
-        must_fail(LogMatching::default(), &[appended(1, id(4, 2), &entry)], "right after 4.2");
+        must_fail(
+            LogMatching::default(),
+            &[appended(1, id(1, 1), &entry)],
+            "right after 1.1",
+        );
+        must_fail(
+            LogMatching::default(),
+            &[appended(1, id(4, 2), &entry)],
+            "right after 4.2",
+        );
     }
 
     #[test]

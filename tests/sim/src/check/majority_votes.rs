@@ -23,15 +23,38 @@ impl Check for MajorityVotes {
 
     fn observe(&mut self, fact: &Fact<'_>, _: &Ledger) -> Result<(), String> {
         match fact {
-            Fact::Sent { life, group, to, message: Message::VoteReply { term, granted: true }, .. } => {
-                self.votes.entry((*group, *term, *to)).or_default().insert(life.node);
+            Fact::Sent {
+                life,
+                group,
+                to,
+                message:
+                    Message::VoteReply {
+                        term,
+                        granted: true,
+                    },
+                ..
+            } => {
+                self.votes
+                    .entry((*group, *term, *to))
+                    .or_default()
+                    .insert(life.node);
                 Ok(())
             }
-            Fact::Elected { life, group, term, memberships, .. } => {
+            Fact::Elected {
+                life,
+                group,
+                term,
+                memberships,
+                ..
+            } => {
                 let told = self.votes.get(&(*group, *term, life.node));
-                let votes_for =
-                    |voter: NodeId| voter == life.node || told.is_some_and(|told| told.contains(&voter));
-                if memberships.iter().any(|membership| membership.is_majority(votes_for)) {
+                let votes_for = |voter: NodeId| {
+                    voter == life.node || told.is_some_and(|told| told.contains(&voter))
+                };
+                if memberships
+                    .iter()
+                    .any(|membership| membership.is_majority(votes_for))
+                {
                     return Ok(());
                 }
                 let known = memberships.iter().flat_map(Membership::electors);
@@ -52,19 +75,46 @@ mod tests {
     use crate::facts::OnDisk;
 
     fn told<'a>(node: u32, to: u32, message: &'a Message, disk: &'a OnDisk) -> Fact<'a> {
-        Fact::Sent { life: life(node), group: GROUP, to: NodeId(to), message, disk }
+        Fact::Sent {
+            life: life(node),
+            group: GROUP,
+            to: NodeId(to),
+            message,
+            disk,
+        }
     }
 
     fn grant(term: u64) -> Message {
-        Message::VoteReply { term: Term(term), granted: true }
+        Message::VoteReply {
+            term: Term(term),
+            granted: true,
+        }
     }
 
     #[test]
     fn rejects_a_leader_without_a_majority() {
-        must_fail(MajorityVotes::default(), &[elected(1, 3, &[])], "with the votes of {NodeId(1)} only");
-        let (disk, refusal) = (OnDisk::default(), Message::VoteReply { term: Term(3), granted: false });
-        let refused = [told(2, 1, &refusal, &disk), told(3, 1, &refusal, &disk), elected(1, 3, &[])];
-        must_fail(MajorityVotes::default(), &refused, "in term 3 with the votes");
+        must_fail(
+            MajorityVotes::default(),
+            &[elected(1, 3, &[])],
+            "with the votes of {NodeId(1)} only",
+        );
+        let (disk, refusal) = (
+            OnDisk::default(),
+            Message::VoteReply {
+                term: Term(3),
+                granted: false,
+            },
+        );
+        let refused = [
+            told(2, 1, &refusal, &disk),
+            told(3, 1, &refusal, &disk),
+            elected(1, 3, &[]),
+        ];
+        must_fail(
+            MajorityVotes::default(),
+            &refused,
+            "in term 3 with the votes",
+        );
     }
 
     #[test]
@@ -76,13 +126,20 @@ mod tests {
             told(4, 1, &current, &disk),
             told(1, 1, &current, &disk),
         ] {
-            must_fail(MajorityVotes::default(), &[vote, elected(1, 3, &[])], "in term 3 with the votes");
+            must_fail(
+                MajorityVotes::default(),
+                &[vote, elected(1, 3, &[])],
+                "in term 3 with the votes",
+            );
         }
     }
 
     #[test]
     fn accepts_a_leader_with_two_of_three_votes() {
         let (disk, current) = (OnDisk::default(), grant(3));
-        must_pass(MajorityVotes::default(), &[told(2, 1, &current, &disk), elected(1, 3, &[])]);
+        must_pass(
+            MajorityVotes::default(),
+            &[told(2, 1, &current, &disk), elected(1, 3, &[])],
+        );
     }
 }

@@ -26,11 +26,18 @@ impl Check for SameMetadata {
     }
 
     fn observe(&mut self, fact: &Fact<'_>, _: &Ledger) -> Result<(), String> {
-        let Fact::Published { life, image } = fact else { return Ok(()) };
-        let (first, known) =
-            self.published.entry(image.applied).or_insert_with(|| (*life, Arc::clone(image)));
+        let Fact::Published { life, image } = fact else {
+            return Ok(());
+        };
+        let (first, known) = self
+            .published
+            .entry(image.applied)
+            .or_insert_with(|| (*life, Arc::clone(image)));
         if **known != ***image {
-            return Err(format!("at entry {} {first} knows {known:?}, and {life} {image:?}", image.applied));
+            return Err(format!(
+                "at entry {} {first} knows {known:?}, and {life} {image:?}",
+                image.applied
+            ));
         }
         if self.published.len() > IMAGES {
             self.published.pop_first();
@@ -56,8 +63,18 @@ mod tests {
         };
         let images = [image(5, 1), image(5, 1), image(6, 2), image(5, 2)];
         let lives = [1, 2, 3, 4].map(life);
-        let published = |nth: usize| Fact::Published { life: lives[nth], image: &images[nth] };
-        must_pass(SameMetadata::default(), &[published(0), published(1), published(2)]);
-        must_fail(SameMetadata::default(), &[published(0), published(2), published(3)], "at entry 5 ");
+        let published = |nth: usize| Fact::Published {
+            life: lives[nth],
+            image: &images[nth],
+        };
+        must_pass(
+            SameMetadata::default(),
+            &[published(0), published(1), published(2)],
+        );
+        must_fail(
+            SameMetadata::default(),
+            &[published(0), published(2), published(3)],
+            "at entry 5 ",
+        );
     }
 }

@@ -14,9 +14,13 @@ impl Check for NoAlarms {
 
     fn observe(&mut self, fact: &Fact<'_>, _: &Ledger) -> Result<(), String> {
         match fact {
-            Fact::Failed { life, group, reason } => {
-                Err(format!("{life} cannot use its log of group {group}: {reason}"))
-            }
+            Fact::Failed {
+                life,
+                group,
+                reason,
+            } => Err(format!(
+                "{life} cannot use its log of group {group}: {reason}"
+            )),
             Fact::Alarmed { life, group, alarm } => {
                 Err(format!("{life} raises an alarm in group {group}: {alarm}"))
             }
@@ -32,9 +36,17 @@ mod tests {
 
     #[test]
     fn rejects_alarms_and_log_failures() {
-        let alarm = Fact::Alarmed { life: life(1), group: GROUP, alarm: "TwoLeaders" };
+        let alarm = Fact::Alarmed {
+            life: life(1),
+            group: GROUP,
+            alarm: "TwoLeaders",
+        };
         must_fail(NoAlarms, &[alarm], "TwoLeaders");
-        let failed = Fact::Failed { life: life(1), group: GROUP, reason: "bad checksum" };
+        let failed = Fact::Failed {
+            life: life(1),
+            group: GROUP,
+            reason: "bad checksum",
+        };
         must_fail(NoAlarms, &[failed], "bad checksum");
     }
 }

@@ -28,7 +28,11 @@ impl Check for MonotonicOffsets {
 
     fn observe(&mut self, fact: &Fact<'_>, ledger: &Ledger) -> Result<(), String> {
         match fact {
-            Fact::OffsetQueried { question, group, query } => {
+            Fact::OffsetQueried {
+                question,
+                group,
+                query,
+            } => {
                 let start = self.starts.get(group).copied().unwrap_or_default();
                 let least = match query {
                     QueryKind::Start => start,
@@ -38,23 +42,44 @@ impl Check for MonotonicOffsets {
                 self.asked.insert(*question, least);
                 Ok(())
             }
-            Fact::OffsetReturned { question, life, group, answer } => {
+            Fact::OffsetReturned {
+                question,
+                life,
+                group,
+                answer,
+            } => {
                 let Some(least) = self.asked.remove(question) else {
-                    return Err(format!("{life} answers a question of group {group} that was not asked"));
+                    return Err(format!(
+                        "{life} answers a question of group {group} that was not asked"
+                    ));
                 };
                 self.told(*life, *group, *answer, least, ledger)
             }
-            Fact::Deleted { group, start_offset } => {
+            Fact::Deleted {
+                group,
+                start_offset,
+            } => {
                 let start = self.starts.entry(*group).or_default();
                 *start = (*start).max(*start_offset);
                 Ok(())
             }
             Fact::Elected { life, group, .. } => {
-                self.elected.insert((*life, *group), ledger.next_offset(*group));
+                self.elected
+                    .insert((*life, *group), ledger.next_offset(*group));
                 Ok(())
             }
-            Fact::Served { life, group, high_watermark, served_by: ServedBy::Leader, .. } => {
-                let least = self.elected.get(&(*life, *group)).copied().unwrap_or_default();
+            Fact::Served {
+                life,
+                group,
+                high_watermark,
+                served_by: ServedBy::Leader,
+                ..
+            } => {
+                let least = self
+                    .elected
+                    .get(&(*life, *group))
+                    .copied()
+                    .unwrap_or_default();
                 if *high_watermark < least {
                     return Err(format!(
                         "{life} tells a reader of group {group} that the high watermark is {high_watermark}; \
@@ -84,14 +109,20 @@ impl MonotonicOffsets {
                 (format!("group {group} begins"), start)
             }
             QueryResult::End(end) => (format!("group {group} ends"), end),
-            QueryResult::EndOfTerm(term, end) => (format!("term {term} of group {group} ends"), end),
+            QueryResult::EndOfTerm(term, end) => {
+                (format!("term {term} of group {group} ends"), end)
+            }
         };
         if found < least {
-            return Err(format!("{life} says that {what} at {found}; before the question it was {least}"));
+            return Err(format!(
+                "{life} says that {what} at {found}; before the question it was {least}"
+            ));
         }
         let committed = ledger.next_offset(group);
         if found > committed {
-            return Err(format!("{life} says that {what} at {found}; committed is only up to {committed}"));
+            return Err(format!(
+                "{life} says that {what} at {found}; committed is only up to {committed}"
+            ));
         }
         Ok(())
     }
@@ -101,7 +132,9 @@ impl MonotonicOffsets {
 fn end_of(group: GroupId, term: Term, ledger: &Ledger) -> Offset {
     let entries = ledger.entries(group);
     let count = entries.partition_point(|entry| entry.digest.id().term <= term);
-    entries[..count].last().map_or(Offset::ZERO, |entry| entry.digest.header.next_offset())
+    entries[..count]
+        .last()
+        .map_or(Offset::ZERO, |entry| entry.digest.header.next_offset())
 }
 
 #[cfg(test)]
@@ -110,11 +143,20 @@ mod tests {
     use super::*;
 
     fn asked(question: u64, query: QueryKind) -> Fact<'static> {
-        Fact::OffsetQueried { question, group: GROUP, query }
+        Fact::OffsetQueried {
+            question,
+            group: GROUP,
+            query,
+        }
     }
 
     fn told(question: u64, answer: QueryResult) -> Fact<'static> {
-        Fact::OffsetReturned { question, life: life(2), group: GROUP, answer }
+        Fact::OffsetReturned {
+            question,
+            life: life(2),
+            group: GROUP,
+            answer,
+        }
     }
 
     fn served(high_watermark: u64) -> Fact<'static> {
@@ -131,7 +173,10 @@ mod tests {
     }
 
     fn deleted(start: u64) -> Fact<'static> {
-        Fact::Deleted { group: GROUP, start_offset: Offset(start) }
+        Fact::Deleted {
+            group: GROUP,
+            start_offset: Offset(start),
+        }
     }
 
     #[test]
@@ -139,26 +184,51 @@ mod tests {
         let log = [no_op(1, 1, 0), data(1, 2, 0, 2)];
         let more = [data(1, 3, 2, 3)];
         let end = |offset| told(1, QueryResult::End(Offset(offset)));
-        let history = [first_committed(1, &log), asked(1, QueryKind::End), first_committed(1, &more), end(2)];
+        let history = [
+            first_committed(1, &log),
+            asked(1, QueryKind::End),
+            first_committed(1, &more),
+            end(2),
+        ];
         must_pass(MonotonicOffsets::default(), &history);
-        let history = [first_committed(1, &log), first_committed(1, &more), asked(1, QueryKind::End), end(2)];
-        must_fail(MonotonicOffsets::default(), &history, "before the question it was 5");
+        let history = [
+            first_committed(1, &log),
+            first_committed(1, &more),
+            asked(1, QueryKind::End),
+            end(2),
+        ];
+        must_fail(
+            MonotonicOffsets::default(),
+            &history,
+            "before the question it was 5",
+        );
     }
 
     #[test]
     fn rejects_an_end_above_the_commit() {
         let log = [no_op(1, 1, 0), data(1, 2, 0, 2)];
-        let history =
-            [first_committed(1, &log), asked(1, QueryKind::End), told(1, QueryResult::End(Offset(3)))];
+        let history = [
+            first_committed(1, &log),
+            asked(1, QueryKind::End),
+            told(1, QueryResult::End(Offset(3))),
+        ];
         must_fail(MonotonicOffsets::default(), &history, "only up to 2");
     }
 
     #[test]
     fn rejects_an_end_of_term_that_is_too_low() {
-        let log = [no_op(1, 1, 0), data(1, 2, 0, 2), no_op(2, 3, 2), data(2, 4, 2, 1)];
-        for (asked_term, end, words) in
-            [(1, 1, Some("was 2")), (1, 2, None), (2, 2, Some("was 3")), (5, 3, None)]
-        {
+        let log = [
+            no_op(1, 1, 0),
+            data(1, 2, 0, 2),
+            no_op(2, 3, 2),
+            data(2, 4, 2, 1),
+        ];
+        for (asked_term, end, words) in [
+            (1, 1, Some("was 2")),
+            (1, 2, None),
+            (2, 2, Some("was 3")),
+            (5, 3, None),
+        ] {
             let history = [
                 first_committed(2, &log),
                 asked(1, QueryKind::EndOfTerm(Term(asked_term))),
@@ -185,19 +255,34 @@ mod tests {
             asked(3, QueryKind::Start),
             start(3, 4),
         ];
-        must_fail(MonotonicOffsets::default(), &history, "before the question it was 5");
+        must_fail(
+            MonotonicOffsets::default(),
+            &history,
+            "before the question it was 5",
+        );
     }
 
     #[test]
     fn rejects_a_new_leaders_watermark_below_earlier_commits() {
         let log = [no_op(1, 1, 0), data(1, 2, 0, 9)];
         let history = [first_committed(1, &log), elected(2, 2, &log), served(0)];
-        must_fail(MonotonicOffsets::default(), &history, "9 was committed before");
-        must_pass(MonotonicOffsets::default(), &[elected(2, 2, &log), first_committed(1, &log), served(0)]);
+        must_fail(
+            MonotonicOffsets::default(),
+            &history,
+            "9 was committed before",
+        );
+        must_pass(
+            MonotonicOffsets::default(),
+            &[elected(2, 2, &log), first_committed(1, &log), served(0)],
+        );
     }
 
     #[test]
     fn rejects_a_response_without_a_query() {
-        must_fail(MonotonicOffsets::default(), &[told(1, QueryResult::End(Offset(0)))], "not asked");
+        must_fail(
+            MonotonicOffsets::default(),
+            &[told(1, QueryResult::End(Offset(0)))],
+            "not asked",
+        );
     }
 }

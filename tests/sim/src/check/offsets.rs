@@ -30,7 +30,9 @@ impl Check for OffsetsDense {
                 Ok(())
             }
             Fact::Final { group, log, .. } => {
-                let mut expected = log.first().map_or(Offset::ZERO, |entry| entry.header.base_offset);
+                let mut expected = log
+                    .first()
+                    .map_or(Offset::ZERO, |entry| entry.header.base_offset);
                 for entry in *log {
                     expected = follow(*group, entry, expected)?;
                 }
@@ -59,7 +61,11 @@ mod tests {
 
     #[test]
     fn rejects_a_log_that_does_not_start_at_zero() {
-        must_fail(OffsetsDense::default(), &[first_committed(1, &[data(1, 1, 1, 1)])], "where 0 comes next");
+        must_fail(
+            OffsetsDense::default(),
+            &[first_committed(1, &[data(1, 1, 1, 1)])],
+            "where 0 comes next",
+        );
     }
 
     #[test]
@@ -74,7 +80,15 @@ mod tests {
 
     #[test]
     fn entries_without_records_use_no_offset() {
-        let log = [no_op(1, 1, 0), data(1, 2, 0, 3), no_op(2, 3, 3), data(2, 4, 3, 1)];
-        must_pass(OffsetsDense::default(), &[first_committed(1, &log[..2]), first_committed(2, &log[2..])]);
+        let log = [
+            no_op(1, 1, 0),
+            data(1, 2, 0, 3),
+            no_op(2, 3, 3),
+            data(2, 4, 3, 1),
+        ];
+        must_pass(
+            OffsetsDense::default(),
+            &[first_committed(1, &log[..2]), first_committed(2, &log[2..])],
+        );
     }
 }

@@ -23,8 +23,15 @@ impl Check for UniqueProducerIds {
         match fact {
             Fact::IdsAllocated { life, id } => {
                 let overlaps = |other: &ProducerId| other.0.abs_diff(id.0) < PRODUCER_IDS_BLOCK;
-                let neighbours = [self.given.range(..*id).next_back(), self.given.range(*id..).next()];
-                if let Some(other) = neighbours.into_iter().flatten().find(|other| overlaps(other)) {
+                let neighbours = [
+                    self.given.range(..*id).next_back(),
+                    self.given.range(*id..).next(),
+                ];
+                if let Some(other) = neighbours
+                    .into_iter()
+                    .flatten()
+                    .find(|other| overlaps(other))
+                {
                     return Err(format!(
                         "{life} gives the producer ids from {id} on, {other} and on are given"
                     ));
@@ -44,11 +51,26 @@ mod tests {
 
     #[test]
     fn rejects_overlapping_blocks_of_ids() {
-        let given = |node, id| Fact::IdsAllocated { life: life(node), id: ProducerId(id) };
+        let given = |node, id| Fact::IdsAllocated {
+            life: life(node),
+            id: ProducerId(id),
+        };
         let next = 7 + PRODUCER_IDS_BLOCK;
         must_pass(UniqueProducerIds::default(), &[given(1, next), given(2, 7)]);
-        must_fail(UniqueProducerIds::default(), &[given(1, 7), given(2, 7)], "ids from 7 on");
-        must_fail(UniqueProducerIds::default(), &[given(1, next), given(2, 8)], "ids from 8 on");
-        must_fail(UniqueProducerIds::default(), &[given(1, 7), given(2, next - 1)], "7 and on are given");
+        must_fail(
+            UniqueProducerIds::default(),
+            &[given(1, 7), given(2, 7)],
+            "ids from 7 on",
+        );
+        must_fail(
+            UniqueProducerIds::default(),
+            &[given(1, next), given(2, 8)],
+            "ids from 8 on",
+        );
+        must_fail(
+            UniqueProducerIds::default(),
+            &[given(1, 7), given(2, next - 1)],
+            "7 and on are given",
+        );
     }
 }

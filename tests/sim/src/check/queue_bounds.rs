@@ -13,9 +13,14 @@ impl Check for QueueBounds {
 
     fn observe(&mut self, fact: &Fact<'_>, _: &Ledger) -> Result<(), String> {
         match fact {
-            Fact::QueueLevel { life, what, level, bound } if level > bound => {
-                Err(format!("{what} of {life} holds {level}, its bound is {bound}"))
-            }
+            Fact::QueueLevel {
+                life,
+                what,
+                level,
+                bound,
+            } if level > bound => Err(format!(
+                "{what} of {life} holds {level}, its bound is {bound}"
+            )),
             _ => Ok(()),
         }
     }
@@ -28,7 +33,16 @@ mod tests {
 
     #[test]
     fn rejects_a_level_above_the_bound() {
-        let filled = |level| Fact::QueueLevel { life: life(1), what: "inbox", level, bound: 8 };
-        must_fail(QueueBounds, &[filled(8), filled(9)], "inbox of node 1 (start 0) holds 9");
+        let filled = |level| Fact::QueueLevel {
+            life: life(1),
+            what: "inbox",
+            level,
+            bound: 8,
+        };
+        must_fail(
+            QueueBounds,
+            &[filled(8), filled(9)],
+            "inbox of node 1 (start 0) holds 9",
+        );
     }
 }

@@ -15,11 +15,20 @@ impl Check for QuorumDurable {
     }
 
     fn observe(&mut self, fact: &Fact<'_>, _: &Ledger) -> Result<(), String> {
-        let Fact::FirstCommitted { group, term, entries, memberships, holders, .. } = fact else {
+        let Fact::FirstCommitted {
+            group,
+            term,
+            entries,
+            memberships,
+            holders,
+            ..
+        } = fact
+        else {
             return Ok(());
         };
         for (entry, held_by) in entries.iter().zip(holders.iter()) {
-            let is_held = |membership: &Membership| membership.is_majority(|node| held_by.contains(&node));
+            let is_held =
+                |membership: &Membership| membership.is_majority(|node| held_by.contains(&node));
             if !memberships.iter().any(is_held) {
                 return Err(format!(
                     "entry {} of group {group} was committed in term {term} while durable on {held_by:?} only, of \
@@ -55,14 +64,22 @@ mod tests {
     fn rejects_a_commit_on_a_minority_of_disks() {
         let entries = [no_op(1, 1, 0), no_op(1, 2, 0)];
         let holders = [vec![NodeId(1), NodeId(2)], vec![NodeId(1)]];
-        must_fail(QuorumDurable, &[with_holders(&entries, &holders)], "entry 1.2");
+        must_fail(
+            QuorumDurable,
+            &[with_holders(&entries, &holders)],
+            "entry 1.2",
+        );
     }
 
     #[test]
     fn a_learner_does_not_count_towards_the_majority() {
         let entries = [no_op(1, 1, 0)];
         let holders = [vec![NodeId(1), NodeId(9)]];
-        must_fail(QuorumDurable, &[with_holders(&entries, &holders)], "entry 1.1");
+        must_fail(
+            QuorumDurable,
+            &[with_holders(&entries, &holders)],
+            "entry 1.1",
+        );
     }
 
     #[test]

@@ -41,12 +41,24 @@ impl Check for RedisSafety {
             Fact::RedisAsked { request, intent } => {
                 self.pending.insert(
                     *request,
-                    (*intent, self.latest.get(&intent.hash_tag).copied().unwrap_or_default()),
+                    (
+                        *intent,
+                        self.latest
+                            .get(&intent.hash_tag)
+                            .copied()
+                            .unwrap_or_default(),
+                    ),
                 );
                 Ok(())
             }
-            Fact::RedisAnswered { life, request, answer } => {
-                let Some((intent, floor)) = self.pending.remove(request) else { return Ok(()) };
+            Fact::RedisAnswered {
+                life,
+                request,
+                answer,
+            } => {
+                let Some((intent, floor)) = self.pending.remove(request) else {
+                    return Ok(());
+                };
                 self.check(intent, floor, answer)
                     .map_err(|why| format!("{why}: {life} answered {intent:?} with {answer:?}"))
             }
@@ -72,15 +84,21 @@ impl RedisSafety {
         else {
             return Err("a transaction failed");
         };
-        let [count, list, set, hash, renamed, expiring] =
-            replies.last_chunk().ok_or("too few replies")?.each_ref().map(numbers);
-        let (version, last) = (count.first().copied().unwrap_or(0), Vec::from_iter(list.last().copied()));
+        let [count, list, set, hash, renamed, expiring] = replies
+            .last_chunk()
+            .ok_or("too few replies")?
+            .each_ref()
+            .map(numbers);
+        let (version, last) = (
+            count.first().copied().unwrap_or(0),
+            Vec::from_iter(list.last().copied()),
+        );
         let state = (version, expiring.is_empty());
         if state < floor {
             return Err("a stale read or a lost write: an earlier answer showed a later state");
         }
-        let is_whole =
-            list.len() as u64 == version.min(3) && [set, hash, renamed].iter().all(|it| *it == last);
+        let is_whole = list.len() as u64 == version.min(3)
+            && [set, hash, renamed].iter().all(|it| *it == last);
         if !is_whole
             || !(expiring.is_empty() || expiring == last)
             || intent.token.is_some_and(|own| last != [own])
@@ -89,7 +107,12 @@ impl RedisSafety {
         }
         for (token, version) in list.into_iter().rev().zip((1..=version).rev()) {
             self.place(token, Some(version))?;
-            if *self.tokens.entry((intent.hash_tag, version)).or_insert(token) != token {
+            if *self
+                .tokens
+                .entry((intent.hash_tag, version))
+                .or_insert(token)
+                != token
+            {
                 return Err("a lost write: two writes have the same version");
             }
         }
@@ -100,7 +123,9 @@ impl RedisSafety {
 
     fn place(&mut self, token: u64, version: Option<u64>) -> Result<(), &'static str> {
         let is_consistent = *self.versions.entry(token).or_insert(version) == version;
-        is_consistent.then_some(()).ok_or("a write took effect twice, or although it was rejected")
+        is_consistent
+            .then_some(())
+            .ok_or("a write took effect twice, or although it was rejected")
     }
 }
 

@@ -26,7 +26,9 @@ impl Check for SchemaIds {
     }
 
     fn observe(&mut self, fact: &Fact<'_>, _: &Ledger) -> Result<(), String> {
-        let Fact::Published { life, image } = fact else { return Ok(()) };
+        let Fact::Published { life, image } = fact else {
+            return Ok(());
+        };
         if image.schemas.is_empty() || self.known.contains_key(&image.applied) {
             return Ok(());
         }
@@ -39,15 +41,25 @@ impl Check for SchemaIds {
                 ));
             }
         }
-        let before = image.applied.previous().and_then(|before| self.known.get(&before));
+        let before = image
+            .applied
+            .previous()
+            .and_then(|before| self.known.get(&before));
         for (name, subject) in image.schemas.subjects("") {
             let numbers: Vec<u32> = subject.versions.keys().copied().collect();
-            if !numbers.iter().copied().eq(1..=u32::try_from(numbers.len()).unwrap_or(u32::MAX)) {
+            if !numbers
+                .iter()
+                .copied()
+                .eq(1..=u32::try_from(numbers.len()).unwrap_or(u32::MAX))
+            {
                 return Err(format!("{life} knows the versions {numbers:?} of {name}"));
             }
             let was = before.and_then(|before| before.subject(name));
-            if was.is_some_and(|was| is_closed(was) && was.versions.len() < subject.versions.len()) {
-                return Err(format!("{life} knows a new version of {name}, which was closed"));
+            if was.is_some_and(|was| is_closed(was) && was.versions.len() < subject.versions.len())
+            {
+                return Err(format!(
+                    "{life} knows a new version of {name}, which was closed"
+                ));
             }
         }
         self.known.insert(image.applied, image.schemas.clone());
@@ -71,10 +83,16 @@ mod tests {
     /// Applies the metadata log entries in order, and returns the resulting metadata after each one.
     fn images(entries: &[&[MetadataRecord]]) -> Vec<Arc<MetadataImage>> {
         let mut image = MetadataImage::default();
-        let cluster = MetadataRecord::Cluster { id: ClusterId(1), name: "c".into(), feature_level: 5 };
+        let cluster = MetadataRecord::Cluster {
+            id: ClusterId(1),
+            name: "c".into(),
+            feature_level: 5,
+        };
         apply(&mut image, &cluster).unwrap();
         let after = |(at, records): (u64, &&[MetadataRecord])| {
-            records.iter().for_each(|record| apply(&mut image, record).unwrap());
+            records
+                .iter()
+                .for_each(|record| apply(&mut image, record).unwrap());
             image.applied = Index(at);
             Arc::new(image.clone())
         };
@@ -83,32 +101,73 @@ mod tests {
 
     fn schema(id: u32, number: u8) -> MetadataRecord {
         let (text, details, references) = (String::new(), String::new(), Vec::new());
-        let schema = Schema { language: "AVRO".into(), text, references, details, digest: [number; 32] };
-        MetadataRecord::Schema { context: String::new(), id: SchemaId(id), schema: Arc::new(schema) }
+        let schema = Schema {
+            language: "AVRO".into(),
+            text,
+            references,
+            details,
+            digest: [number; 32],
+        };
+        MetadataRecord::Schema {
+            context: String::new(),
+            id: SchemaId(id),
+            schema: Arc::new(schema),
+        }
     }
 
     fn version(version: u32, id: u32) -> MetadataRecord {
-        MetadataRecord::SubjectVersion { subject: "s".into(), version, id: SchemaId(id), is_deleted: false }
+        MetadataRecord::SubjectVersion {
+            subject: "s".into(),
+            version,
+            id: SchemaId(id),
+            is_deleted: false,
+        }
     }
 
     #[test]
     fn rejects_reused_ids_version_gaps_and_new_versions_of_closed_subjects() {
         let trip = |entries: &[&[MetadataRecord]], what: &str| {
             let images = images(entries);
-            let facts: Vec<Fact<'_>> =
-                images.iter().map(|image| Fact::Published { life: life(1), image }).collect();
+            let facts: Vec<Fact<'_>> = images
+                .iter()
+                .map(|image| Fact::Published {
+                    life: life(1),
+                    image,
+                })
+                .collect();
             if what.is_empty() {
                 must_pass(SchemaIds::default(), &facts);
             } else {
                 must_fail(SchemaIds::default(), &facts, what);
             }
         };
-        let gone = MetadataRecord::SubjectVersionRemoved { subject: "s".into(), version: 1 };
+        let gone = MetadataRecord::SubjectVersionRemoved {
+            subject: "s".into(),
+            version: 1,
+        };
         let closed = [("closed".to_owned(), "true".to_owned())].into();
-        let closed = MetadataRecord::SubjectConfigured { subject: "s".into(), configs: closed };
-        trip(&[&[schema(1, 1), version(1, 1)], &[schema(2, 2), version(2, 2)]], "");
-        trip(&[&[schema(1, 1), version(1, 1)], &[gone, schema(1, 2), version(1, 1)]], "id 1");
-        trip(&[&[schema(1, 1), version(1, 1), schema(2, 1), version(2, 2)]], "id 2");
+        let closed = MetadataRecord::SubjectConfigured {
+            subject: "s".into(),
+            configs: closed,
+        };
+        trip(
+            &[
+                &[schema(1, 1), version(1, 1)],
+                &[schema(2, 2), version(2, 2)],
+            ],
+            "",
+        );
+        trip(
+            &[
+                &[schema(1, 1), version(1, 1)],
+                &[gone, schema(1, 2), version(1, 1)],
+            ],
+            "id 1",
+        );
+        trip(
+            &[&[schema(1, 1), version(1, 1), schema(2, 1), version(2, 2)]],
+            "id 2",
+        );
         trip(&[&[schema(1, 1), version(2, 1)]], "the versions [2]");
         let closes: &[MetadataRecord] = &[schema(1, 1), version(1, 1), closed];
         trip(&[closes, &[schema(2, 2), version(2, 2)]], "was closed");

@@ -56,21 +56,39 @@ impl Check for ShareSafety {
     fn observe(&mut self, fact: &Fact<'_>, ledger: &Ledger) -> Result<(), String> {
         self.step += 1;
         match fact {
-            Fact::Share(ShareFact::Arrived { request, call, at, source }) => {
+            Fact::Share(ShareFact::Arrived {
+                request,
+                call,
+                at,
+                source,
+            }) => {
                 self.source = Some(*source);
                 let verdicts = self.verdicts(call.holder, &call.acknowledgements);
                 self.pending.insert(
                     *request,
-                    PendingRequest { step: self.step, at: *at, holder: call.holder, verdicts },
+                    PendingRequest {
+                        step: self.step,
+                        at: *at,
+                        holder: call.holder,
+                        verdicts,
+                    },
                 );
                 Ok(())
             }
-            Fact::Share(ShareFact::Answered { request, is_acknowledged, acquired }) => {
-                let Some(request) = self.pending.remove(request) else { return Ok(()) };
+            Fact::Share(ShareFact::Answered {
+                request,
+                is_acknowledged,
+                acquired,
+            }) => {
+                let Some(request) = self.pending.remove(request) else {
+                    return Ok(());
+                };
                 if *is_acknowledged {
                     self.acknowledged(&request)?;
                 }
-                acquired.iter().try_for_each(|range| self.delivered(&request, range, ledger))
+                acquired
+                    .iter()
+                    .try_for_each(|range| self.delivered(&request, range, ledger))
             }
             Fact::Share(ShareFact::DeadLettered(offset)) => {
                 let history = self.records.entry(*offset).or_default();
@@ -78,9 +96,11 @@ impl Check for ShareSafety {
                 history.finished.get_or_insert(self.step);
                 Ok(())
             }
-            Fact::FinalStart { group, start_offset, .. }
-                if self.source.is_some_and(|it| it.group == *group) =>
-            {
+            Fact::FinalStart {
+                group,
+                start_offset,
+                ..
+            } if self.source.is_some_and(|it| it.group == *group) => {
                 self.check_complete(*start_offset, ledger)
             }
             _ => Ok(()),
@@ -89,8 +109,14 @@ impl Check for ShareSafety {
 }
 
 impl ShareSafety {
-    fn verdicts(&mut self, holder: Holder, all: &[Acknowledgement]) -> Vec<(u64, Verdict, Option<u16>)> {
-        let offsets = all.iter().flat_map(|it| it.offsets.clone().map(|offset| (offset, it.verdict)));
+    fn verdicts(
+        &mut self,
+        holder: Holder,
+        all: &[Acknowledgement],
+    ) -> Vec<(u64, Verdict, Option<u16>)> {
+        let offsets = all
+            .iter()
+            .flat_map(|it| it.offsets.clone().map(|offset| (offset, it.verdict)));
         let verdict = |(offset, verdict)| {
             let history: &mut RecordHistory = self.records.entry(offset).or_default();
             let held = history
@@ -115,9 +141,13 @@ impl ShareSafety {
                 ));
             };
             match verdict {
-                Verdict::Accept | Verdict::Reject => history.finished = history.finished.or(Some(self.step)),
+                Verdict::Accept | Verdict::Reject => {
+                    history.finished = history.finished.or(Some(self.step))
+                }
                 Verdict::Release(delay) => {
-                    _ = history.due.insert(*number, request.at + delay.unwrap_or(backoff))
+                    _ = history
+                        .due
+                        .insert(*number, request.at + delay.unwrap_or(backoff))
                 }
                 Verdict::Gap | Verdict::Renew | Verdict::Return => {}
             }
@@ -139,11 +169,23 @@ impl ShareSafety {
                 ));
             }
             let history = self.records.entry(offset).or_default();
-            if history.finished.is_some_and(|finished| finished < request.step) {
-                return Err(format!("offset {offset} was delivered after it was finished: {history:?}"));
+            if history
+                .finished
+                .is_some_and(|finished| finished < request.step)
+            {
+                return Err(format!(
+                    "offset {offset} was delivered after it was finished: {history:?}"
+                ));
             }
-            if history.deliveries.insert(range.deliveries, (request.holder, request.at)).is_some() {
-                return Err(format!("offset {offset} had delivery {} twice: {history:?}", range.deliveries));
+            if history
+                .deliveries
+                .insert(range.deliveries, (request.holder, request.at))
+                .is_some()
+            {
+                return Err(format!(
+                    "offset {offset} had delivery {} twice: {history:?}",
+                    range.deliveries
+                ));
             }
             history.check_delays(offset)?;
         }
@@ -152,10 +194,15 @@ impl ShareSafety {
 
     /// Returns whether the group may receive the record at `offset`.
     fn is_visible(&self, offset: Offset, ledger: &Ledger) -> bool {
-        let Some(ShareSource { group, isolation, .. }) = self.source else { return false };
+        let Some(ShareSource {
+            group, isolation, ..
+        }) = self.source
+        else {
+            return false;
+        };
         let entries = ledger.entries(group);
-        let Some(entry) =
-            entries.get(entries.partition_point(|entry| entry.digest.header.next_offset() <= offset))
+        let Some(entry) = entries
+            .get(entries.partition_point(|entry| entry.digest.header.next_offset() <= offset))
         else {
             return false;
         };
@@ -171,11 +218,16 @@ impl ShareSafety {
     }
 
     fn check_complete(&self, start: Offset, ledger: &Ledger) -> Result<(), String> {
-        let Some(ShareSource { group, .. }) = self.source else { return Ok(()) };
+        let Some(ShareSource { group, .. }) = self.source else {
+            return Ok(());
+        };
         let is_lost = |offset: &u64| {
             self.is_visible(Offset(*offset), ledger)
                 && !ledger.is_compacted_before(group, Offset(offset + 1))
-                && self.records.get(offset).is_none_or(|history| !history.may_be_dropped)
+                && self
+                    .records
+                    .get(offset)
+                    .is_none_or(|history| !history.may_be_dropped)
         };
         match (start.0..ledger.next_offset(group).0).find(is_lost) {
             Some(offset) => Err(format!(
@@ -190,7 +242,9 @@ impl ShareSafety {
 impl RecordHistory {
     fn check_delays(&self, offset: u64) -> Result<(), String> {
         let is_early = |(number, due): (&u16, &Monotonic)| {
-            self.deliveries.range(number + 1..).any(|(_, (_, at))| at < due)
+            self.deliveries
+                .range(number + 1..)
+                .any(|(_, (_, at))| at < due)
         };
         if self.due.iter().any(is_early) {
             Err(format!("offset {offset} was delivered early: {self:?}"))
@@ -208,8 +262,14 @@ mod tests {
     use crate::check::fixtures::{GROUP, data, first_committed, life, must_fail, must_pass};
     use crate::clients::share_consumer::ShareCall;
 
-    const FIRST: &[AcquiredRange] = &[AcquiredRange { offsets: 0..=0, deliveries: 1 }];
-    const SECOND: &[AcquiredRange] = &[AcquiredRange { offsets: 0..=0, deliveries: 2 }];
+    const FIRST: &[AcquiredRange] = &[AcquiredRange {
+        offsets: 0..=0,
+        deliveries: 1,
+    }];
+    const SECOND: &[AcquiredRange] = &[AcquiredRange {
+        offsets: 0..=0,
+        deliveries: 2,
+    }];
 
     /// Builds the history of a log with one record. Each step is a consumer, its verdict on the record, and what it
     /// receives. The steps are 1 ms apart, and the back-off is 2 ms.
@@ -221,8 +281,13 @@ mod tests {
         };
         let mut facts = vec![first_committed(1, vec![data(1, 1, 0, 1)].leak())];
         for ((holder, verdict, acquired), step) in steps.iter().zip(0..) {
-            let acknowledgements =
-                verdict.map(|verdict| Acknowledgement { offsets: 0..=0, verdict }).into_iter().collect();
+            let acknowledgements = verdict
+                .map(|verdict| Acknowledgement {
+                    offsets: 0..=0,
+                    verdict,
+                })
+                .into_iter()
+                .collect();
             let call = Box::leak(Box::new(ShareCall {
                 holder: Holder(*holder),
                 closed: None,
@@ -230,8 +295,17 @@ mod tests {
                 records_max: 1,
             }));
             let request = RequestId(step);
-            facts.push(Fact::Share(ShareFact::Arrived { request, call, at: Monotonic(step * 1000), source }));
-            facts.push(Fact::Share(ShareFact::Answered { request, is_acknowledged: true, acquired }));
+            facts.push(Fact::Share(ShareFact::Arrived {
+                request,
+                call,
+                at: Monotonic(step * 1000),
+                source,
+            }));
+            facts.push(Fact::Share(ShareFact::Answered {
+                request,
+                is_acknowledged: true,
+                acquired,
+            }));
         }
         facts
     }
@@ -240,13 +314,30 @@ mod tests {
     fn each_promise_is_checked() {
         let (accept, release) = (Some(Verdict::Accept), Some(Verdict::Release(None)));
         let ended = |steps| {
-            [history(steps), vec![Fact::FinalStart { life: life(1), group: GROUP, start_offset: Offset(0) }]]
-                .concat()
+            [
+                history(steps),
+                vec![Fact::FinalStart {
+                    life: life(1),
+                    group: GROUP,
+                    start_offset: Offset(0),
+                }],
+            ]
+            .concat()
         };
         let check = ShareSafety::default;
-        let good = [(1, None, FIRST), (1, release, &[]), (2, None, &[]), (2, None, SECOND), (2, accept, &[])];
+        let good = [
+            (1, None, FIRST),
+            (1, release, &[]),
+            (2, None, &[]),
+            (2, None, SECOND),
+            (2, accept, &[]),
+        ];
         must_pass(check(), &ended(&good));
-        must_fail(check(), &ended(&good[..4]), "neither accepted nor dead-lettered");
+        must_fail(
+            check(),
+            &ended(&good[..4]),
+            "neither accepted nor dead-lettered",
+        );
         must_fail(
             check(),
             &history(&[(1, None, FIRST), (1, accept, &[]), (2, None, SECOND)]),
@@ -257,7 +348,15 @@ mod tests {
             &history(&[(1, None, FIRST), (2, None, SECOND), (1, accept, &[])]),
             "without holding",
         );
-        must_fail(check(), &history(&[(1, None, FIRST), (2, None, FIRST)]), "twice");
-        must_fail(check(), &history(&[(1, None, FIRST), (1, release, &[]), (2, None, SECOND)]), "early");
+        must_fail(
+            check(),
+            &history(&[(1, None, FIRST), (2, None, FIRST)]),
+            "twice",
+        );
+        must_fail(
+            check(),
+            &history(&[(1, None, FIRST), (1, release, &[]), (2, None, SECOND)]),
+            "early",
+        );
     }
 }

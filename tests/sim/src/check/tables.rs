@@ -47,29 +47,47 @@ impl Check for TableSafety {
 
     fn observe(&mut self, fact: &Fact<'_>, _: &Ledger) -> Result<(), String> {
         match fact {
-            Fact::FirstCommitted { entries, .. } => {
-                entries.iter().try_for_each(|entry| self.commit(entry.content))
-            }
-            Fact::Table(TableFact::Appended { at, content, records }) => {
+            Fact::FirstCommitted { entries, .. } => entries
+                .iter()
+                .try_for_each(|entry| self.commit(entry.content)),
+            Fact::Table(TableFact::Appended {
+                at,
+                content,
+                records,
+            }) => {
                 self.appended.insert(*content, (*at, records.to_vec()));
                 Ok(())
             }
-            Fact::Table(TableFact::Asked { at, request, operation }) => {
-                self.pending.insert(*request, ((*operation).clone(), *at, self.revision));
+            Fact::Table(TableFact::Asked {
+                at,
+                request,
+                operation,
+            }) => {
+                self.pending
+                    .insert(*request, ((*operation).clone(), *at, self.revision));
                 Ok(())
             }
-            Fact::Table(TableFact::Answered { life, request, answer }) => {
-                let Some((operation, at, floor)) = self.pending.remove(request) else { return Ok(()) };
+            Fact::Table(TableFact::Answered {
+                life,
+                request,
+                answer,
+            }) => {
+                let Some((operation, at, floor)) = self.pending.remove(request) else {
+                    return Ok(());
+                };
                 let checked = self.check_answer(&operation, (at, floor), answer);
-                checked.map_err(|why| format!("{why}: {life} answered {operation:?} with {answer:?}"))
+                checked
+                    .map_err(|why| format!("{why}: {life} answered {operation:?} with {answer:?}"))
             }
             Fact::Table(TableFact::Final { life, records }) => {
-                let found: BTreeMap<_, _> =
-                    records.iter().map(|record| (record.key.clone(), record.clone())).collect();
+                let found: BTreeMap<_, _> = records
+                    .iter()
+                    .map(|record| (record.key.clone(), record.clone()))
+                    .collect();
                 let is_equal = found == self.compacted;
-                is_equal
-                    .then_some(())
-                    .ok_or_else(|| format!("{life} holds {found:?}, and the log {:?}", self.compacted))
+                is_equal.then_some(()).ok_or_else(|| {
+                    format!("{life} holds {found:?}, and the log {:?}", self.compacted)
+                })
             }
             _ => Ok(()),
         }
@@ -78,24 +96,36 @@ impl Check for TableSafety {
 
 impl TableSafety {
     fn commit(&mut self, content: u64) -> Result<(), String> {
-        let Some((at, records)) = self.appended.get(&content).cloned() else { return Ok(()) };
+        let Some((at, records)) = self.appended.get(&content).cloned() else {
+            return Ok(());
+        };
         for record in records {
             let revision = record.headers.iter().find(|(name, _)| *name == "revision");
-            let revision =
-                revision.and_then(|(_, text)| str::from_utf8(text).ok()?.parse().ok()).unwrap_or(0);
+            let revision = revision
+                .and_then(|(_, text)| str::from_utf8(text).ok()?.parse().ok())
+                .unwrap_or(0);
             match (record.key.strip_prefix(b"__raftline/"), &record.value) {
                 (Some(b"summary"), _) if revision < self.revision => {
-                    return Err(format!("the revision fell from {} to {revision}", self.revision));
+                    return Err(format!(
+                        "the revision fell from {} to {revision}",
+                        self.revision
+                    ));
                 }
                 (Some(b"summary"), _) => self.revision = revision,
-                (Some(_), None) => self.update_lease(record.key.clone(), |(_, ended)| *ended = Some(at))?,
+                (Some(_), None) => {
+                    self.update_lease(record.key.clone(), |(_, ended)| *ended = Some(at))?
+                }
                 (Some(_), Some(_)) => {}
                 (None, Some(value)) if !self.decided.insert(value.clone()) => {
-                    return Err(format!("{record:?} was applied twice, or after it had been rejected"));
+                    return Err(format!(
+                        "{record:?} was applied twice, or after it had been rejected"
+                    ));
                 }
-                (None, value) => {
-                    self.writes.push((revision, record.key.clone(), value.clone().unwrap_or_default()))
-                }
+                (None, value) => self.writes.push((
+                    revision,
+                    record.key.clone(),
+                    value.clone().unwrap_or_default(),
+                )),
             }
             match record.value {
                 Some(_) => self.compacted.insert(record.key.clone(), record),
@@ -116,15 +146,27 @@ impl TableSafety {
             Ok(outcome) => outcome,
             Err(TableError::OutcomeUnknown) => return Ok(()),
             Err(_) => {
-                let is_new = put_of(operation).is_none_or(|put| self.decided.insert(put.value.to_vec()));
-                return require(is_new, "a write that is in the log was reported to have had no effect");
+                let is_new =
+                    put_of(operation).is_none_or(|put| self.decided.insert(put.value.to_vec()));
+                return require(
+                    is_new,
+                    "a write that is in the log was reported to have had no effect",
+                );
             }
         };
         match (operation, outcome) {
             (Operation::Range(range), Outcome::Range(found)) => {
-                let latest = self.revision_of(found.header, if range.serializable { 0 } else { floor })?;
-                let state = self.state_at(if range.revision > 0 { range.revision } else { latest });
-                require(found.kvs.iter().map(write_of).eq(state), "a read differs from the log")
+                let latest =
+                    self.revision_of(found.header, if range.serializable { 0 } else { floor })?;
+                let state = self.state_at(if range.revision > 0 {
+                    range.revision
+                } else {
+                    latest
+                });
+                require(
+                    found.kvs.iter().map(write_of).eq(state),
+                    "a read differs from the log",
+                )
             }
             (Operation::Put(put), Outcome::Put(done)) => self.check_put(put, done.header, floor),
             (Operation::Txn(txn), Outcome::Txn(done)) => {
@@ -133,11 +175,15 @@ impl TableSafety {
                     self.check_put(put, done.header, floor)?;
                 }
                 let compared_at = self.revision_of(done.header, floor)? - i64::from(done.succeeded);
-                require(self.holds(txn, compared_at) == done.succeeded, "a comparison differs from the log")
+                require(
+                    self.holds(txn, compared_at) == done.succeeded,
+                    "a comparison differs from the log",
+                )
             }
             (Operation::DeleteRange(delete), Outcome::DeleteRange(done)) => {
                 let revision = self.revision_of(done.header, floor)?;
-                let has_key = |revision| self.state_at(revision).any(|(_, key, _)| key == delete.key);
+                let has_key =
+                    |revision| self.state_at(revision).any(|(_, key, _)| key == delete.key);
                 let is_right = !has_key(revision) && (done.deleted == 0 || has_key(revision - 1));
                 require(is_right, "a delete differs from the log")
             }
@@ -146,20 +192,34 @@ impl TableSafety {
                     .writes
                     .iter()
                     .filter(|(revision, ..)| (poll.from..=found.through).contains(revision));
-                let events = found.events.iter().filter_map(|event| event.kv.as_ref().map(write_of));
+                let events = found
+                    .events
+                    .iter()
+                    .filter_map(|event| event.kv.as_ref().map(write_of));
                 require(
                     found.through <= self.revision.max(1) && events.eq(wanted.cloned()),
                     "a watch differs from the log",
                 )
             }
             (_, Outcome::Grant(lease)) => self.promise(lease.id, at, lease.ttl),
-            (_, Outcome::KeepAlive(lease)) if lease.ttl > 0 => self.promise(lease.id, at, lease.ttl),
+            (_, Outcome::KeepAlive(lease)) if lease.ttl > 0 => {
+                self.promise(lease.id, at, lease.ttl)
+            }
             _ => Ok(()),
         }
     }
 
-    fn check_put(&self, put: &PutRequest, header: Option<ResponseHeader>, floor: i64) -> Result<(), String> {
-        let write = (header.map_or(0, |header| header.revision), put.key.to_vec(), put.value.to_vec());
+    fn check_put(
+        &self,
+        put: &PutRequest,
+        header: Option<ResponseHeader>,
+        floor: i64,
+    ) -> Result<(), String> {
+        let write = (
+            header.map_or(0, |header| header.revision),
+            put.key.to_vec(),
+            put.value.to_vec(),
+        );
         require(
             write.0 > floor && self.writes.contains(&write),
             "a lost write: it is not in the committed log",
@@ -173,7 +233,10 @@ impl TableSafety {
             revision >= floor,
             "a stale read: a later revision was committed before the request arrived",
         )?;
-        require(revision <= self.revision.max(1), "an answer shows a revision that is not committed")?;
+        require(
+            revision <= self.revision.max(1),
+            "an answer shows a revision that is not committed",
+        )?;
         Ok(revision)
     }
 
@@ -181,13 +244,20 @@ impl TableSafety {
     fn state_at(&self, revision: i64) -> impl Iterator<Item = Write> {
         let earlier = self.writes.iter().filter(move |write| write.0 <= revision);
         let last: BTreeMap<&[u8], &Write> = earlier.map(|write| (&*write.1, write)).collect();
-        last.into_values().filter(|(.., value)| !value.is_empty()).cloned()
+        last.into_values()
+            .filter(|(.., value)| !value.is_empty())
+            .cloned()
     }
 
     fn holds(&self, txn: &TxnRequest, revision: i64) -> bool {
         txn.compare.iter().all(|compare| {
-            let found = self.state_at(revision).find(|(_, key, _)| *key == compare.key);
-            compare.target_union == Some(TargetUnion::ModRevision(found.map_or(0, |(revision, ..)| revision)))
+            let found = self
+                .state_at(revision)
+                .find(|(_, key, _)| *key == compare.key);
+            compare.target_union
+                == Some(TargetUnion::ModRevision(
+                    found.map_or(0, |(revision, ..)| revision),
+                ))
         })
     }
 
@@ -206,9 +276,9 @@ impl TableSafety {
         let lease = self.leases.entry(key).or_default();
         update(lease);
         match *lease {
-            (promised, Some(ended)) if ended < promised => {
-                Err(format!("a lease that was promised until {promised:?} ended at {ended:?}"))
-            }
+            (promised, Some(ended)) if ended < promised => Err(format!(
+                "a lease that was promised until {promised:?} ended at {ended:?}"
+            )),
             _ => Ok(()),
         }
     }

@@ -21,17 +21,40 @@ impl Check for HighWatermark {
 
     fn observe(&mut self, fact: &Fact<'_>, ledger: &Ledger) -> Result<(), String> {
         match fact {
-            Fact::Watermark { life, group, high_watermark } => {
-                self.moved(*life, *group, *high_watermark, ledger)
-            }
+            Fact::Watermark {
+                life,
+                group,
+                high_watermark,
+            } => self.moved(*life, *group, *high_watermark, ledger),
             // A reopened replica forgets its high watermark, as after a restart.
-            Fact::Left { node, group } | Fact::Reopened { life: Life { node, .. }, group, .. } => {
-                self.seen.retain(|(life, known), _| (life.node, *known) != (*node, *group));
+            Fact::Left { node, group }
+            | Fact::Reopened {
+                life: Life { node, .. },
+                group,
+                ..
+            } => {
+                self.seen
+                    .retain(|(life, known), _| (life.node, *known) != (*node, *group));
                 Ok(())
             }
-            Fact::Served { life, group, from, high_watermark, readable_end, batches, .. } => {
+            Fact::Served {
+                life,
+                group,
+                from,
+                high_watermark,
+                readable_end,
+                batches,
+                ..
+            } => {
                 self.within(*life, *group, *high_watermark, ledger)?;
-                served(*life, *group, *from, *readable_end.min(high_watermark), batches, ledger)
+                served(
+                    *life,
+                    *group,
+                    *from,
+                    *readable_end.min(high_watermark),
+                    batches,
+                    ledger,
+                )
             }
             _ => Ok(()),
         }
@@ -39,16 +62,30 @@ impl Check for HighWatermark {
 }
 
 impl HighWatermark {
-    fn moved(&mut self, life: Life, group: GroupId, found: Offset, ledger: &Ledger) -> Result<(), String> {
+    fn moved(
+        &mut self,
+        life: Life,
+        group: GroupId,
+        found: Offset,
+        ledger: &Ledger,
+    ) -> Result<(), String> {
         self.within(life, group, found, ledger)?;
         let known = self.seen.insert((life, group), found).unwrap_or_default();
         if found < known {
-            return Err(format!("{life}'s high watermark of group {group} fell from {known} to {found}"));
+            return Err(format!(
+                "{life}'s high watermark of group {group} fell from {known} to {found}"
+            ));
         }
         Ok(())
     }
 
-    fn within(&self, life: Life, group: GroupId, found: Offset, ledger: &Ledger) -> Result<(), String> {
+    fn within(
+        &self,
+        life: Life,
+        group: GroupId,
+        found: Offset,
+        ledger: &Ledger,
+    ) -> Result<(), String> {
         let committed = ledger.next_offset(group);
         if found > committed {
             return Err(format!(
@@ -67,7 +104,10 @@ fn served(
     batches: &[ServedBatch],
     ledger: &Ledger,
 ) -> Result<(), String> {
-    if batches.is_empty() && from < high_watermark && !ledger.is_compacted_before(group, high_watermark) {
+    if batches.is_empty()
+        && from < high_watermark
+        && !ledger.is_compacted_before(group, high_watermark)
+    {
         return Err(format!(
             "{life} was asked for offset {from} of group {group} and served nothing, below its high watermark \
              {high_watermark}"
@@ -75,7 +115,10 @@ fn served(
     }
     let mut expected = None;
     for batch in batches {
-        let (base, up_to) = (batch.base_offset, batch.base_offset + u64::from(batch.offset_count));
+        let (base, up_to) = (
+            batch.base_offset,
+            batch.base_offset + u64::from(batch.offset_count),
+        );
         if up_to > high_watermark {
             return Err(format!(
                 "{life} served offsets {base} to {up_to} of group {group}, past its high watermark {high_watermark}"
@@ -83,7 +126,9 @@ fn served(
         }
         // A gap is allowed within the agreed compaction range, whose records `compaction` checks.
         let gap = base > expected.unwrap_or(from) && ledger.is_compacted_before(group, base);
-        let follows = expected.map_or(base <= from && from < up_to, |expected: Offset| expected == base);
+        let follows = expected.map_or(base <= from && from < up_to, |expected: Offset| {
+            expected == base
+        });
         if !follows && !gap {
             return Err(format!(
                 "{life} was asked for offset {from} of group {group} and served {base} to {up_to} after {expected:?}"
@@ -93,7 +138,8 @@ fn served(
         let same = |truth: crate::facts::Digest| {
             let whole = batch.record_count == batch.offset_count;
             let compacted = !whole && ledger.is_compacted_before(group, up_to);
-            truth.header.record_count == batch.offset_count && (truth.content == batch.content || compacted)
+            truth.header.record_count == batch.offset_count
+                && (truth.content == batch.content || compacted)
         };
         if !truth.is_some_and(same) {
             return Err(format!(
@@ -113,7 +159,11 @@ mod tests {
     use crate::facts::Digest;
 
     fn watermark(offset: u64) -> Fact<'static> {
-        Fact::Watermark { life: life(1), group: GROUP, high_watermark: Offset(offset) }
+        Fact::Watermark {
+            life: life(1),
+            group: GROUP,
+            high_watermark: Offset(offset),
+        }
     }
 
     fn batch(entry: &Digest) -> ServedBatch {
@@ -140,7 +190,12 @@ mod tests {
     }
 
     fn log() -> [Digest; 4] {
-        [no_op(1, 1, 0), data(1, 2, 0, 2), data(1, 3, 2, 3), data(1, 4, 5, 1)]
+        [
+            no_op(1, 1, 0),
+            data(1, 2, 0, 2),
+            data(1, 3, 2, 3),
+            data(1, 4, 5, 1),
+        ]
     }
 
     #[test]
@@ -156,8 +211,16 @@ mod tests {
     #[test]
     fn rejects_a_watermark_past_the_commit() {
         let log = log();
-        must_fail(HighWatermark::default(), &[first_committed(1, &log), watermark(7)], "only up to 6");
-        must_fail(HighWatermark::default(), &[first_committed(1, &log), served(6, 7, &[])], "only up to 6");
+        must_fail(
+            HighWatermark::default(),
+            &[first_committed(1, &log), watermark(7)],
+            "only up to 6",
+        );
+        must_fail(
+            HighWatermark::default(),
+            &[first_committed(1, &log), served(6, 7, &[])],
+            "only up to 6",
+        );
     }
 
     #[test]
@@ -174,7 +237,10 @@ mod tests {
     #[test]
     fn rejects_serving_wrong_bytes_or_wrong_offsets() {
         let log = log();
-        let other = [ServedBatch { content: 1, ..batch(&log[1]) }];
+        let other = [ServedBatch {
+            content: 1,
+            ..batch(&log[1])
+        }];
         must_fail(
             HighWatermark::default(),
             &[first_committed(1, &log), served(0, 6, &other)],
@@ -197,8 +263,15 @@ mod tests {
     #[test]
     fn rejects_an_empty_response_below_the_watermark() {
         let log = log();
-        must_fail(HighWatermark::default(), &[first_committed(1, &log), served(2, 6, &[])], "served nothing");
-        must_pass(HighWatermark::default(), &[first_committed(1, &log), served(6, 6, &[])]);
+        must_fail(
+            HighWatermark::default(),
+            &[first_committed(1, &log), served(2, 6, &[])],
+            "served nothing",
+        );
+        must_pass(
+            HighWatermark::default(),
+            &[first_committed(1, &log), served(6, 6, &[])],
+        );
     }
 
     #[test]
@@ -207,7 +280,11 @@ mod tests {
         let batches = [batch(&log[1]), batch(&log[2])];
         must_pass(
             HighWatermark::default(),
-            &[first_committed(1, &log), watermark(5), served(1, 5, &batches)],
+            &[
+                first_committed(1, &log),
+                watermark(5),
+                served(1, 5, &batches),
+            ],
         );
     }
 }

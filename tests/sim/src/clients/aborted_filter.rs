@@ -16,15 +16,21 @@ use crate::facts::transactions::FilteredBatch;
 /// # Errors
 /// Fails if a batch is malformed.
 pub fn filter(fetched: &FetchedBatches) -> Result<Vec<FilteredBatch>, BatchError> {
-    let mut upcoming: BTreeSet<_> =
-        fetched.aborted.iter().map(|range| (range.first, range.producer)).collect();
+    let mut upcoming: BTreeSet<_> = fetched
+        .aborted
+        .iter()
+        .map(|range| (range.first, range.producer))
+        .collect();
     let (mut aborting, mut filtered) = (BTreeSet::new(), Vec::new());
     for part in &fetched.batches {
         let mut rest = part.clone();
         while let Some(one) = batch::next(&rest).transpose()? {
             rest = rest.slice(one.len()..);
             let header = BatchHeader::decode(&one)?;
-            while upcoming.first().is_some_and(|(first, _)| *first < header.next_offset()) {
+            while upcoming
+                .first()
+                .is_some_and(|(first, _)| *first < header.next_offset())
+            {
                 aborting.extend(upcoming.pop_first().map(|(_, producer)| producer));
             }
             let is_visible = match header.producer {
@@ -34,11 +40,16 @@ pub fn filter(fetched: &FetchedBatches) -> Result<Vec<FilteredBatch>, BatchError
                     }
                     false
                 }
-                Some(producer) => !(header.attributes.is_transactional() && aborting.contains(&producer.id)),
+                Some(producer) => {
+                    !(header.attributes.is_transactional() && aborting.contains(&producer.id))
+                }
                 None => true,
             };
             if header.record_count > 0 {
-                filtered.push(FilteredBatch { base_offset: header.base_offset, is_visible });
+                filtered.push(FilteredBatch {
+                    base_offset: header.base_offset,
+                    is_visible,
+                });
             }
         }
     }

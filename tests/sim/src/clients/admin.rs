@@ -24,7 +24,12 @@ impl Admin {
     /// Creates a client that will send `commands`.
     #[must_use]
     pub fn new(commands: impl IntoIterator<Item = ControllerCommand>) -> Self {
-        Self { commands: commands.into_iter().collect(), leader: None, in_flight: None, next_tag: 0 }
+        Self {
+            commands: commands.into_iter().collect(),
+            leader: None,
+            in_flight: None,
+            next_tag: 0,
+        }
     }
 
     /// Appends a command to the queue.
@@ -39,13 +44,21 @@ impl Admin {
     }
 
     pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
-        let overdue = self.in_flight.is_none_or(|(_, since)| since + around.timeout <= around.now);
-        let Some(command) = self.commands.front() else { return };
+        let overdue = self
+            .in_flight
+            .is_none_or(|(_, since)| since + around.timeout <= around.now);
+        let Some(command) = self.commands.front() else {
+            return;
+        };
         if overdue {
             let to = around.node_or_any(self.leader.take());
             self.next_tag += 1;
             self.in_flight = Some((self.next_tag, around.now));
-            wishes.calls.push(Call { tag: self.next_tag, to, ask: Request::Controller(command.clone()) });
+            wishes.calls.push(Call {
+                tag: self.next_tag,
+                to,
+                ask: Request::Controller(command.clone()),
+            });
         }
         wishes.wake_at(around.now + around.timeout);
     }
@@ -61,11 +74,18 @@ impl Admin {
             return;
         }
         self.in_flight = None;
-        let pause = around.rng.span(Duration::from_millis(10), Duration::from_millis(60));
+        let pause = around
+            .rng
+            .span(Duration::from_millis(10), Duration::from_millis(60));
         // Pauses spread the commands over the faults. A real broker does not pause between reports, and has 16 in
         // flight.
-        let goes_on = around.faults_ended && matches!(reply, Some(OutReply::Shard(Reply::Controller(Ok(_)))));
-        wishes.wake_at(if goes_on { around.now } else { around.now + pause });
+        let goes_on =
+            around.faults_ended && matches!(reply, Some(OutReply::Shard(Reply::Controller(Ok(_)))));
+        wishes.wake_at(if goes_on {
+            around.now
+        } else {
+            around.now + pause
+        });
         match reply {
             Some(OutReply::Shard(Reply::Controller(Ok(_)))) => self.done(),
             Some(OutReply::Shard(Reply::Controller(Err(error)))) => match error {

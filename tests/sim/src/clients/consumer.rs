@@ -59,7 +59,12 @@ pub enum RecordLifetime {
 impl Consumer {
     /// Creates a consumer that starts at time `now`, from offset 0.
     #[must_use]
-    pub fn new(group: GroupId, now: Monotonic, records: RecordLifetime, isolation: Isolation) -> Self {
+    pub fn new(
+        group: GroupId,
+        now: Monotonic,
+        records: RecordLifetime,
+        isolation: Isolation,
+    ) -> Self {
         Self {
             group,
             next: Offset::ZERO,
@@ -113,10 +118,21 @@ impl Consumer {
         let to = around.node_or_any(self.leader);
         self.leader = Some(to);
         self.next_tag += 1;
-        self.in_flight = Some(PendingFetch { tag: self.next_tag, since: around.now, to });
+        self.in_flight = Some(PendingFetch {
+            tag: self.next_tag,
+            since: around.now,
+            to,
+        });
         if let Some(epoch) = self.epoch.filter(|_| self.validated != Some(to)) {
-            let ask = Request::Offset { group: self.group, query: OffsetQuery::EndOfTerm(epoch) };
-            wishes.calls.push(Call { tag: self.next_tag, to, ask });
+            let ask = Request::Offset {
+                group: self.group,
+                query: OffsetQuery::EndOfTerm(epoch),
+            };
+            wishes.calls.push(Call {
+                tag: self.next_tag,
+                to,
+                ask,
+            });
             return;
         }
         let bytes_max = around.rng.between(1, 16 << 10);
@@ -130,9 +146,21 @@ impl Consumer {
             isolation: self.isolation,
         };
         // Sometimes fetch from another node, as if redirected to a follower in the same rack.
-        let to = if around.rng.hit(Odds::percent(10)) { around.node_or_any(None) } else { to };
-        self.in_flight = Some(PendingFetch { tag: self.next_tag, since: around.now, to });
-        wishes.calls.push(Call { tag: self.next_tag, to, ask });
+        let to = if around.rng.hit(Odds::percent(10)) {
+            around.node_or_any(None)
+        } else {
+            to
+        };
+        self.in_flight = Some(PendingFetch {
+            tag: self.next_tag,
+            since: around.now,
+            to,
+        });
+        wishes.calls.push(Call {
+            tag: self.next_tag,
+            to,
+            ask,
+        });
     }
 
     pub(super) fn on_response(
@@ -142,13 +170,16 @@ impl Consumer {
         around: &mut ClientEnv<'_>,
         wishes: &mut ClientOutput,
     ) {
-        let Some(PendingFetch { to, .. }) = self.in_flight.filter(|under_way| under_way.tag == tag) else {
+        let Some(PendingFetch { to, .. }) = self.in_flight.filter(|under_way| under_way.tag == tag)
+        else {
             return;
         };
         self.in_flight = None;
         self.ask_at = around.backoff();
         wishes.wake_at(self.ask_at);
-        if let Some(OutReply::Shard(Reply::Fetched(Err(FetchError::NotLeader { term, .. })))) = &reply {
+        if let Some(OutReply::Shard(Reply::Fetched(Err(FetchError::NotLeader { term, .. })))) =
+            &reply
+        {
             self.known_term = self.known_term.max(Some(*term));
         }
         match reply {
@@ -160,7 +191,8 @@ impl Consumer {
             }
             // After an error from a follower, go back to the known leader.
             Some(OutReply::Shard(Reply::Fetched(Err(error))))
-                if self.leader != Some(to) && !matches!(error, FetchError::OffsetOutOfRange { .. }) => {}
+                if self.leader != Some(to)
+                    && !matches!(error, FetchError::OffsetOutOfRange { .. }) => {}
             Some(OutReply::Shard(Reply::Fetched(Err(error)) | Reply::Offset(Err(error)))) => {
                 self.validated = None;
                 self.on_error(&error, wishes);
@@ -184,12 +216,15 @@ impl Consumer {
         for part in parts {
             let mut rest = part.clone();
             while let Some(next) = batch::next(&rest) {
-                match next.and_then(|one| BatchHeader::decode(&one).map(|header| (one.len(), header))) {
+                match next
+                    .and_then(|one| BatchHeader::decode(&one).map(|header| (one.len(), header)))
+                {
                     Ok((length, header)) => {
                         self.next = self.next.max(header.next_offset());
                         let epoch = u64::try_from(header.leader_epoch).ok().map(Term);
-                        if let Some((served, known)) =
-                            epoch.zip(self.known_term).filter(|(served, known)| served > known)
+                        if let Some((served, known)) = epoch
+                            .zip(self.known_term)
+                            .filter(|(served, known)| served > known)
                         {
                             wishes.violation = Some(format!(
                                 "a consumer of group {} that knows leader epoch {known} was served records of epoch {served}",
@@ -200,8 +235,10 @@ impl Consumer {
                         rest = rest.slice(length..);
                     }
                     Err(error) => {
-                        wishes.violation =
-                            Some(format!("a consumer of group {} was served garbage: {error}", self.group));
+                        wishes.violation = Some(format!(
+                            "a consumer of group {} was served garbage: {error}",
+                            self.group
+                        ));
                         return;
                     }
                 }
@@ -213,9 +250,10 @@ impl Consumer {
         match error {
             FetchError::NotLeader { leader, .. } => self.leader = *leader,
             // A replica that cannot read its log is closed, which is checked elsewhere. Another one will lead soon.
-            FetchError::UnknownGroup | FetchError::Busy | FetchError::Storage(_) | FetchError::NotYet => {
-                self.leader = None
-            }
+            FetchError::UnknownGroup
+            | FetchError::Busy
+            | FetchError::Storage(_)
+            | FetchError::NotYet => self.leader = None,
             FetchError::OffsetOutOfRange { start_offset, .. }
                 if self.records == RecordLifetime::Deletable && *start_offset > self.next =>
             {

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use raftline_coordinators::consumer_groups::record::Assignment;
 use raftline_coordinators::consumer_groups::types::{
-    Answer, CommitOffset, ConsumerHeartbeat, GroupError, GroupProtocol, GroupRequest, GroupResponse,
-    Heartbeat, JoinGroup, Joined, LeaveGroup, LeavingMember, MemberIdRule, OffsetCommit, OffsetFetch,
-    SyncGroup, TopicPartition,
+    Answer, CommitOffset, ConsumerHeartbeat, GroupError, GroupProtocol, GroupRequest,
+    GroupResponse, Heartbeat, JoinGroup, Joined, LeaveGroup, LeavingMember, MemberIdRule,
+    OffsetCommit, OffsetFetch, SyncGroup, TopicPartition,
 };
 use raftline_proto::ids::NodeId;
 use raftline_proto::time::Monotonic;
@@ -104,7 +104,10 @@ impl Member {
     #[must_use]
     pub fn describe(&self) -> String {
         let (id, epoch, held) = (&self.id, self.epoch, &self.held);
-        format!("member {id} of {} has epoch {epoch:?} and partitions {held:?}", self.group())
+        format!(
+            "member {id} of {} has epoch {epoch:?} and partitions {held:?}",
+            self.group()
+        )
     }
 
     fn group(&self) -> String {
@@ -134,7 +137,10 @@ impl Member {
         if self.is_done {
             return;
         }
-        if self.in_flight.is_some_and(|under_way| under_way.until <= around.now) {
+        if self
+            .in_flight
+            .is_some_and(|under_way| under_way.until <= around.now)
+        {
             self.in_flight = None;
             self.coordinator = None;
             self.discard_uncertain_state();
@@ -149,17 +155,29 @@ impl Member {
             self.coordinator = Some(to);
             self.next_tag += 1;
             let until = around.now + patience;
-            self.in_flight = Some(PendingGroupRequest { tag: self.next_tag, until });
-            wishes.calls.push(Call { tag: self.next_tag, to, ask: Request::Group(Box::new(request)) });
+            self.in_flight = Some(PendingGroupRequest {
+                tag: self.next_tag,
+                until,
+            });
+            wishes.calls.push(Call {
+                tag: self.next_tag,
+                to,
+                ask: Request::Group(Box::new(request)),
+            });
         }
-        wishes.wake_at(self.in_flight.map_or(self.act_at, |under_way| under_way.until));
+        wishes.wake_at(
+            self.in_flight
+                .map_or(self.act_at, |under_way| under_way.until),
+        );
     }
 
     /// Returns the time to add to the request timeout for a request that the coordinator holds until all members have
     /// joined or expired.
     fn extra_timeout(&self) -> Duration {
         match self.protocol {
-            Protocol::Classic if self.epoch.is_none() || self.sync.is_some() => self.grouping.session * 2,
+            Protocol::Classic if self.epoch.is_none() || self.sync.is_some() => {
+                self.grouping.session * 2
+            }
             Protocol::Classic | Protocol::Consumer => Duration::ZERO,
         }
     }
@@ -175,11 +193,14 @@ impl Member {
 
     fn request(&mut self, around: &mut ClientEnv<'_>) -> GroupRequest {
         if let Some(told) = self.pending_assignment.take() {
-            self.positions.retain(|partition, _| told.contains(partition));
+            self.positions
+                .retain(|partition, _| told.contains(partition));
             self.held = told;
             self.reports = true;
         }
-        let Some(epoch) = self.epoch else { return self.join(around) };
+        let Some(epoch) = self.epoch else {
+            return self.join(around);
+        };
         if let Some(assignments) = self.sync.clone() {
             return GroupRequest::Sync(SyncGroup {
                 group: self.group(),
@@ -194,10 +215,16 @@ impl Member {
         if around.faults_ended && self.successes >= SUCCESSES_TO_FINISH {
             return self.leave();
         }
-        let unread = self.held.iter().find(|partition| !self.positions.contains_key(partition)).copied();
+        let unread = self
+            .held
+            .iter()
+            .find(|partition| !self.positions.contains_key(partition))
+            .copied();
         match unread {
             Some(partition) => self.fetch(epoch, partition),
-            None if around.rng.coin() => self.commit(epoch, around).unwrap_or_else(|| self.heartbeat(epoch)),
+            None if around.rng.coin() => self
+                .commit(epoch, around)
+                .unwrap_or_else(|| self.heartbeat(epoch)),
             None => self.heartbeat(epoch),
         }
     }
@@ -215,7 +242,10 @@ impl Member {
                 session_timeout_ms: millis(self.grouping.session),
                 rebalance_timeout_ms: millis(self.grouping.session),
                 protocol_type: "consumer".to_owned(),
-                protocols: vec![GroupProtocol { name: "range".to_owned(), metadata: vec![0; 10] }],
+                protocols: vec![GroupProtocol {
+                    name: "range".to_owned(),
+                    metadata: vec![0; 10],
+                }],
                 member_id_rule: MemberIdRule::Required,
                 can_skip_assignment: false,
                 fresh_id: u128::from(around.rng.any()),
@@ -227,7 +257,12 @@ impl Member {
         let (group, member_id) = (self.group(), self.id.clone());
         if self.protocol == Protocol::Classic {
             let (instance_id, generation) = (None, epoch);
-            return GroupRequest::Heartbeat(Heartbeat { group, member_id, instance_id, generation });
+            return GroupRequest::Heartbeat(Heartbeat {
+                group,
+                member_id,
+                instance_id,
+                generation,
+            });
         }
         let says_all = std::mem::take(&mut self.needs_full_heartbeat) || epoch == 0;
         let reports = std::mem::take(&mut self.reports) || says_all;
@@ -256,8 +291,14 @@ impl Member {
             self.held.clear();
             return self.heartbeat(-1);
         }
-        let members = vec![LeavingMember { member_id: self.id.clone(), instance_id: None }];
-        GroupRequest::Leave(LeaveGroup { group: self.group(), members })
+        let members = vec![LeavingMember {
+            member_id: self.id.clone(),
+            instance_id: None,
+        }];
+        GroupRequest::Leave(LeaveGroup {
+            group: self.group(),
+            members,
+        })
     }
 
     fn fetch(&self, epoch: i32, partition: i32) -> GroupRequest {
@@ -266,7 +307,10 @@ impl Member {
             group: self.group(),
             member_id: is_checked.then(|| self.id.clone()),
             member_epoch: if is_checked { epoch } else { -1 },
-            partitions: Some(vec![TopicPartition { topic: TOPIC.to_owned(), partition }]),
+            partitions: Some(vec![TopicPartition {
+                topic: TOPIC.to_owned(),
+                partition,
+            }]),
             require_stable: false,
         })
     }
@@ -278,7 +322,10 @@ impl Member {
         let position = self.positions.get_mut(&partition)?;
         *position += i64::from(around.rng.coin()) + 1;
         let commit = CommitOffset {
-            topic_partition: TopicPartition { topic: TOPIC.to_owned(), partition },
+            topic_partition: TopicPartition {
+                topic: TOPIC.to_owned(),
+                partition,
+            },
             offset: *position,
             leader_epoch: -1,
             metadata: String::new(),
@@ -329,7 +376,8 @@ impl Member {
                 }
                 self.epoch = Some(answer.member_epoch);
                 if let Some(assignment) = answer.assignment {
-                    self.pending_assignment = Some(assignment.get(TOPIC).cloned().unwrap_or_default());
+                    self.pending_assignment =
+                        Some(assignment.get(TOPIC).cloned().unwrap_or_default());
                 }
             }
             GroupResponse::Joined(joined) => {
@@ -339,12 +387,17 @@ impl Member {
             }
             GroupResponse::Synced(synced) => {
                 self.sync = None;
-                self.held = synced.assignment.iter().map(|partition| i32::from(*partition)).collect();
+                self.held = synced
+                    .assignment
+                    .iter()
+                    .map(|partition| i32::from(*partition))
+                    .collect();
                 self.positions.clear();
             }
             GroupResponse::Offsets(offsets) => {
-                let found =
-                    offsets.iter().map(|found| (found.topic_partition.partition, found.offset.max(0)));
+                let found = offsets
+                    .iter()
+                    .map(|found| (found.topic_partition.partition, found.offset.max(0)));
                 self.positions.extend(found);
             }
             GroupResponse::Left(_) => self.is_done = true,
@@ -363,16 +416,30 @@ impl Member {
 
     /// Assigns each partition to one member if this member is the leader. Otherwise returns an empty list.
     fn assign(&self, joined: &Joined) -> Vec<(String, Vec<u8>)> {
-        let members = if joined.leader == self.id { &joined.members[..] } else { &[] };
-        let part = |nth: usize| {
-            let own =
-                (0..self.grouping.partitions).filter(|partition| *partition as usize % members.len() == nth);
-            own.map(|partition| u8::try_from(partition).expect("few partitions")).collect()
+        let members = if joined.leader == self.id {
+            &joined.members[..]
+        } else {
+            &[]
         };
-        members.iter().enumerate().map(|(nth, member)| (member.member_id.clone(), part(nth))).collect()
+        let part = |nth: usize| {
+            let own = (0..self.grouping.partitions)
+                .filter(|partition| *partition as usize % members.len() == nth);
+            own.map(|partition| u8::try_from(partition).expect("few partitions"))
+                .collect()
+        };
+        members
+            .iter()
+            .enumerate()
+            .map(|(nth, member)| (member.member_id.clone(), part(nth)))
+            .collect()
     }
 
-    fn on_error(&mut self, error: GroupError, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+    fn on_error(
+        &mut self,
+        error: GroupError,
+        around: &mut ClientEnv<'_>,
+        wishes: &mut ClientOutput,
+    ) {
         match error {
             GroupError::MemberIdRequired { member_id } => {
                 self.id = member_id;

@@ -55,14 +55,20 @@ impl OffsetProber {
         let ask = match around.rng.between(0, 5) {
             _ if let Some(from) = reads_on => self.read(from, around),
             0 => about(OffsetQuery::Earliest),
-            1 => about(OffsetQuery::EndOfTerm(Term(around.rng.between(1, self.term.0 + 1)))),
+            1 => about(OffsetQuery::EndOfTerm(Term(
+                around.rng.between(1, self.term.0 + 1),
+            ))),
             2 | 3 => about(OffsetQuery::Latest),
             _ => self.read(Offset(around.rng.between(0, self.end.0)), around),
         };
         self.next_tag += 1;
         let known = self.leader.filter(|_| around.rng.hit(Odds::percent(70)));
         let to = around.node_or_any(known);
-        wishes.calls.push(Call { tag: self.next_tag, to, ask });
+        wishes.calls.push(Call {
+            tag: self.next_tag,
+            to,
+            ask,
+        });
         wishes.wake_at(around.now + around.rng.around(self.pause));
     }
 
@@ -85,11 +91,19 @@ impl OffsetProber {
                 self.leader = leader;
                 self.term = self.term.max(term);
             }
-            Some(OutReply::EndOfTerm { found: Some((term, _)), .. }) => self.term = self.term.max(term),
+            Some(OutReply::EndOfTerm {
+                found: Some((term, _)),
+                ..
+            }) => self.term = self.term.max(term),
             Some(OutReply::Shard(Reply::Offset(Ok(offset)))) => self.end = self.end.max(offset),
             Some(OutReply::Fetched(found)) => {
-                let last = found.batches.last().and_then(|last| BatchHeader::decode(last).ok());
-                self.reads_on = last.map(|last| last.next_offset()).filter(|next| *next < self.end);
+                let last = found
+                    .batches
+                    .last()
+                    .and_then(|last| BatchHeader::decode(last).ok());
+                self.reads_on = last
+                    .map(|last| last.next_offset())
+                    .filter(|next| *next < self.end);
             }
             Some(OutReply::EndOfTerm { .. }) => {}
             _ => self.leader = None,

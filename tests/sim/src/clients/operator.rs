@@ -37,11 +37,18 @@ impl Operator {
 
     pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
         let Some(command) = &self.command else { return };
-        if self.in_flight.is_none_or(|(_, since)| since + around.timeout <= around.now) {
+        if self
+            .in_flight
+            .is_none_or(|(_, since)| since + around.timeout <= around.now)
+        {
             let to = around.node_or_any(self.leader.take());
             self.next_tag += 1;
             self.in_flight = Some((self.next_tag, around.now));
-            wishes.calls.push(Call { tag: self.next_tag, to, ask: Request::Controller(command.clone()) });
+            wishes.calls.push(Call {
+                tag: self.next_tag,
+                to,
+                ask: Request::Controller(command.clone()),
+            });
         }
         wishes.wake_at(around.now + around.timeout);
     }
@@ -59,7 +66,9 @@ impl Operator {
         self.in_flight = None;
         wishes.wake_at(around.backoff());
         match reply {
-            Some(OutReply::Shard(Reply::Controller(Err(ControllerError::NotLeader { leader })))) => {
+            Some(OutReply::Shard(Reply::Controller(Err(ControllerError::NotLeader {
+                leader,
+            })))) => {
                 self.leader = leader;
             }
             Some(OutReply::Shard(Reply::Controller(Err(

@@ -117,7 +117,11 @@ impl Producer {
             self.habits.name,
             self.habits.group,
             self.batches.len(),
-            if self.habits.idempotent { format!("id {:?}", self.id) } else { "not idempotent".to_owned() },
+            if self.habits.idempotent {
+                format!("id {:?}", self.id)
+            } else {
+                "not idempotent".to_owned()
+            },
             self.acked_when_calm
         )
     }
@@ -131,9 +135,17 @@ impl Producer {
         self.create_batches(around);
         self.send(around, wishes);
         if !self.is_done(around) {
-            let next =
-                self.batches.iter().filter_map(|batch| batch.sent).map(|sent| sent + around.timeout).min();
-            wishes.wake_at(next.unwrap_or(self.next_batch_at).min(self.next_batch_at).max(around.now + STEP));
+            let next = self
+                .batches
+                .iter()
+                .filter_map(|batch| batch.sent)
+                .map(|sent| sent + around.timeout)
+                .min();
+            wishes.wake_at(
+                next.unwrap_or(self.next_batch_at)
+                    .min(self.next_batch_at)
+                    .max(around.now + STEP),
+            );
         }
     }
 
@@ -151,7 +163,9 @@ impl Producer {
                     self.id = Some(id);
                     self.next_sequence = first_sequence(id);
                 }
-                Some(OutReply::Shard(Reply::Controller(Err(ControllerError::NotLeader { leader })))) => {
+                Some(OutReply::Shard(Reply::Controller(Err(ControllerError::NotLeader {
+                    leader,
+                })))) => {
                     self.leader = leader;
                 }
                 _ => self.leader = None,
@@ -159,7 +173,9 @@ impl Producer {
             wishes.wake_at(around.backoff());
             return;
         }
-        let Some(number) = self.calls.remove(&tag) else { return };
+        let Some(number) = self.calls.remove(&tag) else {
+            return;
+        };
         match reply {
             Some(OutReply::Shard(Reply::Produced(Ok(_)))) => {
                 self.acknowledged(number);
@@ -177,7 +193,10 @@ impl Producer {
     }
 
     fn ask_for_id(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
-        if self.asking.is_none_or(|(_, since)| since + around.timeout <= around.now) {
+        if self
+            .asking
+            .is_none_or(|(_, since)| since + around.timeout <= around.now)
+        {
             let to = around.node_or_any(self.leader.take());
             let tag = self.tag();
             self.asking = Some((tag, around.now));
@@ -193,7 +212,11 @@ impl Producer {
     /// Handles requests that have timed out. An idempotent producer resends its batches. A non-idempotent producer
     /// gives up the batches that it has already sent.
     fn handle_timeouts(&mut self, around: &mut ClientEnv<'_>) {
-        let overdue = |batch: &Batch| batch.sent.is_some_and(|sent| sent + around.timeout <= around.now);
+        let overdue = |batch: &Batch| {
+            batch
+                .sent
+                .is_some_and(|sent| sent + around.timeout <= around.now)
+        };
         if self.batches.iter().any(overdue) {
             self.leader = None;
             self.forget_or_retry(around);
@@ -211,13 +234,24 @@ impl Producer {
 
     fn create_batches(&mut self, around: &mut ClientEnv<'_>) {
         // Send the first batch alone, because a broker accepts any sequence from an unknown producer.
-        let window = if self.acked == 0 { 1 } else { self.habits.window };
+        let window = if self.acked == 0 {
+            1
+        } else {
+            self.habits.window
+        };
         let enough = around.faults_ended && self.acked_when_calm;
         // Count from the oldest unacknowledged batch, because brokers remember only a producer's last five batches.
-        let span = self.batches.front().map_or(0, |oldest| self.next_number - oldest.number);
+        let span = self
+            .batches
+            .front()
+            .map_or(0, |oldest| self.next_number - oldest.number);
         if span < window && self.next_batch_at <= around.now && !enough {
             let bytes = self.build(around);
-            self.batches.push_back(Batch { number: self.next_number, bytes, sent: None });
+            self.batches.push_back(Batch {
+                number: self.next_number,
+                bytes,
+                sent: None,
+            });
             if around.faults_ended {
                 self.first_when_calm.get_or_insert(self.next_number);
             }
@@ -230,25 +264,41 @@ impl Producer {
 
     fn build(&mut self, around: &mut ClientEnv<'_>) -> Bytes {
         let mut builder = Builder::new(Codec::None);
-        let count = u32::try_from(around.rng.between(1, u64::from(self.habits.records_max))).expect("small");
+        let count = u32::try_from(around.rng.between(1, u64::from(self.habits.records_max)))
+            .expect("small");
         if let Some(id) = self.id {
-            builder.set_producer(ProducerBatch { id, epoch: 0, base_sequence: self.next_sequence });
+            builder.set_producer(ProducerBatch {
+                id,
+                epoch: 0,
+                base_sequence: self.next_sequence,
+            });
             self.next_sequence = (self.next_sequence + count) & SEQUENCE_MAX;
         }
         let millis = i64::try_from(around.now.0 / 1000).expect("virtual time is short");
         let timestamp = Timestamp(WALL_START + millis);
         for record in 0..count {
-            let mut value = format!("{}/{}/{record} ", self.habits.name, self.next_number).into_bytes();
+            let mut value =
+                format!("{}/{}/{record} ", self.habits.name, self.next_number).into_bytes();
             let filler = around.rng.index_through(self.habits.value_bytes_max);
             value.resize(value.len() + filler, b'.');
-            let key = self.habits.keys.map(|keys| format!("key-{}", around.rng.between(1, keys)));
+            let key = self
+                .habits
+                .keys
+                .map(|keys| format!("key-{}", around.rng.between(1, keys)));
             let key = key.as_ref().map(String::as_bytes);
             if key.is_some() && around.rng.hit(Odds::percent(20)) {
                 // A tombstone has no value, so a header keeps the batch unique.
-                let header = Header { name: b"n", value: Some(&value) };
-                builder.push(timestamp, key, None, &[header]).expect("a small record fits");
+                let header = Header {
+                    name: b"n",
+                    value: Some(&value),
+                };
+                builder
+                    .push(timestamp, key, None, &[header])
+                    .expect("a small record fits");
             } else {
-                builder.push(timestamp, key, Some(&value), &[]).expect("a small record fits");
+                builder
+                    .push(timestamp, key, Some(&value), &[])
+                    .expect("a small record fits");
             }
         }
         builder.build()
@@ -271,9 +321,16 @@ impl Producer {
             let batch = &mut self.batches[position];
             batch.sent = Some(around.now);
             self.calls.insert(tag, batch.number);
-            let info = BatchHeader::decode(&batch.bytes).expect("a batch just built").info();
+            let info = BatchHeader::decode(&batch.bytes)
+                .expect("a batch just built")
+                .info();
             let (group, durability) = (self.habits.group, self.habits.durability);
-            let ask = Request::Produce { group, batch: batch.bytes.clone(), info, durability };
+            let ask = Request::Produce {
+                group,
+                batch: batch.bytes.clone(),
+                info,
+                durability,
+            };
             wishes.calls.push(Call { tag, to, ask });
         }
     }
@@ -310,7 +367,13 @@ impl Producer {
                 self.resend(number, self.leader, AttemptOutcome::Unknown, around, wishes)
             }
             ProduceError::Busy | ProduceError::DiskFull { .. } | ProduceError::Stopping => {
-                self.resend(number, self.leader, AttemptOutcome::NotAppended, around, wishes);
+                self.resend(
+                    number,
+                    self.leader,
+                    AttemptOutcome::NotAppended,
+                    around,
+                    wishes,
+                );
             }
             ProduceError::UnknownGroup => {
                 self.resend(number, None, AttemptOutcome::NotAppended, around, wishes)

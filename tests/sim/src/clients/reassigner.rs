@@ -33,13 +33,31 @@ impl Reassigner {
     pub fn new(plan: &Plan, pause: Duration) -> Self {
         // With fewer than three replicas, a corrupt or lost one may hold the only copy of a record.
         let replicas_min = if plan.has(Fault::Rot) { 3 } else { 1 };
-        let topics = plan.topics.iter().zip(1..).map(|(count, number)| (format!("topic-{number}"), *count));
-        let coordinators = plan.transactions.into_iter().flat_map(|_| [GROUPS.name, TRANSACTIONS.name]);
+        let topics = plan
+            .topics
+            .iter()
+            .zip(1..)
+            .map(|(count, number)| (format!("topic-{number}"), *count));
+        let coordinators = plan
+            .transactions
+            .into_iter()
+            .flat_map(|_| [GROUPS.name, TRANSACTIONS.name]);
         let (topics, wants_witnesses) = (
-            topics.chain(coordinators.map(|name| (name.to_owned(), 1))).collect(),
-            ![Fault::Rot, Fault::LostDisk, Fault::LostVotes].into_iter().any(|fault| plan.has(fault)),
+            topics
+                .chain(coordinators.map(|name| (name.to_owned(), 1)))
+                .collect(),
+            ![Fault::Rot, Fault::LostDisk, Fault::LostVotes]
+                .into_iter()
+                .any(|fault| plan.has(fault)),
         );
-        Self { topics, pause, replicas_min, wants_witnesses, leader: None, next_tag: 0 }
+        Self {
+            topics,
+            pause,
+            replicas_min,
+            wants_witnesses,
+            leader: None,
+            next_tag: 0,
+        }
     }
 
     pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
@@ -47,12 +65,17 @@ impl Reassigner {
             return;
         }
         let recounts = around.nodes.len() >= 5 && around.rng.hit(Odds::percent(20));
-        let voters = recounts
-            .then(|| ControllerCommand::SetVoterCount { wanted: if around.rng.coin() { 3 } else { 5 } });
+        let voters = recounts.then(|| ControllerCommand::SetVoterCount {
+            wanted: if around.rng.coin() { 3 } else { 5 },
+        });
         let to = around.node_or_any(self.leader);
         for command in voters.into_iter().chain([self.draw_move(around)]) {
             self.next_tag += 1;
-            wishes.calls.push(Call { tag: self.next_tag, to, ask: Request::Controller(command) });
+            wishes.calls.push(Call {
+                tag: self.next_tag,
+                to,
+                ask: Request::Controller(command),
+            });
         }
         wishes.wake_at(around.now + around.rng.around(self.pause));
     }
@@ -60,16 +83,25 @@ impl Reassigner {
     fn draw_move(&self, around: &mut ClientEnv<'_>) -> ControllerCommand {
         let (name, partitions) = &self.topics[around.rng.index_through(self.topics.len() - 1)];
         let partitions = u64::from(*partitions);
-        let index = PartitionIndex(u32::try_from(around.rng.between(0, partitions - 1)).expect("few"));
+        let index =
+            PartitionIndex(u32::try_from(around.rng.between(0, partitions - 1)).expect("few"));
         let mut replicas = around.nodes.to_vec();
         around.rng.shuffle(&mut replicas);
         // A count of zero cancels the reassignment.
         let count = around.rng.index_through(replicas.len().min(4));
         // With more than three nodes, reserve the last one as the witness of all partitions, if the faults allow it.
-        let spare = around.nodes.last().copied().filter(|_| self.wants_witnesses && around.nodes.len() > 3);
+        let spare = around
+            .nodes
+            .last()
+            .copied()
+            .filter(|_| self.wants_witnesses && around.nodes.len() > 3);
         let witness = spare.filter(|_| count >= 2);
         replicas.retain(|node| Some(*node) != spare);
-        let with_records = if witness.is_some() { count.max(3) - 1 } else { count.max(self.replicas_min) };
+        let with_records = if witness.is_some() {
+            count.max(3) - 1
+        } else {
+            count.max(self.replicas_min)
+        };
         replicas.truncate(if count == 0 { 0 } else { with_records });
         replicas.extend(witness);
         ControllerCommand::PlacePartition {
@@ -77,7 +109,11 @@ impl Reassigner {
             index,
             replicas,
             witness,
-            pinning: if around.rng.coin() { Pinning::Pinned } else { Pinning::Unpinned },
+            pinning: if around.rng.coin() {
+                Pinning::Pinned
+            } else {
+                Pinning::Unpinned
+            },
         }
     }
 
@@ -92,7 +128,9 @@ impl Reassigner {
             wishes.wake_at(around.now + self.pause / 32);
         }
         self.leader = match reply {
-            Some(OutReply::Shard(Reply::Controller(Err(ControllerError::NotLeader { leader })))) => leader,
+            Some(OutReply::Shard(Reply::Controller(Err(ControllerError::NotLeader {
+                leader,
+            })))) => leader,
             Some(_) => self.leader,
             None => None,
         };

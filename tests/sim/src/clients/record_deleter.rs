@@ -23,7 +23,13 @@ impl RecordDeleter {
     /// Creates a client that sends a deletion every `pause` on average.
     #[must_use]
     pub fn new(group: GroupId, pause: Duration) -> Self {
-        Self { group, pause, leader: None, next_tag: 0, start: Offset::ZERO }
+        Self {
+            group,
+            pause,
+            leader: None,
+            next_tag: 0,
+            start: Offset::ZERO,
+        }
     }
 
     pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
@@ -36,8 +42,15 @@ impl RecordDeleter {
         };
         self.next_tag += 1;
         let to = around.node_or_any(self.leader);
-        let ask = Request::Delete { group: self.group, up_to };
-        wishes.calls.push(Call { tag: self.next_tag, to, ask });
+        let ask = Request::Delete {
+            group: self.group,
+            up_to,
+        };
+        wishes.calls.push(Call {
+            tag: self.next_tag,
+            to,
+            ask,
+        });
         wishes.wake_at(around.now + around.rng.around(self.pause));
     }
 
@@ -48,7 +61,9 @@ impl RecordDeleter {
                 self.leader
             }
             Some(OutReply::Shard(Reply::RecordsDeleted(Err(error)))) => match error {
-                DeleteError::NotLeader { leader, .. } | DeleteError::LeadershipLost { leader } => leader,
+                DeleteError::NotLeader { leader, .. } | DeleteError::LeadershipLost { leader } => {
+                    leader
+                }
                 DeleteError::OffsetOutOfRange { .. } => self.leader,
                 DeleteError::UnknownGroup
                 | DeleteError::CompactedOnly

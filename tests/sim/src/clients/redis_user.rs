@@ -64,7 +64,17 @@ impl RedisUser {
     #[must_use]
     pub const fn new(role: RedisRole, name: u64, load: RedisLoad) -> Self {
         let leaders = BTreeMap::new();
-        Self { role, name, load, tag: 0, in_flight: None, leaders, table: None, split: None, served: 0 }
+        Self {
+            role,
+            name,
+            load,
+            tag: 0,
+            in_flight: None,
+            leaders,
+            table: None,
+            split: None,
+            served: 0,
+        }
     }
 
     /// Returns whether the client has been served since the faults stopped.
@@ -81,19 +91,29 @@ impl RedisUser {
         if self.role != RedisRole::Splitter && self.is_done() {
             return;
         }
-        if self.in_flight.is_none_or(|(.., since)| since + around.timeout <= around.now) {
+        if self
+            .in_flight
+            .is_none_or(|(.., since)| since + around.timeout <= around.now)
+        {
             if self.table.is_none() || around.faults_ended || around.rng.hit(Odds::percent(25)) {
                 self.table.clone_from(&around.redis_table);
             }
             (self.tag, self.in_flight) = (self.tag + 1, None);
-            let Some((group, ask)) = self.table.clone().and_then(|table| self.next_request(&table, around))
+            let Some((group, ask)) = self
+                .table
+                .clone()
+                .and_then(|table| self.next_request(&table, around))
             else {
                 return wishes.wake_at(around.now + self.load.pause * 4);
             };
             let follows = self.role != RedisRole::Reader || around.rng.coin();
             let to = around.node_or_any(self.leaders.remove(&group).filter(|_| follows));
             self.in_flight = Some((to, group, around.now));
-            wishes.calls.push(Call { tag: self.tag, to, ask });
+            wishes.calls.push(Call {
+                tag: self.tag,
+                to,
+                ask,
+            });
         }
         wishes.wake_at(around.now + around.timeout);
     }
@@ -105,10 +125,15 @@ impl RedisUser {
         around: &mut ClientEnv<'_>,
         wishes: &mut ClientOutput,
     ) {
-        let Some((node, group, _)) = self.in_flight.take_if(|_| tag == self.tag) else { return };
+        let Some((node, group, _)) = self.in_flight.take_if(|_| tag == self.tag) else {
+            return;
+        };
         let is_answered = matches!(
             response,
-            Some(Response::Region(Ok(_)) | Response::Shard(OutReply::Shard(Reply::Controller(Ok(_)))))
+            Some(
+                Response::Region(Ok(_))
+                    | Response::Shard(OutReply::Shard(Reply::Controller(Ok(_))))
+            )
         );
         let mut pause = around.rng.around(self.load.pause / 8);
         match response {
@@ -117,8 +142,10 @@ impl RedisUser {
                 pause *= if around.faults_ended { 1 } else { 8 };
             }
             Some(Response::Region(Ok(outcome))) => {
-                self.split =
-                    self.split.take().map(|(split, _)| (split.clone(), SplitStep::after(&split, outcome)));
+                self.split = self
+                    .split
+                    .take()
+                    .map(|(split, _)| (split.clone(), SplitStep::after(&split, outcome)));
             }
             // A failed step is repeated at another node, or the split is probed again.
             _ if is_answered || around.rng.hit(Odds::percent(10)) => self.split = None,
@@ -128,24 +155,44 @@ impl RedisUser {
         wishes.wake_at(around.now + pause.max(Duration::from_millis(1)));
     }
 
-    fn next_request(&mut self, table: &TopicImage, around: &mut ClientEnv<'_>) -> Option<(GroupId, Request)> {
+    fn next_request(
+        &mut self,
+        table: &TopicImage,
+        around: &mut ClientEnv<'_>,
+    ) -> Option<(GroupId, Request)> {
         let map = RegionMap::of(&table.configs);
         let sweeps = self.role == RedisRole::Reader && around.faults_ended;
-        let hash_tag = if sweeps { self.served } else { around.rng.between(0, self.load.tags) };
+        let hash_tag = if sweeps {
+            self.served
+        } else {
+            around.rng.between(0, self.load.tags)
+        };
         let slot = slot_of(hash_tag.to_string().as_bytes());
         let to_region = |partition: PartitionIndex, operation, intent| {
             let group = table.partitions[partition.0 as usize].group;
-            Some((group, Request::Region(Box::new(RegionCall { group, operation, intent }))))
+            Some((
+                group,
+                Request::Region(Box::new(RegionCall {
+                    group,
+                    operation,
+                    intent,
+                })),
+            ))
         };
         let to_controller = |slot, phase| {
-            let command =
-                ControllerCommand::SplitRegion { name: table.name.clone(), id: table.id, slot, phase };
+            let command = ControllerCommand::SplitRegion {
+                name: table.name.clone(),
+                id: table.id,
+                slot,
+                phase,
+            };
             Some((GroupId::COORDINATOR, Request::Controller(command)))
         };
         if self.role != RedisRole::Splitter {
             // Some requests go to the target of a running split, which must not serve the slot before it is complete.
-            let target =
-                map.split_of(map.owner(slot).partition).filter(|_| around.rng.hit(Odds::percent(30)));
+            let target = map
+                .split_of(map.owner(slot).partition)
+                .filter(|_| around.rng.hit(Odds::percent(30)));
             let token = (self.role == RedisRole::Writer).then_some(self.name << 32 | self.tag);
             let intent = RedisIntent { hash_tag, token };
             let commands = self.commands(intent, around);
@@ -153,21 +200,39 @@ impl RedisUser {
             return to_region(partition, Operation::Commands(commands), Some(intent));
         }
         if self.split.is_none() {
-            self.split = around.rng.pick(map.splits()).map(|split| (split.clone(), SplitStep::probe()));
+            self.split = around
+                .rng
+                .pick(map.splits())
+                .map(|split| (split.clone(), SplitStep::probe()));
         }
         match self.split.clone() {
-            Some((split, SplitStep::AskSource(operation))) => to_region(split.source, operation, None),
-            Some((split, SplitStep::AskTarget(operation))) => to_region(split.target, operation, None),
-            Some((split, SplitStep::Commit)) => to_controller(split.slots.start, SplitPhase::Commit),
+            Some((split, SplitStep::AskSource(operation))) => {
+                to_region(split.source, operation, None)
+            }
+            Some((split, SplitStep::AskTarget(operation))) => {
+                to_region(split.target, operation, None)
+            }
+            Some((split, SplitStep::Commit)) => {
+                to_controller(split.slots.start, SplitPhase::Commit)
+            }
             Some((_, SplitStep::Wait)) => self.split.take().and(None),
             None if around.faults_ended || table.partitions.len() >= REGIONS_MAX => None,
-            None => to_controller(slot, SplitPhase::Begin).filter(|_| around.rng.hit(Odds::percent(25))),
+            None => {
+                to_controller(slot, SplitPhase::Begin).filter(|_| around.rng.hit(Odds::percent(25)))
+            }
         }
     }
 
-    fn commands(&self, RedisIntent { hash_tag, token }: RedisIntent, around: &mut ClientEnv<'_>) -> Commands {
-        let lifetime =
-            if self.load.has_expiry { format!(" PX {}", around.rng.between(1, 200)) } else { String::new() };
+    fn commands(
+        &self,
+        RedisIntent { hash_tag, token }: RedisIntent,
+        around: &mut ClientEnv<'_>,
+    ) -> Commands {
+        let lifetime = if self.load.has_expiry {
+            format!(" PX {}", around.rng.between(1, 200))
+        } else {
+            String::new()
+        };
         let changes = match token {
             Some(token) => format!(
                 "INCR @count,RPUSH @list {token},LTRIM @list -3 -1,SPOP @set,SADD @set {token},DEL @hash,\
@@ -185,7 +250,11 @@ impl RedisUser {
             steps.extend(encode_command(&command.split(' ').collect::<Vec<_>>()));
         }
         steps.extend(TRANSACTION_END);
-        Commands { steps: steps.into(), needs_leader: !changes.is_empty(), ..Commands::default() }
+        Commands {
+            steps: steps.into(),
+            needs_leader: !changes.is_empty(),
+            ..Commands::default()
+        }
     }
 }
 

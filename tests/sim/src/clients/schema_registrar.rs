@@ -10,7 +10,9 @@ use raftline_proto::ids::{NodeId, SchemaId};
 use raftline_proto::metadata::Schema;
 use raftline_proto::time::Monotonic;
 use raftline_shard::image::schemas::{Schemas, SubjectImage};
-use raftline_shard::types::{ControllerCommand, ControllerError, ControllerReply, Reply, SchemaChange};
+use raftline_shard::types::{
+    ControllerCommand, ControllerError, ControllerReply, Reply, SchemaChange,
+};
 
 use super::{Call, ClientEnv, ClientOutput, Request};
 use crate::random::Odds;
@@ -49,11 +51,19 @@ impl Registered {
     /// Returns the schema id that the registry contents `schemas` hold for this registration's subject and version.
     fn found(&self, schemas: &Schemas) -> Option<SchemaId> {
         let subject = schemas.subject(&self.subject)?;
-        subject.versions.get(&self.version).map(|version| version.id)
+        subject
+            .versions
+            .get(&self.version)
+            .map(|version| version.id)
     }
 
     fn describe(&self, found: Option<SchemaId>) -> String {
-        let Self { subject, version, id, .. } = self;
+        let Self {
+            subject,
+            version,
+            id,
+            ..
+        } = self;
         format!("version {version} of {subject} was told to be schema {id}, and is {found:?}")
     }
 }
@@ -61,7 +71,13 @@ impl Registered {
 impl Registrar {
     #[must_use]
     pub const fn new(pause: Duration) -> Self {
-        Self { pause, leader: None, in_flight: None, next_tag: 0, acknowledged: Vec::new() }
+        Self {
+            pause,
+            leader: None,
+            in_flight: None,
+            next_tag: 0,
+            acknowledged: Vec::new(),
+        }
     }
 
     pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
@@ -69,18 +85,31 @@ impl Registrar {
         if around.faults_ended {
             return;
         }
-        if self.in_flight.as_ref().is_none_or(|(_, since, _)| *since + around.timeout <= around.now) {
+        if self
+            .in_flight
+            .as_ref()
+            .is_none_or(|(_, since, _)| *since + around.timeout <= around.now)
+        {
             let name = (*around.rng.pick(&SUBJECTS).expect("some")).to_owned();
-            let subject =
-                around.schemas.subject(&name).map(|subject| SubjectImage::clone(subject)).unwrap_or_default();
+            let subject = around
+                .schemas
+                .subject(&name)
+                .map(|subject| SubjectImage::clone(subject))
+                .unwrap_or_default();
             let change = change(name.clone(), &subject, around);
             let to = around.node_or_any(self.leader.take());
             self.next_tag += 1;
             self.in_flight = Some((self.next_tag, around.now, change.clone()));
             let judged = BTreeMap::from([(name, subject)]);
-            let ask =
-                Request::Controller(ControllerCommand::ChangeSchemas { expected_subjects: judged, change });
-            wishes.calls.push(Call { tag: self.next_tag, to, ask });
+            let ask = Request::Controller(ControllerCommand::ChangeSchemas {
+                expected_subjects: judged,
+                change,
+            });
+            wishes.calls.push(Call {
+                tag: self.next_tag,
+                to,
+                ask,
+            });
         }
         wishes.wake_at(around.now + around.timeout);
     }
@@ -100,7 +129,10 @@ impl Registrar {
     /// stopped, since until then a registration may not be visible yet.
     #[must_use]
     pub fn missing(&self, schemas: &Schemas) -> Option<String> {
-        let missing = self.acknowledged.iter().find(|told| told.found(schemas) != Some(told.id));
+        let missing = self
+            .acknowledged
+            .iter()
+            .find(|told| told.found(schemas) != Some(told.id));
         missing.map(|told| told.describe(told.found(schemas)))
     }
 
@@ -111,19 +143,35 @@ impl Registrar {
         around: &mut ClientEnv<'_>,
         wishes: &mut ClientOutput,
     ) {
-        let Some((_, _, change)) = self.in_flight.take_if(|(asked, ..)| *asked == tag) else { return };
+        let Some((_, _, change)) = self.in_flight.take_if(|(asked, ..)| *asked == tag) else {
+            return;
+        };
         wishes.wake_at(around.now + around.rng.around(self.pause));
-        let Some(OutReply::Shard(Reply::Controller(result))) = reply else { return };
+        let Some(OutReply::Shard(Reply::Controller(result))) = reply else {
+            return;
+        };
         match (result, change) {
-            (Ok(ControllerReply::SchemaRegistered(id)), SchemaChange::Register { subject, version, .. }) => {
-                self.acknowledged.push(Registered { subject, version, id, seen: false });
+            (
+                Ok(ControllerReply::SchemaRegistered(id)),
+                SchemaChange::Register {
+                    subject, version, ..
+                },
+            ) => {
+                self.acknowledged.push(Registered {
+                    subject,
+                    version,
+                    id,
+                    seen: false,
+                });
             }
             (Ok(ControllerReply::Done), SchemaChange::Configure { .. }) => {}
             (Err(ControllerError::NotLeader { leader }), _) => self.leader = leader,
             // The next attempt starts from the subject's new state.
             (
                 Err(
-                    ControllerError::SchemasChanged | ControllerError::OutcomeUnknown | ControllerError::Busy,
+                    ControllerError::SchemasChanged
+                    | ControllerError::OutcomeUnknown
+                    | ControllerError::Busy,
                 ),
                 _,
             ) => {}
@@ -140,7 +188,10 @@ fn change(name: String, subject: &SubjectImage, around: &mut ClientEnv<'_>) -> S
         if configs.remove("closed").is_none() {
             configs.insert("closed".to_owned(), "true".to_owned());
         }
-        return SchemaChange::Configure { subject: name, configs };
+        return SchemaChange::Configure {
+            subject: name,
+            configs,
+        };
     }
     let number = u8::try_from(around.rng.between(0, 30)).expect("small");
     let schema = Schema {
@@ -150,6 +201,14 @@ fn change(name: String, subject: &SubjectImage, around: &mut ClientEnv<'_>) -> S
         details: String::new(),
         digest: [number; 32],
     };
-    let version = subject.versions.last_key_value().map_or(1, |(last, _)| last + 1);
-    SchemaChange::Register { subject: name, version, id: None, schema: Arc::new(schema) }
+    let version = subject
+        .versions
+        .last_key_value()
+        .map_or(1, |(last, _)| last + 1);
+    SchemaChange::Register {
+        subject: name,
+        version,
+        id: None,
+        schema: Arc::new(schema),
+    }
 }

@@ -55,18 +55,28 @@ impl ShareConsumer {
             Some(deadline) if around.now < deadline => return output.wake_at(deadline),
             Some(_) => self.start_session(around),
             // This finds a new leader while other consumers still use the old one.
-            None if !around.faults_ended && around.rng.hit(Odds::percent(6)) => self.start_session(around),
+            None if !around.faults_ended && around.rng.hit(Odds::percent(6)) => {
+                self.start_session(around)
+            }
             None => {}
         }
         let call = ShareCall {
             holder: self.holder,
             closed: self.closed.take(),
             acknowledgements: self.decide(around),
-            records_max: if around.faults_ended { 500 } else { around.rng.index_through(30) },
+            records_max: if around.faults_ended {
+                500
+            } else {
+                around.rng.index_through(30)
+            },
         };
         let (to, deadline) = (around.node_or_any(self.leader), around.now + around.timeout);
         (self.tag, self.leader, self.deadline) = (self.tag + 1, Some(to), Some(deadline));
-        output.calls.push(Call { tag: self.tag, to, ask: Request::Share(Box::new(call)) });
+        output.calls.push(Call {
+            tag: self.tag,
+            to,
+            ask: Request::Share(Box::new(call)),
+        });
         output.wake_at(deadline);
     }
 
@@ -84,7 +94,11 @@ impl ShareConsumer {
             self.start_session(around);
             return output.wake_at(around.backoff());
         };
-        self.held.extend(acquired.iter().flat_map(|AcquiredRange { offsets, .. }| offsets.clone()));
+        self.held.extend(
+            acquired
+                .iter()
+                .flat_map(|AcquiredRange { offsets, .. }| offsets.clone()),
+        );
         let pause = match around.faults_ended {
             true if acquired.is_empty() => Duration::from_millis(10),
             true => Duration::ZERO,
@@ -110,7 +124,11 @@ impl ShareConsumer {
             .filter(|_| !around.faults_ended && around.rng.hit(Odds::percent(5)));
         let mut acknowledgements = Vec::new();
         self.held.retain(|offset| {
-            let verdict = match if around.faults_ended { 99 } else { around.rng.between(0, 99) } {
+            let verdict = match if around.faults_ended {
+                99
+            } else {
+                around.rng.between(0, 99)
+            } {
                 0 => return false,
                 1..6 => return true,
                 6..10 => Verdict::Renew,
@@ -119,12 +137,16 @@ impl ShareConsumer {
                 24..28 => Verdict::Release(Some(self.load.backoff * 3)),
                 _ => Verdict::Accept,
             };
-            acknowledgements.push(Acknowledgement { offsets: *offset..=*offset, verdict });
+            acknowledgements.push(Acknowledgement {
+                offsets: *offset..=*offset,
+                verdict,
+            });
             verdict == Verdict::Renew
         });
-        acknowledgements.extend(
-            stray.map(|offset| Acknowledgement { offsets: offset..=offset, verdict: Verdict::Accept }),
-        );
+        acknowledgements.extend(stray.map(|offset| Acknowledgement {
+            offsets: offset..=offset,
+            verdict: Verdict::Accept,
+        }));
         acknowledgements
     }
 }

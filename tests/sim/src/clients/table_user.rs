@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftline_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use raftline_proto::etcdserverpb::{
-    CompactionRequest, Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest,
-    RangeRequest, RequestOp, TxnRequest, request_op,
+    CompactionRequest, Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest,
+    PutRequest, RangeRequest, RequestOp, TxnRequest, request_op,
 };
 use raftline_proto::ids::NodeId;
 use raftline_proto::table::WatchPoll;
@@ -54,8 +54,20 @@ pub struct TableUser {
 impl TableUser {
     #[must_use]
     pub fn new(role: UserRole, name: i64, load: TableLoad) -> Self {
-        let (in_flight, leader, lease, written) = (None, None, None, (Bytes::from_static(b"k0"), 0));
-        Self { role, name, load, tag: 0, in_flight, leader, revision: 0, written, lease, is_done: false }
+        let (in_flight, leader, lease, written) =
+            (None, None, None, (Bytes::from_static(b"k0"), 0));
+        Self {
+            role,
+            name,
+            load,
+            tag: 0,
+            in_flight,
+            leader,
+            revision: 0,
+            written,
+            lease,
+            is_done: false,
+        }
     }
 
     /// Describes this client if the table has not served it since the faults stopped.
@@ -68,14 +80,23 @@ impl TableUser {
         if self.is_done {
             return;
         }
-        if self.in_flight.is_none_or(|(_, since)| since + around.timeout <= around.now) {
+        if self
+            .in_flight
+            .is_none_or(|(_, since)| since + around.timeout <= around.now)
+        {
             self.tag += 1;
             let operation = self.next_operation(around);
-            let leader =
-                self.leader.take().filter(|_| is_write(&operation) && around.rng.hit(Odds::percent(90)));
+            let leader = self
+                .leader
+                .take()
+                .filter(|_| is_write(&operation) && around.rng.hit(Odds::percent(90)));
             let to = around.node_or_any(leader);
             self.in_flight = Some((to, around.now));
-            wishes.calls.push(Call { tag: self.tag, to, ask: Request::Table(Box::new(operation)) });
+            wishes.calls.push(Call {
+                tag: self.tag,
+                to,
+                ask: Request::Table(Box::new(operation)),
+            });
         }
         wishes.wake_at(around.now + around.timeout);
     }
@@ -83,23 +104,41 @@ impl TableUser {
     fn next_operation(&mut self, around: &mut ClientEnv<'_>) -> Operation {
         let key = Bytes::from(format!("k{}", around.rng.between(0, self.load.keys)));
         let unique = self.name << 32 | self.tag.cast_signed();
-        let put = PutRequest { key: key.clone(), value: unique.to_string().into(), ..PutRequest::default() };
+        let put = PutRequest {
+            key: key.clone(),
+            value: unique.to_string().into(),
+            ..PutRequest::default()
+        };
         let (all_from, all_end) = (Bytes::from_static(b"k"), Bytes::from_static(b"l"));
         match (self.role, around.rng.between(0, 19), self.lease) {
-            (UserRole::Writer, 0, _) => {
-                Operation::Compact(CompactionRequest { revision: self.revision - 3, physical: false })
-            }
-            (UserRole::Writer, 1..=5, _) => {
-                Operation::DeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() })
-            }
+            (UserRole::Writer, 0, _) => Operation::Compact(CompactionRequest {
+                revision: self.revision - 3,
+                physical: false,
+            }),
+            (UserRole::Writer, 1..=5, _) => Operation::DeleteRange(DeleteRangeRequest {
+                key,
+                ..DeleteRangeRequest::default()
+            }),
             (UserRole::Writer, 6..=11, _) => {
                 let (key, revision) = self.written.clone();
-                let (target, target_union) =
-                    (CompareTarget::Mod.into(), Some(TargetUnion::ModRevision(revision)));
-                let compare = vec![Compare { key: key.clone(), target, target_union, ..Compare::default() }];
-                let swap =
-                    RequestOp { request: Some(request_op::Request::RequestPut(PutRequest { key, ..put })) };
-                Operation::Txn(TxnRequest { compare, success: vec![swap], failure: Vec::new() })
+                let (target, target_union) = (
+                    CompareTarget::Mod.into(),
+                    Some(TargetUnion::ModRevision(revision)),
+                );
+                let compare = vec![Compare {
+                    key: key.clone(),
+                    target,
+                    target_union,
+                    ..Compare::default()
+                }];
+                let swap = RequestOp {
+                    request: Some(request_op::Request::RequestPut(PutRequest { key, ..put })),
+                };
+                Operation::Txn(TxnRequest {
+                    compare,
+                    success: vec![swap],
+                    failure: Vec::new(),
+                })
             }
             (UserRole::Writer, ..) => {
                 self.written.0 = key;
@@ -119,9 +158,15 @@ impl TableUser {
                 wait_ms: 100,
                 ..WatchPoll::default()
             }),
-            (UserRole::LeaseHolder, _, None) => Operation::Grant(LeaseGrantRequest { ttl: 2, id: unique }),
-            (UserRole::LeaseHolder, 0..=4, Some(lease)) => Operation::Put(PutRequest { lease, ..put }),
-            (UserRole::LeaseHolder, _, Some(id)) => Operation::KeepAlive(LeaseKeepAliveRequest { id }),
+            (UserRole::LeaseHolder, _, None) => {
+                Operation::Grant(LeaseGrantRequest { ttl: 2, id: unique })
+            }
+            (UserRole::LeaseHolder, 0..=4, Some(lease)) => {
+                Operation::Put(PutRequest { lease, ..put })
+            }
+            (UserRole::LeaseHolder, _, Some(id)) => {
+                Operation::KeepAlive(LeaseKeepAliveRequest { id })
+            }
         }
     }
 
@@ -132,7 +177,9 @@ impl TableUser {
         around: &mut ClientEnv<'_>,
         wishes: &mut ClientOutput,
     ) {
-        let Some((node, _)) = self.in_flight.take_if(|_| tag == self.tag) else { return };
+        let Some((node, _)) = self.in_flight.take_if(|_| tag == self.tag) else {
+            return;
+        };
         let mut pause = around.rng.around(self.load.pause);
         match answer {
             Some(Ok(outcome)) => {
@@ -141,33 +188,45 @@ impl TableUser {
                 self.is_done = around.faults_ended;
                 // Sometimes the holder of a lease pauses for about as long as the lease lasts.
                 if self.role == UserRole::LeaseHolder && around.rng.hit(Odds::percent(4)) {
-                    pause = around.rng.span(Duration::from_millis(1500), Duration::from_secs(3));
+                    pause = around
+                        .rng
+                        .span(Duration::from_millis(1500), Duration::from_secs(3));
                 }
             }
             Some(Err(TableError::LeaseNotFound)) => self.lease = None,
             Some(Err(_)) | None => pause /= 4,
         }
         // An earlier wake-up for the request's timeout would shorten a long pause.
-        self.in_flight = (pause > around.timeout).then(|| (node, around.now + (pause - around.timeout)));
+        self.in_flight =
+            (pause > around.timeout).then(|| (node, around.now + (pause - around.timeout)));
         self.tag += 1;
         wishes.wake_at(around.now + pause);
     }
 
     fn learn(&mut self, outcome: Outcome) {
         let header = match outcome {
-            Outcome::Put(put) => put.header.inspect(|header| self.written.1 = header.revision),
-            Outcome::Txn(txn) if txn.succeeded => {
-                txn.header.inspect(|header| self.written.1 = header.revision)
-            }
+            Outcome::Put(put) => put
+                .header
+                .inspect(|header| self.written.1 = header.revision),
+            Outcome::Txn(txn) if txn.succeeded => txn
+                .header
+                .inspect(|header| self.written.1 = header.revision),
             Outcome::Range(range) => range.header,
             Outcome::Poll(found) => {
-                self.revision = self.revision.max(found.through).max(found.compact_revision - 1);
+                self.revision = self
+                    .revision
+                    .max(found.through)
+                    .max(found.compact_revision - 1);
                 None
             }
             Outcome::Grant(grant) => grant.header.inspect(|_| self.lease = Some(grant.id)),
-            Outcome::KeepAlive(renewal) if renewal.ttl == 0 => renewal.header.inspect(|_| self.lease = None),
+            Outcome::KeepAlive(renewal) if renewal.ttl == 0 => {
+                renewal.header.inspect(|_| self.lease = None)
+            }
             _ => None,
         };
-        self.revision = self.revision.max(header.map_or(0, |header| header.revision));
+        self.revision = self
+            .revision
+            .max(header.map_or(0, |header| header.revision));
     }
 }

@@ -66,17 +66,28 @@ impl TopicAdmin {
         if around.faults_ended || (!self.what.deletes && self.number >= TOPICS_MAX) {
             return;
         }
-        if self.in_flight.is_none_or(|(_, since)| since + around.timeout <= around.now) {
+        if self
+            .in_flight
+            .is_none_or(|(_, since)| since + around.timeout <= around.now)
+        {
             let to = around.node_or_any(self.leader.take());
             let command = self.command(around);
             self.next_tag += 1;
             self.tries += 1;
             self.in_flight = Some((self.next_tag, around.now));
-            wishes.calls.push(Call { tag: self.next_tag, to, ask: Request::Controller(command) });
+            wishes.calls.push(Call {
+                tag: self.next_tag,
+                to,
+                ask: Request::Controller(command),
+            });
             // Use a separate tag: the client ignores this response, and only the checkers examine it.
             self.next_tag += 1;
             let ask = Request::Controller(ControllerCommand::AllocateProducerIds);
-            wishes.calls.push(Call { tag: self.next_tag, to, ask });
+            wishes.calls.push(Call {
+                tag: self.next_tag,
+                to,
+                ask,
+            });
             self.probe_all_nodes(around, wishes);
         }
         wishes.wake_at(around.now + around.timeout);
@@ -92,8 +103,15 @@ impl TopicAdmin {
             self.next_tag += 1;
             self.asked.insert(self.next_tag, self.number);
             let name = format!("extra-{}", self.number);
-            let ask = Request::Controller(ControllerCommand::AlterTopic { name, configs: BTreeMap::new() });
-            wishes.calls.push(Call { tag: self.next_tag, to: *to, ask });
+            let ask = Request::Controller(ControllerCommand::AlterTopic {
+                name,
+                configs: BTreeMap::new(),
+            });
+            wishes.calls.push(Call {
+                tag: self.next_tag,
+                to: *to,
+                ask,
+            });
         }
     }
 
@@ -121,7 +139,11 @@ impl TopicAdmin {
             }
             TopicChange::Grow => {
                 let total = self.partitions + 1;
-                ControllerCommand::AddPartitions { name, total, assignment: Vec::new() }
+                ControllerCommand::AddPartitions {
+                    name,
+                    total,
+                    assignment: Vec::new(),
+                }
             }
             TopicChange::Delete => ControllerCommand::DeleteTopic { name, id: Some(id) },
         }
@@ -137,11 +159,14 @@ impl TopicAdmin {
         if let Some(number) = self.asked.remove(&tag) {
             let unknown = matches!(
                 reply,
-                Some(OutReply::Shard(Reply::Controller(Err(ControllerError::UnknownTopic { .. }))))
+                Some(OutReply::Shard(Reply::Controller(Err(
+                    ControllerError::UnknownTopic { .. }
+                ))))
             );
             if unknown && number == self.number && self.topic_exists() {
-                wishes.violation =
-                    Some(format!("who asks about topic {number}, which is there, is told that it is not"));
+                wishes.violation = Some(format!(
+                    "who asks about topic {number}, which is there, is told that it is not"
+                ));
             }
             return;
         }
@@ -150,7 +175,9 @@ impl TopicAdmin {
         }
         self.in_flight = None;
         wishes.wake_at(around.backoff());
-        let Some(OutReply::Shard(Reply::Controller(result))) = reply else { return };
+        let Some(OutReply::Shard(Reply::Controller(result))) = reply else {
+            return;
+        };
         match result {
             Ok(_) => self.done(around, wishes),
             Err(ControllerError::NotLeader { leader }) => self.leader = leader,
@@ -167,8 +194,10 @@ impl TopicAdmin {
                 self.done(around, wishes);
             }
             Err(error) => {
-                wishes.violation =
-                    Some(format!("who is to {:?} topic {} is told {error:?}", self.next, self.number));
+                wishes.violation = Some(format!(
+                    "who is to {:?} topic {} is told {error:?}",
+                    self.next, self.number
+                ));
             }
         }
     }

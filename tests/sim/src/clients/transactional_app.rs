@@ -72,27 +72,42 @@ impl TransactionalApp {
     pub fn new(settings: AppSettings) -> Self {
         let settings = Arc::new(settings);
         let current = TransactionalProducer::new(Arc::clone(&settings), 0);
-        Self { settings, current, zombie: None, started: 1, crash_at: None }
+        Self {
+            settings,
+            current,
+            zombie: None,
+            started: 1,
+            crash_at: None,
+        }
     }
 
     /// Describes the application, unless it has committed a transaction after the faults and has no zombie left.
     #[must_use]
     pub fn unfinished(&self) -> Option<String> {
-        let busy =
-            self.zombie.as_ref().or((self.current.status() != Status::Done).then_some(&self.current))?;
-        Some(format!("transactional application {} is not done: {}", self.settings.name, busy.describe()))
+        let busy = self
+            .zombie
+            .as_ref()
+            .or((self.current.status() != Status::Done).then_some(&self.current))?;
+        Some(format!(
+            "transactional application {} is not done: {}",
+            self.settings.name,
+            busy.describe()
+        ))
     }
 
     pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
         let lifetime = self.settings.load.lifetime;
-        let crash_at = *self.crash_at.get_or_insert_with(|| around.now + around.rng.around(lifetime));
+        let crash_at = *self
+            .crash_at
+            .get_or_insert_with(|| around.now + around.rng.around(lifetime));
         if self.current.status() == Status::Fenced {
             self.restart();
         } else if crash_at <= around.now && !around.faults_ended && self.current.is_initialised() {
             let crashed = self.restart();
             self.zombie = around.rng.coin().then_some(crashed);
         }
-        self.zombie.take_if(|zombie| zombie.status() != Status::Running);
+        self.zombie
+            .take_if(|zombie| zombie.status() != Status::Running);
         for producer in self.zombie.iter_mut().chain([&mut self.current]) {
             producer.wake(around, wishes);
         }

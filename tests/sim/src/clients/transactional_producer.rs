@@ -10,7 +10,9 @@ use raftline_coordinators::consumer_groups::types::{
     CommitOffset, GroupError, GroupResponse, OffsetCommit, TopicPartition,
 };
 use raftline_coordinators::transactions::record::Participant;
-use raftline_coordinators::transactions::types::{Operation, TransactionError, TransactionResponse};
+use raftline_coordinators::transactions::types::{
+    Operation, TransactionError, TransactionResponse,
+};
 use raftline_executor::payload::OutReply;
 use raftline_proto::batch::{BatchHeader, Builder, Codec, Header};
 use raftline_proto::entry::ProducerBatch;
@@ -115,7 +117,12 @@ impl TransactionalProducer {
     }
 
     pub fn describe(&self) -> String {
-        format!("{:?} sends {:?} in transaction {}", self.identity, self.script.front(), self.transaction)
+        format!(
+            "{:?} sends {:?} in transaction {}",
+            self.identity,
+            self.script.front(),
+            self.transaction
+        )
     }
 
     pub fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
@@ -157,7 +164,8 @@ impl TransactionalProducer {
             StepResult::Owner(owner) => self.continue_as(owner, around, wishes),
             StepResult::Retry(leader) => {
                 self.leaders.remove(&self.destination());
-                self.leaders.extend(leader.map(|leader| (self.destination(), leader)));
+                self.leaders
+                    .extend(leader.map(|leader| (self.destination(), leader)));
                 self.act_at = around.backoff();
             }
             StepResult::NeedsProducerId => {
@@ -183,14 +191,21 @@ impl TransactionalProducer {
     }
 
     /// Handles the success of InitProducerId or EndTxn.
-    fn continue_as(&mut self, owner: Producer, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
+    fn continue_as(
+        &mut self,
+        owner: Producer,
+        around: &mut ClientEnv<'_>,
+        wishes: &mut ClientOutput,
+    ) {
         if self.identity.replace(owner) != Some(owner) {
             (self.sequences, self.has_gap) = Default::default();
         }
         if let Some(TransactionalBody::Coordinator(Operation::End { outcome, .. }, _)) =
             self.script.pop_front()
         {
-            wishes.facts.push((self.transaction, TransactionFact::Ended(outcome)));
+            wishes
+                .facts
+                .push((self.transaction, TransactionFact::Ended(outcome)));
             if outcome == Outcome::Commit && self.began_calm {
                 self.status = Status::Done;
             }
@@ -202,16 +217,27 @@ impl TransactionalProducer {
     fn begin(&mut self, producer: Producer, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
         (self.transaction, self.began_calm) = (self.transaction + 1, around.faults_ended);
         let settings = Arc::clone(&self.settings);
-        wishes.facts.push((self.transaction, TransactionFact::Begun(producer, settings.version)));
+        wishes.facts.push((
+            self.transaction,
+            TransactionFact::Begun(producer, settings.version),
+        ));
         let mut writes = Vec::new();
         for nth in 0..around.rng.between(1, 4) {
-            let (partition, keys) = around.rng.pick(&settings.partitions).expect("a run has partitions");
+            let (partition, keys) = around
+                .rng
+                .pick(&settings.partitions)
+                .expect("a run has partitions");
             let batch = self.batch(producer, (partition.group, *keys), nth, around);
-            wishes.facts.push((self.transaction, TransactionFact::Wrote(Part::Batch(content_of(&batch)))));
+            wishes.facts.push((
+                self.transaction,
+                TransactionFact::Wrote(Part::Batch(content_of(&batch))),
+            ));
             writes.push((partition.clone(), Content::Batch(batch)));
         }
         if let Some(partition) = settings.offsets.clone().filter(|_| around.rng.coin()) {
-            wishes.facts.push((self.transaction, TransactionFact::Wrote(Part::Offset)));
+            wishes
+                .facts
+                .push((self.transaction, TransactionFact::Wrote(Part::Offset)));
             writes.insert(
                 around.rng.index_through(writes.len()),
                 (partition, Content::Offsets(self.offsets())),
@@ -221,13 +247,25 @@ impl TransactionalProducer {
         for (partition, content) in writes {
             if settings.version == TransactionVersion::One && !added.contains(&partition) {
                 added.push(partition.clone());
-                let add = Operation::Add { producer, participants: vec![partition.clone()] };
-                self.script.push_back(TransactionalBody::Coordinator(add, None));
+                let add = Operation::Add {
+                    producer,
+                    participants: vec![partition.clone()],
+                };
+                self.script
+                    .push_back(TransactionalBody::Coordinator(add, None));
             }
-            self.script.push_back(TransactionalBody::Write(producer, partition, content));
+            self.script
+                .push_back(TransactionalBody::Write(producer, partition, content));
         }
         let aborts = !around.faults_ended && around.rng.hit(ABORT);
-        self.script.push_back(self.end(producer, if aborts { Outcome::Abort } else { Outcome::Commit }));
+        self.script.push_back(self.end(
+            producer,
+            if aborts {
+                Outcome::Abort
+            } else {
+                Outcome::Commit
+            },
+        ));
     }
 
     fn batch(
@@ -240,7 +278,11 @@ impl TransactionalProducer {
         let count = u32::try_from(around.rng.between(1, 4)).expect("small");
         let sequence = self.sequences.entry(group).or_default();
         let mut builder = Builder::new(Codec::None);
-        builder.set_producer(ProducerBatch { id, epoch, base_sequence: *sequence });
+        builder.set_producer(ProducerBatch {
+            id,
+            epoch,
+            base_sequence: *sequence,
+        });
         builder.set_transactional();
         *sequence += count;
         let millis = i64::try_from(around.now.0 / 1000).expect("virtual time is short");
@@ -250,17 +292,31 @@ impl TransactionalProducer {
             let key = keys.map(|keys| format!("key-{}", around.rng.between(1, keys)));
             let is_tombstone = key.is_some() && around.rng.hit(Odds::percent(20));
             // A tombstone has no value, so a header keeps the batch unique.
-            let header = is_tombstone.then_some(Header { name: b"n", value: Some(&name) });
-            let (key, value) = (key.as_ref().map(String::as_bytes), (!is_tombstone).then_some(&name[..]));
+            let header = is_tombstone.then_some(Header {
+                name: b"n",
+                value: Some(&name),
+            });
+            let (key, value) = (
+                key.as_ref().map(String::as_bytes),
+                (!is_tombstone).then_some(&name[..]),
+            );
             builder
-                .push(Timestamp(WALL_START + millis), key, value, header.as_slice())
+                .push(
+                    Timestamp(WALL_START + millis),
+                    key,
+                    value,
+                    header.as_slice(),
+                )
                 .expect("a small record fits");
         }
         builder.build()
     }
 
     fn offsets(&self) -> OffsetCommit {
-        let topic_partition = TopicPartition { topic: "topic-1".to_owned(), partition: 0 };
+        let topic_partition = TopicPartition {
+            topic: "topic-1".to_owned(),
+            partition: 0,
+        };
         OffsetCommit {
             group: group_of(self.transaction),
             member_id: String::new(),
@@ -276,13 +332,27 @@ impl TransactionalProducer {
     }
 
     fn init(&self) -> TransactionalBody {
-        let timeout_ms = i32::try_from(self.settings.load.timeout.as_millis()).expect("a short timeout");
-        TransactionalBody::Coordinator(Operation::Init { timeout_ms, resumes: self.identity }, None)
+        let timeout_ms =
+            i32::try_from(self.settings.load.timeout.as_millis()).expect("a short timeout");
+        TransactionalBody::Coordinator(
+            Operation::Init {
+                timeout_ms,
+                resumes: self.identity,
+            },
+            None,
+        )
     }
 
     fn end(&self, producer: Producer, outcome: Outcome) -> TransactionalBody {
         let raises_epoch = self.settings.version == TransactionVersion::Two;
-        TransactionalBody::Coordinator(Operation::End { producer, outcome, raises_epoch }, None)
+        TransactionalBody::Coordinator(
+            Operation::End {
+                producer,
+                outcome,
+                raises_epoch,
+            },
+            None,
+        )
     }
 
     /// Aborts the transaction without waiting for the current write.
@@ -291,10 +361,14 @@ impl TransactionalProducer {
     /// once per epoch if no later batch was planned, which lets the delayed write land in the next transaction. The
     /// first batch of an epoch is never skipped, because a partition accepts any sequence from an unknown producer.
     fn abandon(&mut self) {
-        let Some(TransactionalBody::Write(producer, _, content)) = self.script.pop_front() else { return };
+        let Some(TransactionalBody::Write(producer, _, content)) = self.script.pop_front() else {
+            return;
+        };
         let is_first = |batch| {
             let header = BatchHeader::decode(batch).expect("a batch just built");
-            header.producer.is_some_and(|stamp| stamp.base_sequence == 0)
+            header
+                .producer
+                .is_some_and(|stamp| stamp.base_sequence == 0)
         };
         let keeps_epoch = !std::mem::replace(&mut self.has_gap, true)
             && self.script.len() == 1
@@ -306,23 +380,46 @@ impl TransactionalProducer {
     }
 
     fn send(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
-        let Some(body) = self.script.front().cloned() else { return };
+        let Some(body) = self.script.front().cloned() else {
+            return;
+        };
         if let TransactionalBody::Coordinator(Operation::End { outcome, .. }, _) = body {
-            wishes.facts.push((self.transaction, TransactionFact::EndAsked(outcome)));
+            wishes
+                .facts
+                .push((self.transaction, TransactionFact::EndAsked(outcome)));
         }
-        let is_impatient =
-            matches!(body, TransactionalBody::Write(..)) && !around.faults_ended && around.rng.hit(ABANDON);
+        let is_impatient = matches!(body, TransactionalBody::Write(..))
+            && !around.faults_ended
+            && around.rng.hit(ABANDON);
         let (attempt, timeout) = match is_impatient {
-            true => {
-                (Attempt::Abandoned, around.rng.span(Duration::from_micros(100), Duration::from_millis(20)))
-            }
+            true => (
+                Attempt::Abandoned,
+                around
+                    .rng
+                    .span(Duration::from_micros(100), Duration::from_millis(20)),
+            ),
             false => (Attempt::Retried, around.timeout),
         };
         (self.attempt, self.act_at, self.tag) = (Some(attempt), around.now + timeout, self.tag + 1);
-        let to = *self.leaders.entry(self.destination()).or_insert_with(|| around.any_node());
-        let (id, version) = (format!("application-{}", self.settings.name), self.settings.version);
-        let request = TransactionalRequest { id, transaction: self.transaction, version, body };
-        wishes.calls.push(Call { tag: self.tag, to, ask: Request::Transactional(Box::new(request)) });
+        let to = *self
+            .leaders
+            .entry(self.destination())
+            .or_insert_with(|| around.any_node());
+        let (id, version) = (
+            format!("application-{}", self.settings.name),
+            self.settings.version,
+        );
+        let request = TransactionalRequest {
+            id,
+            transaction: self.transaction,
+            version,
+            body,
+        };
+        wishes.calls.push(Call {
+            tag: self.tag,
+            to,
+            ask: Request::Transactional(Box::new(request)),
+        });
     }
 
     /// Returns the partition whose leader handles the current request, or `None` for the coordinator.
@@ -348,12 +445,14 @@ fn verdict(response: Option<&Response>) -> StepResult {
         },
         Some(Response::Shard(OutReply::Shard(Reply::Produced(produced)))) => match produced {
             Ok(_) => StepResult::Succeeded,
-            Err(ProduceError::NotLeader { leader, .. } | ProduceError::LeadershipLost { leader }) => {
-                StepResult::Retry(*leader)
-            }
+            Err(
+                ProduceError::NotLeader { leader, .. } | ProduceError::LeadershipLost { leader },
+            ) => StepResult::Retry(*leader),
             Err(ProduceError::ProducerFenced { .. }) => StepResult::Fenced,
             Err(ProduceError::OutOfOrderSequence { .. }) => StepResult::Failed,
-            Err(ProduceError::TooLarge { .. } | ProduceError::TransactionState) => StepResult::Impossible,
+            Err(ProduceError::TooLarge { .. } | ProduceError::TransactionState) => {
+                StepResult::Impossible
+            }
             Err(_) => StepResult::Retry(None),
         },
         Some(Response::Group(answer)) => match answer {
@@ -363,9 +462,9 @@ fn verdict(response: Option<&Response>) -> StepResult {
             Err(GroupError::InvalidTxnState) => StepResult::Failed,
             Ok(_) | Err(_) => StepResult::Retry(None),
         },
-        Some(Response::Shard(_) | Response::Table(_) | Response::Region(_) | Response::Share(_)) => {
-            StepResult::Impossible
-        }
+        Some(
+            Response::Shard(_) | Response::Table(_) | Response::Region(_) | Response::Share(_),
+        ) => StepResult::Impossible,
     }
 }
 

@@ -14,9 +14,18 @@ use crate::clients::share_consumer::ShareCall;
 #[derive(Clone, Debug)]
 pub enum ShareFact<'a> {
     /// A consumer's request reached a queue.
-    Arrived { request: RequestId, call: &'a ShareCall, at: Monotonic, source: ShareSource },
+    Arrived {
+        request: RequestId,
+        call: &'a ShareCall,
+        at: Monotonic,
+        source: ShareSource,
+    },
     /// The broker responded with these records, and with the outcome of the acknowledgements.
-    Answered { request: RequestId, is_acknowledged: bool, acquired: &'a [AcquiredRange] },
+    Answered {
+        request: RequestId,
+        is_acknowledged: bool,
+        acquired: &'a [AcquiredRange],
+    },
     /// The dead letter of the record at this offset was committed.
     DeadLettered(u64),
 }

@@ -27,8 +27,11 @@ pub struct Ending {
 }
 
 impl PartitionTransactions {
-    pub(super) const NONE: &Self =
-        &Self { open: BTreeMap::new(), ended: BTreeMap::new(), last_markers: BTreeMap::new() };
+    pub(super) const NONE: &Self = &Self {
+        open: BTreeMap::new(),
+        ended: BTreeMap::new(),
+        last_markers: BTreeMap::new(),
+    };
 
     /// Returns the end of the transaction of the batch at `base_offset`, or `None` if it is open or the batch is plain.
     #[must_use]
@@ -39,14 +42,22 @@ impl PartitionTransactions {
     /// Returns whether the batch at `base_offset` belongs to an aborted transaction.
     #[must_use]
     pub fn is_aborted(&self, base_offset: Offset) -> bool {
-        self.ending(base_offset).is_some_and(|ending| ending.outcome == Outcome::Abort)
+        self.ending(base_offset)
+            .is_some_and(|ending| ending.outcome == Outcome::Abort)
     }
 
     /// Returns the first offset at or above `start` that belongs to an open transaction, with its producer.
     #[must_use]
     pub fn first_open(&self, start: Offset) -> Option<(Offset, ProducerId)> {
         let first = |(producer, batches): (&ProducerId, &Vec<Range<Offset>>)| {
-            Some((batches.iter().find(|batch| batch.end > start)?.start.max(start), *producer))
+            Some((
+                batches
+                    .iter()
+                    .find(|batch| batch.end > start)?
+                    .start
+                    .max(start),
+                *producer,
+            ))
         };
         self.open.iter().filter_map(first).min()
     }
@@ -63,16 +74,25 @@ impl PartitionTransactions {
 
     /// Adds the next committed entry.
     pub(super) fn add(&mut self, entry: &Digest) {
-        let (Some(producer), offset) = (entry.producer, entry.header.base_offset) else { return };
+        let (Some(producer), offset) = (entry.producer, entry.header.base_offset) else {
+            return;
+        };
         match entry.role {
             BatchRole::Plain => {}
             BatchRole::Transactional => {
-                self.open.entry(producer.id).or_default().push(offset..entry.header.next_offset());
+                self.open
+                    .entry(producer.id)
+                    .or_default()
+                    .push(offset..entry.header.next_offset());
             }
             BatchRole::Marker(marker) => {
-                let ending = Ending { outcome: marker.outcome, marker: offset };
+                let ending = Ending {
+                    outcome: marker.outcome,
+                    marker: offset,
+                };
                 let batches = self.open.remove(&producer.id).unwrap_or_default();
-                self.ended.extend(batches.into_iter().map(|batch| (batch.start, ending)));
+                self.ended
+                    .extend(batches.into_iter().map(|batch| (batch.start, ending)));
                 self.last_markers.insert(producer.id, entry.id().index);
             }
         }

@@ -96,7 +96,10 @@ impl Plan {
             lifetime: rng.span(self.safety / 5, self.safety),
             repeats: Odds::percent(*rng.pick(&[0, 2, 5, 15]).expect("not empty")),
         });
-        self.grouping = self.grouping.or(Some(Grouping { members: 0, ..self.draw_grouping(rng) }));
+        self.grouping = self.grouping.or(Some(Grouping {
+            members: 0,
+            ..self.draw_grouping(rng)
+        }));
         let interval = rng.span(Duration::from_millis(100), Duration::from_millis(500));
         self.timings.retention_interval = self.timings.retention_interval.min(interval);
     }
@@ -108,7 +111,10 @@ impl Plan {
         }
         self.upkeep.redis = Some(RedisLoad {
             tags: rng.between(1, 8),
-            pause: self.load.pause.min(rng.span(Duration::from_millis(30), Duration::from_millis(150))),
+            pause: self
+                .load
+                .pause
+                .min(rng.span(Duration::from_millis(30), Duration::from_millis(150))),
             tombstone_ms: *rng.pick(&[0, 0, 300]).expect("not empty"),
             page_bytes: rng.between(500, 3000),
             fails_leaders: self.family == Family::Adversarial && self.nodes > 1,
@@ -125,8 +131,11 @@ impl Plan {
             return;
         }
         // A record that is delayed while a clock is far ahead would not become due within the run.
-        let backoff_ms =
-            if self.has(Fault::ClockJump) { 0 } else { *rng.pick(&[0, 20, 150]).expect("not empty") };
+        let backoff_ms = if self.has(Fault::ClockJump) {
+            0
+        } else {
+            *rng.pick(&[0, 20, 150]).expect("not empty")
+        };
         self.upkeep.shares = Some(ShareLoad {
             consumers: rng.between(2, 4),
             pause: rng.span(Duration::from_millis(30), Duration::from_millis(200)),
@@ -140,7 +149,10 @@ impl Plan {
     fn draw_grouping(&self, rng: &mut Random) -> Grouping {
         Grouping {
             members: u32::try_from(rng.between(1, 3)).expect("few"),
-            partitions: self.topics.first().map_or(1, |count| i32::try_from(*count).expect("few")),
+            partitions: self
+                .topics
+                .first()
+                .map_or(1, |count| i32::try_from(*count).expect("few")),
             session: (self.timings.heartbeat_timeout + self.timings.election_max) * 3,
             heartbeats: self.load.pause,
             snapshot_after: rng.between(5, 60),
@@ -151,9 +163,19 @@ impl Plan {
     /// so they have none.
     pub(super) fn draw_table(&mut self, rng: &mut Random) {
         if !self.is_watched && rng.hit(Odds::percent(30)) {
-            let (keys, tombstone_ms) = (rng.between(1, 30), *rng.pick(&[0, 0, 300]).expect("not empty"));
-            let pause = self.load.pause.min(rng.span(Duration::from_millis(20), Duration::from_millis(150)));
-            self.upkeep.table = Some(TableLoad { keys, pause, tombstone_ms });
+            let (keys, tombstone_ms) = (
+                rng.between(1, 30),
+                *rng.pick(&[0, 0, 300]).expect("not empty"),
+            );
+            let pause = self
+                .load
+                .pause
+                .min(rng.span(Duration::from_millis(20), Duration::from_millis(150)));
+            self.upkeep.table = Some(TableLoad {
+                keys,
+                pause,
+                tombstone_ms,
+            });
             let interval = rng.span(Duration::from_millis(100), Duration::from_millis(500));
             self.timings.retention_interval = self.timings.retention_interval.min(interval);
         }

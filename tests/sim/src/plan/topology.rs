@@ -21,9 +21,14 @@ impl Plan {
     /// In half of the runs, enables leader leases and lets clocks drift by as much as the leases allow.
     pub(super) fn draw_leases(&mut self, rng: &mut Random) {
         // With `retention.ms`, a monotonic clock that outruns the wall clock would be mistaken for a clock jump.
-        let drift_max = if self.upkeep.retention_ms_max().is_some() || self.is_watched { 0 } else { 20 };
-        self.timings.clock_drift_percent =
-            rng.coin().then(|| u8::try_from(rng.between(0, drift_max)).expect("small"));
+        let drift_max = if self.upkeep.retention_ms_max().is_some() || self.is_watched {
+            0
+        } else {
+            20
+        };
+        self.timings.clock_drift_percent = rng
+            .coin()
+            .then(|| u8::try_from(rng.between(0, drift_max)).expect("small"));
     }
 
     /// In some runs, starts the cluster with only some of its nodes.
@@ -51,23 +56,32 @@ impl Plan {
             return;
         }
         // A lost disk together with a damaged one could lose a majority.
-        self.faults.retain(|(fault, _)| !matches!(fault, Fault::Rot | Fault::WrongDisk));
-        self.faults.push((Fault::LostDisk, rng.span(self.safety / 15, self.safety / 4)));
+        self.faults
+            .retain(|(fault, _)| !matches!(fault, Fault::Rot | Fault::WrongDisk));
+        self.faults
+            .push((Fault::LostDisk, rng.span(self.safety / 15, self.safety / 4)));
         if self.nodes > 3 && rng.hit(Odds::percent(75)) {
-            self.faults.push((Fault::Retirement, rng.span(self.safety / 10, self.safety / 3)));
+            self.faults.push((
+                Fault::Retirement,
+                rng.span(self.safety / 10, self.safety / 3),
+            ));
         }
     }
 
     /// In some runs without other disk damage, enables one of two kinds of fault: a node loses its stored Raft terms
     /// and votes, or a majority is lost and an operator must recover from one replica.
     pub(super) fn draw_lost_votes(&mut self, rng: &mut Random) {
-        let has_damage =
-            [Fault::Rot, Fault::WrongDisk, Fault::LostDisk].into_iter().any(|fault| self.has(fault));
+        let has_damage = [Fault::Rot, Fault::WrongDisk, Fault::LostDisk]
+            .into_iter()
+            .any(|fault| self.has(fault));
         if self.founders < 3 || self.is_watched || has_damage || rng.coin() {
             return;
         }
-        let fault =
-            if self.upkeep.moving.is_none() && rng.coin() { Fault::LostMajority } else { Fault::LostVotes };
+        let fault = if self.upkeep.moving.is_none() && rng.coin() {
+            Fault::LostMajority
+        } else {
+            Fault::LostVotes
+        };
         // The survivor must hold every partition, and no new topic may need three replicas in the meantime.
         let one_has_all = self.nodes == 3 && self.upkeep.meddling.is_none();
         let fault = if fault == Fault::LostMajority && one_has_all && rng.coin() {
@@ -79,7 +93,8 @@ impl Plan {
             // With five nodes, another node can be unreachable during the readmission.
             self.nodes = self.nodes.max(5);
         }
-        self.faults.push((fault, rng.span(self.safety / 15, self.safety / 4)));
+        self.faults
+            .push((fault, rng.span(self.safety / 15, self.safety / 4)));
         if fault != Fault::LostVotes && rng.coin() {
             // A second shard lets the survivor lose votes without losing those of the metadata group.
             self.shards = self.shards.max(2);
@@ -112,7 +127,12 @@ impl Plan {
         if self.upkeep.moving.is_some() && rng.hit(Odds::percent(25)) {
             self.nodes = self.nodes.max(5);
             // Retirement relies on the operator client that the lost-disk fault adds.
-            let left_out = [Fault::Rot, Fault::LostDisk, Fault::Retirement, Fault::LostVotes];
+            let left_out = [
+                Fault::Rot,
+                Fault::LostDisk,
+                Fault::Retirement,
+                Fault::LostVotes,
+            ];
             self.faults.retain(|(fault, _)| !left_out.contains(fault));
         }
     }

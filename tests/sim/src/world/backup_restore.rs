@@ -22,43 +22,78 @@ impl World {
     /// Takes a backup of all disks as a power cut would leave them now, restores it, and checks the result. Does
     /// nothing while a node has a rolled-back or incomplete disk.
     pub(super) fn try_restore(&mut self) {
-        if self.users.image().topics.is_empty() || self.nodes.values().any(|node| node.wrong.is_some()) {
+        if self.users.image().topics.is_empty()
+            || self.nodes.values().any(|node| node.wrong.is_some())
+        {
             return;
         }
         match self.restore() {
             Ok(()) => self.mark(Mark::Restored),
             Err(error) => {
-                let (life, reason) = (Life { node: NodeId(0), start: 0 }, format!("a restore: {error:#}"));
-                self.judge.fact(&Fact::Failed { life, group: GroupId::COORDINATOR, reason: &reason });
+                let (life, reason) = (
+                    Life {
+                        node: NodeId(0),
+                        start: 0,
+                    },
+                    format!("a restore: {error:#}"),
+                );
+                self.judge.fact(&Fact::Failed {
+                    life,
+                    group: GroupId::COORDINATOR,
+                    reason: &reason,
+                });
             }
         }
     }
 
     fn restore(&self) -> anyhow::Result<()> {
         let dir = Node::data_dir();
-        let copies: BTreeMap<NodeId, SimDisk> =
-            self.nodes.iter().map(|(id, node)| (*id, node.disk.crash(self.plan.seed))).collect();
-        let backups = copies
+        let copies: BTreeMap<NodeId, SimDisk> = self
+            .nodes
             .iter()
-            .map(|(id, disk)| Ok((*id, Backup::new(disk.clone(), &dir, self.plan.shards, None)?)));
+            .map(|(id, node)| (*id, node.disk.crash(self.plan.seed)))
+            .collect();
+        let backups = copies.iter().map(|(id, disk)| {
+            Ok((
+                *id,
+                Backup::new(disk.clone(), &dir, self.plan.shards, None)?,
+            ))
+        });
         let restore = Restore::of_backups(&backups.collect::<anyhow::Result<_>>()?, ClusterId(1))?;
         let mut restored = BTreeMap::new();
         for node in restore.nodes.keys() {
             let disk = SimDisk::new();
             let copy = |source, from: &Path, to: &Path| {
-                disk.create(to)?.write_at(&[IoSlice::new(&copies[&source].read(from)?)], 0)
+                disk.create(to)?
+                    .write_at(&[IoSlice::new(&copies[&source].read(from)?)], 0)
             };
             restore.write_groups(&disk, &dir, *node, copy)?;
             restored.insert(*node, disk);
         }
-        let used = self.users.image().topics.iter().filter(|topic| topic.id < FIRST_EXTRA_TOPIC);
-        for group in used.flat_map(|topic| &topic.partitions).map(|partition| partition.group) {
-            let partition = restore.partitions.iter().find(|it| it.record.group == group);
-            for node in &partition.with_context(|| format!("group {group} is missing"))?.record.replicas {
+        let used = self
+            .users
+            .image()
+            .topics
+            .iter()
+            .filter(|topic| topic.id < FIRST_EXTRA_TOPIC);
+        for group in used
+            .flat_map(|topic| &topic.partitions)
+            .map(|partition| partition.group)
+        {
+            let partition = restore
+                .partitions
+                .iter()
+                .find(|it| it.record.group == group);
+            for node in &partition
+                .with_context(|| format!("group {group} is missing"))?
+                .record
+                .replicas
+            {
                 let log = DurableLog::of(&restored[node], group);
                 for entry in self.judge.checks.ledger().entries(group) {
                     let (id, rule) = (entry.digest.id(), self.judge.checks.ledger().rule(group));
-                    let is_kept = log.holds(&entry.digest) || id.index <= rule.through && log.has(id);
+                    let is_kept =
+                        log.holds(&entry.digest) || id.index <= rule.through && log.has(id);
                     ensure!(is_kept, "node {node} lacks entry {id} of group {group}");
                 }
             }

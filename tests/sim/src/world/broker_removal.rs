@@ -14,7 +14,8 @@ impl World {
     /// Raft group.
     pub(super) fn begin_retiring(&mut self, victim: NodeId) {
         let is_set_up = matches!(&self.users.clients()[0], Client::Admin(admin) if admin.is_done());
-        if is_set_up && self.nodes.len() > 3 && self.replacing.is_none() && self.retiring.is_none() {
+        if is_set_up && self.nodes.len() > 3 && self.replacing.is_none() && self.retiring.is_none()
+        {
             self.trace(Place::on(victim), "retires", 0, String::new);
             self.retiring = Some(victim);
             self.retire();
@@ -25,8 +26,14 @@ impl World {
     /// from earlier replies.
     pub(super) fn retire(&mut self) {
         let Some(node) = self.retiring else { return };
-        if self.users.operator().is_some_and(|replacer| replacer.is_asking()) {
-            return self.heap.push(self.heap.now() + POLL_INTERVAL, Step::Retire);
+        if self
+            .users
+            .operator()
+            .is_some_and(|replacer| replacer.is_asking())
+        {
+            return self
+                .heap
+                .push(self.heap.now() + POLL_INTERVAL, Step::Retire);
         }
         let incarnation = self.nodes[&node].incarnation;
         if self.users.image().removed.contains(&(node, incarnation)) {
@@ -35,7 +42,11 @@ impl World {
             self.die(node, CrashKind::Kill);
             return self.admit_empty(node);
         }
-        let removal = ControllerCommand::RemoveBroker { node, incarnation, removal: Removal::Drained };
+        let removal = ControllerCommand::RemoveBroker {
+            node,
+            incarnation,
+            removal: Removal::Drained,
+        };
         let command = self.move_from(node).unwrap_or(removal);
         self.send_operator_command(command, Step::Retire);
     }
@@ -45,14 +56,31 @@ impl World {
     fn move_from(&self, node: NodeId) -> Option<ControllerCommand> {
         let image = self.users.image();
         image.topics.iter().find_map(|topic| {
-            let destinations = topic.partitions.iter().map(|partition| partition.destination());
-            let (index, before) =
-                (0..).map(PartitionIndex).zip(destinations).find(|(_, it)| it.contains(&node))?;
-            let taker = image.brokers.keys().copied().find(|other| !before.contains(other));
-            let replicas =
-                before.iter().filter_map(|on| if *on == node { taker } else { Some(*on) }).collect();
+            let destinations = topic
+                .partitions
+                .iter()
+                .map(|partition| partition.destination());
+            let (index, before) = (0..)
+                .map(PartitionIndex)
+                .zip(destinations)
+                .find(|(_, it)| it.contains(&node))?;
+            let taker = image
+                .brokers
+                .keys()
+                .copied()
+                .find(|other| !before.contains(other));
+            let replicas = before
+                .iter()
+                .filter_map(|on| if *on == node { taker } else { Some(*on) })
+                .collect();
             let (name, pinning) = (topic.name.clone(), Pinning::Unchanged);
-            Some(ControllerCommand::PlacePartition { name, index, replicas, witness: None, pinning })
+            Some(ControllerCommand::PlacePartition {
+                name,
+                index,
+                replicas,
+                witness: None,
+                pinning,
+            })
         })
     }
 }

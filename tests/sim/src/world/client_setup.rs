@@ -39,23 +39,37 @@ impl World {
             })
             .collect();
         let replication = self.plan.nodes.min(3);
-        let creations = self.plan.topics.iter().zip(1_u32..).map(|(partitions, number)| {
-            let segment = ("segment.bytes".to_owned(), self.plan.segment_bytes.to_string());
-            let upkeep = self.plan.upkeep.configs.get(number as usize - 1).into_iter().flatten();
-            let upkeep = upkeep.map(|(name, value)| ((*name).to_owned(), value.clone()));
-            ControllerCommand::CreateTopic {
-                id: TopicId(u128::from(number)),
-                name: format!("topic-{number}"),
-                partitions: Some(*partitions),
-                replication: Some(if number == 1 && self.plan.has(Fault::LostFounder) {
-                    1
-                } else {
-                    replication
-                }),
-                configs: upkeep.chain([segment]).collect(),
-                assignment: Vec::new(),
-            }
-        });
+        let creations = self
+            .plan
+            .topics
+            .iter()
+            .zip(1_u32..)
+            .map(|(partitions, number)| {
+                let segment = (
+                    "segment.bytes".to_owned(),
+                    self.plan.segment_bytes.to_string(),
+                );
+                let upkeep = self
+                    .plan
+                    .upkeep
+                    .configs
+                    .get(number as usize - 1)
+                    .into_iter()
+                    .flatten();
+                let upkeep = upkeep.map(|(name, value)| ((*name).to_owned(), value.clone()));
+                ControllerCommand::CreateTopic {
+                    id: TopicId(u128::from(number)),
+                    name: format!("topic-{number}"),
+                    partitions: Some(*partitions),
+                    replication: Some(if number == 1 && self.plan.has(Fault::LostFounder) {
+                        1
+                    } else {
+                        replication
+                    }),
+                    configs: upkeep.chain([segment]).collect(),
+                    assignment: Vec::new(),
+                }
+            });
         let grouping = self.plan.grouping;
         let internal = grouping.map(|_| ControllerCommand::CreateTopic {
             id: TopicId(1000),
@@ -65,7 +79,10 @@ impl World {
             configs: GROUPS
                 .configs()
                 .into_iter()
-                .chain([("segment.bytes".to_owned(), self.plan.segment_bytes.to_string())])
+                .chain([(
+                    "segment.bytes".to_owned(),
+                    self.plan.segment_bytes.to_string(),
+                )])
                 .collect(),
             assignment: Vec::new(),
         });
@@ -96,9 +113,14 @@ impl World {
         self.add_table_users();
         self.add_redis_users();
         self.add_share_consumers();
-        if [Fault::LostDisk, Fault::LostMajority, Fault::LostBrokers, Fault::LostFounder]
-            .into_iter()
-            .any(|fault| self.plan.has(fault))
+        if [
+            Fault::LostDisk,
+            Fault::LostMajority,
+            Fault::LostBrokers,
+            Fault::LostFounder,
+        ]
+        .into_iter()
+        .any(|fault| self.plan.has(fault))
         {
             self.add_client(Client::Operator(Operator::default()));
         }
@@ -108,7 +130,9 @@ impl World {
     }
 
     fn add_members(&mut self) {
-        let Some(grouping) = self.plan.grouping else { return };
+        let Some(grouping) = self.plan.grouping else {
+            return;
+        };
         for name in 0..u64::from(grouping.members) {
             for protocol in [Protocol::Classic, Protocol::Consumer] {
                 let member = Member::new(protocol, grouping, name, self.heap.now());
@@ -124,11 +148,19 @@ impl World {
             let (bytes, age_ms) = self.plan.upkeep.retention(topic);
             let outlives = bytes.is_some() || age_ms.is_some();
             if outlives {
-                self.judge.fact(&Fact::RetentionSet { group, bytes, age_ms });
+                self.judge.fact(&Fact::RetentionSet {
+                    group,
+                    bytes,
+                    age_ms,
+                });
             }
             let load = self.users.load;
             let keys = cleanup.compacts().then_some(self.plan.upkeep.keys);
-            let erasures = self.plan.upkeep.erasures.filter(|_| cleanup == Cleanup::Delete);
+            let erasures = self
+                .plan
+                .upkeep
+                .erasures
+                .filter(|_| cleanup == Cleanup::Delete);
             for nth in 0..load.idempotent + load.plain {
                 let idempotent = nth < load.idempotent;
                 let durability = if idempotent || self.rng.coin() {
@@ -151,7 +183,11 @@ impl World {
                 self.add_client(Client::Producer(Producer::new(habits, self.heap.now())));
             }
             let may_go = erasures.is_some() || outlives;
-            let lasting = if may_go { RecordLifetime::Deletable } else { RecordLifetime::Permanent };
+            let lasting = if may_go {
+                RecordLifetime::Deletable
+            } else {
+                RecordLifetime::Permanent
+            };
             let committed = self.plan.transactions.map(|_| Isolation::ReadCommitted);
             for isolation in [Isolation::ReadUncommitted].into_iter().chain(committed) {
                 for _ in 0..load.consumers {
@@ -162,7 +198,11 @@ impl World {
                         isolation,
                     )));
                 }
-                self.add_client(Client::OffsetProber(OffsetProber::new(group, load.pause * 2, isolation)));
+                self.add_client(Client::OffsetProber(OffsetProber::new(
+                    group,
+                    load.pause * 2,
+                    isolation,
+                )));
             }
             if let Some(pause) = erasures {
                 self.add_client(Client::RecordDeleter(RecordDeleter::new(group, pause)));

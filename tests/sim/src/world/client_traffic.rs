@@ -154,7 +154,8 @@ impl ClientPool {
     }
 
     pub(super) fn delay(&mut self) -> Duration {
-        self.rng.span(Duration::from_micros(50), self.load.delay_max)
+        self.rng
+            .span(Duration::from_micros(50), self.load.delay_max)
     }
 
     /// Returns the arrival time of a new message between a client and a node. It never overtakes earlier messages.
@@ -193,7 +194,9 @@ impl World {
 
     /// Schedules a client's wake-up, unless an earlier one is scheduled.
     pub(super) fn schedule_wake(&mut self, client: usize, at: Monotonic) {
-        let Some(planned) = self.users.wakes.get_mut(client) else { return };
+        let Some(planned) = self.users.wakes.get_mut(client) else {
+            return;
+        };
         if planned.is_none_or(|planned| at < planned) {
             *planned = Some(at);
             self.heap.push(at, Step::Client { client, at });
@@ -209,7 +212,9 @@ impl World {
     }
 
     pub(super) fn response(&mut self, client: usize, tag: u64, response: Option<Response>) {
-        self.with_client(client, |client, around, wishes| client.on_response(tag, response, around, wishes));
+        self.with_client(client, |client, around, wishes| {
+            client.on_response(tag, response, around, wishes)
+        });
     }
 
     fn with_client(
@@ -230,10 +235,14 @@ impl World {
             redis_table: users.image.topics.get(REDIS_TOPIC).cloned(),
         };
         let mut wishes = ClientOutput::default();
-        let Some(client) = users.clients.get_mut(number) else { return };
+        let Some(client) = users.clients.get_mut(number) else {
+            return;
+        };
         act(client, &mut around, &mut wishes);
         for (transaction, step) in wishes.facts {
-            self.trace(Place::WORLD, "transaction", transaction, || format!("{transaction}: {step:?}"));
+            self.trace(Place::WORLD, "transaction", transaction, || {
+                format!("{transaction}: {step:?}")
+            });
             self.judge.fact(&Fact::Transaction(transaction, step));
         }
         for call in wishes.calls {
@@ -253,9 +262,17 @@ impl World {
             let at = if straggles {
                 now + self.users.rng.span(delay, Duration::from_secs(4))
             } else {
-                self.users.arrival(now, number, call.to, Direction::ToNode, delay)
+                self.users
+                    .arrival(now, number, call.to, Direction::ToNode, delay)
             };
-            self.heap.push(at, Step::Request { client: number, call: Box::new(call), straggles });
+            self.heap.push(
+                at,
+                Step::Request {
+                    client: number,
+                    call: Box::new(call),
+                    straggles,
+                },
+            );
         }
         if let Some(at) = wishes.wake {
             self.schedule_wake(number, at);
@@ -269,7 +286,9 @@ impl World {
     pub(super) fn request(&mut self, client: usize, call: Call) {
         let Call { tag, to, ask } = call;
         let now = self.heap.now();
-        let Some(node) = self.nodes.get(&to) else { return };
+        let Some(node) = self.nodes.get(&to) else {
+            return;
+        };
         let Some(life) = node.life() else {
             self.send_back(client, to, tag, None);
             return;
@@ -284,15 +303,32 @@ impl World {
         ) && node.paused_until > now
         {
             // Hold the request until the node resumes, and keep later ones behind it.
-            let resumed =
-                self.users.arrival(node.paused_until, client, to, Direction::ToNode, Duration::ZERO);
+            let resumed = self.users.arrival(
+                node.paused_until,
+                client,
+                to,
+                Direction::ToNode,
+                Duration::ZERO,
+            );
             let call = Box::new(Call { tag, to, ask });
-            self.heap.push(resumed, Step::Request { client, call, straggles: false });
+            self.heap.push(
+                resumed,
+                Step::Request {
+                    client,
+                    call,
+                    straggles: false,
+                },
+            );
             return;
         }
         let clocks = node.clocks(now);
         let ask = match ask {
-            Request::Produce { group, batch, info, durability } => {
+            Request::Produce {
+                group,
+                batch,
+                info,
+                durability,
+            } => {
                 return self.produce(
                     life,
                     (client, tag),
@@ -307,15 +343,30 @@ impl World {
             other => other,
         };
         let request = self.next_request();
-        let asker = |commits| Requester::Client { number: client, tag, commits };
+        let asker = |commits| Requester::Client {
+            number: client,
+            tag,
+            commits,
+        };
         let deadline = clocks.monotonic + self.users.load.patience;
         let (shard, asked, event) = match ask {
             Request::Produce { .. } | Request::Transactional(_) => unreachable!("handled above"),
-            Request::Fetch { group, from, known_term, bytes_min, bytes_max, wait, isolation } => {
+            Request::Fetch {
+                group,
+                from,
+                known_term,
+                bytes_min,
+                bytes_max,
+                wait,
+                isolation,
+            } => {
                 let deadline = clocks.monotonic + wait;
                 // Clients with even indexes may also read from followers, including former leaders.
-                let served_by =
-                    if client.is_multiple_of(2) { ServedBy::AnyReplica } else { ServedBy::Leader };
+                let served_by = if client.is_multiple_of(2) {
+                    ServedBy::AnyReplica
+                } else {
+                    ServedBy::Leader
+                };
                 let event = Event::Fetch(FetchRequest {
                     request,
                     group,
@@ -329,24 +380,50 @@ impl World {
                 });
                 (
                     self.shard_of(group),
-                    RequestInfo::Fetch(FetchInfo { group, from, served_by, isolation }),
+                    RequestInfo::Fetch(FetchInfo {
+                        group,
+                        from,
+                        served_by,
+                        isolation,
+                    }),
                     event,
                 )
             }
             Request::Offset { group, query } => {
                 let event = self.ask_offset(request, group, query);
-                (self.shard_of(group), RequestInfo::Offset { group, query }, event)
+                (
+                    self.shard_of(group),
+                    RequestInfo::Offset { group, query },
+                    event,
+                )
             }
             Request::Controller(command) => {
                 self.note_split_command(life, &command);
-                (0, RequestInfo::Other, Event::ControllerCommand { request, command, deadline })
+                (
+                    0,
+                    RequestInfo::Other,
+                    Event::ControllerCommand {
+                        request,
+                        command,
+                        deadline,
+                    },
+                )
             }
             Request::Delete { group, up_to } => {
-                let event = Event::DeleteRecords { request, group, up_to, deadline };
+                let event = Event::DeleteRecords {
+                    request,
+                    group,
+                    up_to,
+                    deadline,
+                };
                 (self.shard_of(group), RequestInfo::Delete { group }, event)
             }
             Request::Transfer(group) => {
-                let event = Event::Transfer { request, group: Some(group), to: None };
+                let event = Event::Transfer {
+                    request,
+                    group: Some(group),
+                    to: None,
+                };
                 (self.shard_of(group), RequestInfo::Other, event)
             }
             Request::Table(operation) => {
@@ -365,8 +442,15 @@ impl World {
             }
             Request::Group(asked) => {
                 let commits = committed_by(&asked);
-                if let Some(GroupCommit { group, generation, .. }) = &commits {
-                    self.judge.fact(&Fact::GroupCommitAsked { request, group, generation: *generation });
+                if let Some(GroupCommit {
+                    group, generation, ..
+                }) = &commits
+                {
+                    self.judge.fact(&Fact::GroupCommitAsked {
+                        request,
+                        group,
+                        generation: *generation,
+                    });
                 }
                 self.add_pending(request, asker(commits), life, RequestInfo::Other);
                 self.ask_coordinator(life, request, *asked);
@@ -394,16 +478,44 @@ impl World {
                 info.record_count, info.producer
             )
         });
-        let promised = if info.role == BatchRole::Plain { durability } else { Durability::Quorum };
-        let asked = RequestInfo::Produce { group, content, info, durability: promised };
-        self.add_pending(request, Requester::Client { number: client, tag, commits: None }, life, asked);
+        let promised = if info.role == BatchRole::Plain {
+            durability
+        } else {
+            Durability::Quorum
+        };
+        let asked = RequestInfo::Produce {
+            group,
+            content,
+            info,
+            durability: promised,
+        };
+        self.add_pending(
+            request,
+            Requester::Client {
+                number: client,
+                tag,
+                commits: None,
+            },
+            life,
+            asked,
+        );
         let deadline = now.monotonic + self.users.load.patience;
-        let produce =
-            ProduceRequest { request, group, in_term: None, batch: info, durability, deadline, precondition };
+        let produce = ProduceRequest {
+            request,
+            group,
+            in_term: None,
+            batch: info,
+            durability,
+            deadline,
+            precondition,
+        };
         self.deliver(
             life.node,
             self.shard_of(group),
-            Event::Produce { produce, payload: Payload::Batch(batch) },
+            Event::Produce {
+                produce,
+                payload: Payload::Batch(batch),
+            },
         );
     }
 
@@ -412,36 +524,63 @@ impl World {
         let Some(pending) = self.users.pending.remove(&request) else {
             if request.0 <= self.users.next_request {
                 let alarm = format!("request {request:?} is answered twice: {reply:?}");
-                self.judge.fact(&Fact::Alarmed { life, group: GroupId::COORDINATOR, alarm: &alarm });
+                self.judge.fact(&Fact::Alarmed {
+                    life,
+                    group: GroupId::COORDINATOR,
+                    alarm: &alarm,
+                });
             }
             return;
         };
         match (&pending.asked, &reply) {
             (
-                RequestInfo::Produce { group, content, info, durability },
+                RequestInfo::Produce {
+                    group,
+                    content,
+                    info,
+                    durability,
+                },
                 OutReply::Shard(Reply::Produced(Ok(produced))),
             ) => {
                 let (group, content) = (*group, *content);
-                self.trace(Place::at(life.node, group), "ack", content ^ produced.base_offset.0, || {
-                    format!("batch {content:016x} at offset {}, {durability:?}", produced.base_offset)
-                });
+                self.trace(
+                    Place::at(life.node, group),
+                    "ack",
+                    content ^ produced.base_offset.0,
+                    || {
+                        format!(
+                            "batch {content:016x} at offset {}, {durability:?}",
+                            produced.base_offset
+                        )
+                    },
+                );
                 if produced.duplicate {
                     self.mark(Mark::DuplicateAnswered);
                     if self.users.first_asked.get(&content) != Some(&life.node) {
                         self.mark(Mark::DuplicateAcrossLeaders);
                     }
                 }
-                let last =
-                    info.producer.map(|producer| u64::from(producer.base_sequence + info.record_count));
+                let last = info
+                    .producer
+                    .map(|producer| u64::from(producer.base_sequence + info.record_count));
                 if last.is_some_and(|last| last > u64::from(SEQUENCE_MAX) + 1) {
                     self.mark(Mark::SequenceWrapped);
                 }
                 self.counts.acks += u64::from(*durability == Durability::Quorum);
                 let (base_offset, record_count, durability) =
                     (produced.base_offset, info.record_count, *durability);
-                self.judge.fact(&Fact::Acked { group, base_offset, content, record_count, durability });
+                self.judge.fact(&Fact::Acked {
+                    group,
+                    base_offset,
+                    content,
+                    record_count,
+                    durability,
+                });
             }
-            (RequestInfo::Produce { group, info, .. }, OutReply::Shard(Reply::Produced(Err(error)))) => {
+            (
+                RequestInfo::Produce { group, info, .. },
+                OutReply::Shard(Reply::Produced(Err(error))),
+            ) => {
                 if matches!(error, ProduceError::LeadershipLost { .. }) {
                     self.judge.marks.hit(Mark::LeadershipLostAnswered);
                 }
@@ -449,8 +588,17 @@ impl World {
                     (error, info.producer)
                 {
                     let (group, expected) = (*group, *expected);
-                    let term = self.views.get(&(life.node, group)).map_or(Term::ZERO, |view| view.elected);
-                    self.judge.fact(&Fact::SequenceRefused { life, group, term, producer, expected });
+                    let term = self
+                        .views
+                        .get(&(life.node, group))
+                        .map_or(Term::ZERO, |view| view.elected);
+                    self.judge.fact(&Fact::SequenceRefused {
+                        life,
+                        group,
+                        term,
+                        producer,
+                        expected,
+                    });
                 }
                 let place = Place::at(life.node, *group);
                 let (digest, asker) = match pending.asker {
@@ -461,31 +609,57 @@ impl World {
                     }
                 };
                 let now = self.heap.now();
-                self.judge.trace.event(now, place, "refuse", digest, || format!("{asker}: {error:?}"));
+                self.judge.trace.event(now, place, "refuse", digest, || {
+                    format!("{asker}: {error:?}")
+                });
             }
-            (RequestInfo::Delete { group }, OutReply::Shard(Reply::RecordsDeleted(Ok(start_offset)))) => {
+            (
+                RequestInfo::Delete { group },
+                OutReply::Shard(Reply::RecordsDeleted(Ok(start_offset))),
+            ) => {
                 let (group, start_offset) = (*group, *start_offset);
                 if start_offset.0 > 0 {
                     self.mark(Mark::Erased);
                 }
-                self.trace(Place::at(life.node, group), "deleted", start_offset.0, || {
-                    format!("below {start_offset}")
+                self.trace(
+                    Place::at(life.node, group),
+                    "deleted",
+                    start_offset.0,
+                    || format!("below {start_offset}"),
+                );
+                self.judge.fact(&Fact::Deleted {
+                    group,
+                    start_offset,
                 });
-                self.judge.fact(&Fact::Deleted { group, start_offset });
             }
             (
                 RequestInfo::Fetch(FetchInfo { group, from, .. }),
-                OutReply::Shard(Reply::Fetched(Err(FetchError::OffsetOutOfRange { start_offset, .. }))),
+                OutReply::Shard(Reply::Fetched(Err(FetchError::OffsetOutOfRange {
+                    start_offset,
+                    ..
+                }))),
             ) if start_offset > from => {
                 let (group, start_offset) = (*group, *start_offset);
-                self.trace(Place::at(life.node, group), "sent on", start_offset.0, || {
-                    format!("from {from} to {start_offset}")
+                self.trace(
+                    Place::at(life.node, group),
+                    "sent on",
+                    start_offset.0,
+                    || format!("from {from} to {start_offset}"),
+                );
+                self.judge.fact(&Fact::BelowStart {
+                    life,
+                    group,
+                    start_offset,
                 });
-                self.judge.fact(&Fact::BelowStart { life, group, start_offset });
             }
-            (RequestInfo::Other, OutReply::Shard(Reply::Controller(Ok(ControllerReply::ProducerId(id))))) => {
+            (
+                RequestInfo::Other,
+                OutReply::Shard(Reply::Controller(Ok(ControllerReply::ProducerId(id)))),
+            ) => {
                 let id = *id;
-                self.trace(Place::on(life.node), "id", id.0, || format!("producer id {id}"));
+                self.trace(Place::on(life.node), "id", id.0, || {
+                    format!("producer id {id}")
+                });
                 self.judge.fact(&Fact::IdsAllocated { life, id });
             }
             (RequestInfo::Offset { group, query }, _) => {
@@ -493,10 +667,19 @@ impl World {
                 self.report_offset(life, (request, pending.since), group, query, &reply);
             }
             (RequestInfo::Fetch(asked), OutReply::Shard(Reply::Fetched(Ok(empty)))) => {
-                let EmptyFetch { start_offset, high_watermark, last_stable_offset } = *empty;
+                let EmptyFetch {
+                    start_offset,
+                    high_watermark,
+                    last_stable_offset,
+                } = *empty;
                 let (batches, aborted) = Default::default();
-                let fetched =
-                    FetchedBatches { batches, aborted, start_offset, high_watermark, last_stable_offset };
+                let fetched = FetchedBatches {
+                    batches,
+                    aborted,
+                    start_offset,
+                    high_watermark,
+                    last_stable_offset,
+                };
                 self.report_served(life, *asked, &fetched, &[]);
             }
             (RequestInfo::Fetch(asked), OutReply::Fetched(fetched)) => {
@@ -508,11 +691,28 @@ impl World {
             Requester::Client { number, tag, .. } => {
                 self.send_back(number, life.node, tag, Some(Response::Shard(reply)));
             }
-            Requester::Machine { group, number, ticket } => {
+            Requester::Machine {
+                group,
+                number,
+                ticket,
+            } => {
                 // Simulate the scheduling delay of the state machine's task.
-                let lag = self.rng.span(Duration::from_micros(5), Duration::from_micros(500));
-                let (at, input) = (self.heap.now() + lag, MachineInput::Reply(ticket, Box::new(reply)));
-                self.heap.push(at, Step::MachineInput { life, group, number, input });
+                let lag = self
+                    .rng
+                    .span(Duration::from_micros(5), Duration::from_micros(500));
+                let (at, input) = (
+                    self.heap.now() + lag,
+                    MachineInput::Reply(ticket, Box::new(reply)),
+                );
+                self.heap.push(
+                    at,
+                    Step::MachineInput {
+                        life,
+                        group,
+                        number,
+                        input,
+                    },
+                );
             }
             Requester::Relay(relay) => self.relay_shard_reply(*relay, reply),
             Requester::Share(relay) => self.relay_share_reply(*relay, reply),
@@ -526,13 +726,20 @@ impl World {
         let mut groups = self.users.served.clone();
         if self.plan.transactions.is_some() {
             groups.extend(
-                [GROUPS.name, TRANSACTIONS.name].into_iter().filter_map(|name| self.internal_group(name)),
+                [GROUPS.name, TRANSACTIONS.name]
+                    .into_iter()
+                    .filter_map(|name| self.internal_group(name)),
             );
         }
-        let (Some(group), Some(to)) = (self.rng.pick(&groups).copied(), self.leader_of(&groups)) else {
+        let (Some(group), Some(to)) = (self.rng.pick(&groups).copied(), self.leader_of(&groups))
+        else {
             return;
         };
-        let call = Call { tag: u64::MAX, to, ask: Request::Transfer(group) };
+        let call = Call {
+            tag: u64::MAX,
+            to,
+            ask: Request::Transfer(group),
+        };
         self.request(REPORTER, call);
     }
 

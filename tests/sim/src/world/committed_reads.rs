@@ -20,11 +20,22 @@ pub(super) type FinalReads = BTreeMap<(Life, GroupId), Offset>;
 
 impl World {
     /// Filters the response to a `read_committed` fetch as a client would, and reports the result.
-    pub(super) fn report_committed_read(&mut self, life: Life, asked: FetchInfo, fetched: &FetchedBatches) {
+    pub(super) fn report_committed_read(
+        &mut self,
+        life: Life,
+        asked: FetchInfo,
+        fetched: &FetchedBatches,
+    ) {
         let (group, last_stable_offset) = (asked.group, fetched.last_stable_offset);
         let batches = match aborted_filter::filter(fetched) {
             Ok(batches) => batches,
-            Err(error) => return self.judge.fact(&Fact::Failed { life, group, reason: &error.to_string() }),
+            Err(error) => {
+                return self.judge.fact(&Fact::Failed {
+                    life,
+                    group,
+                    reason: &error.to_string(),
+                });
+            }
         };
         if fetched.aborted.iter().any(|range| range.first < asked.from) {
             self.mark(Mark::FetchInsideAborted);
@@ -48,8 +59,13 @@ impl World {
         if self.plan.transactions.is_none() {
             return;
         }
-        let replicas = self.views.iter().filter(|((_, group), _)| self.users.served.contains(group));
-        self.final_reads = replicas.map(|((_, group), view)| ((view.life, *group), Offset::ZERO)).collect();
+        let replicas = self
+            .views
+            .iter()
+            .filter(|((_, group), _)| self.users.served.contains(group));
+        self.final_reads = replicas
+            .map(|((_, group), view)| ((view.life, *group), Offset::ZERO))
+            .collect();
         for _ in 0..FINAL_READS_MAX {
             let ledger = self.judge.checks.ledger();
             self.final_reads.retain(|(life, group), next| {
@@ -64,14 +80,21 @@ impl World {
             }
             self.advance(FINAL_READ_INTERVAL);
         }
-        let what = format!("read_committed readers of these replicas are stuck: {:?}", self.final_reads);
+        let what = format!(
+            "read_committed readers of these replicas are stuck: {:?}",
+            self.final_reads
+        );
         self.judge.fact(&Fact::NotLive { what: &what });
     }
 
     /// Advances a replica's final read past the batches in `reply`.
     pub(super) fn on_final_read(&mut self, life: Life, group: GroupId, reply: &OutReply) {
-        let OutReply::Fetched(fetched) = reply else { return };
-        let last = served(fetched).ok().and_then(|batches| batches.last().copied());
+        let OutReply::Fetched(fetched) = reply else {
+            return;
+        };
+        let last = served(fetched)
+            .ok()
+            .and_then(|batches| batches.last().copied());
         let reached = last.map(|last| last.base_offset + u64::from(last.offset_count));
         if let Some((next, reached)) = self.final_reads.get_mut(&(life, group)).zip(reached) {
             *next = reached.max(*next);
@@ -79,16 +102,26 @@ impl World {
     }
 
     fn fetch_from_replica(&mut self, life: Life, group: GroupId, from: Offset) {
-        let Some((now, replica)) = self.clocks(life).zip(self.describe(life, self.shard_of(group), group))
+        let Some((now, replica)) =
+            self.clocks(life)
+                .zip(self.describe(life, self.shard_of(group), group))
         else {
             return;
         };
         // A follower rejects a fetch below its log start without naming that offset.
         let from = from.max(replica.start_offset);
         self.final_reads.insert((life, group), from);
-        let (request, served_by, isolation) =
-            (self.next_request(), ServedBy::AnyReplica, Isolation::ReadCommitted);
-        let asked = RequestInfo::Fetch(FetchInfo { group, from, served_by, isolation });
+        let (request, served_by, isolation) = (
+            self.next_request(),
+            ServedBy::AnyReplica,
+            Isolation::ReadCommitted,
+        );
+        let asked = RequestInfo::Fetch(FetchInfo {
+            group,
+            from,
+            served_by,
+            isolation,
+        });
         self.add_pending(request, Requester::FinalRead(group), life, asked);
         let fetch = FetchRequest {
             request,

@@ -15,32 +15,64 @@ use crate::marks::Mark;
 use crate::trace::Place;
 
 impl World {
-    pub(super) fn start_compaction(&mut self, life: Life, shard: usize, job: CompactionJob<SimDisk>) {
+    pub(super) fn start_compaction(
+        &mut self,
+        life: Life,
+        shard: usize,
+        job: CompactionJob<SimDisk>,
+    ) {
         self.schedule_compaction(life, shard, CompactionWork::Begun(job));
     }
 
     /// Schedules a compaction job, or the installation of its output, after a random delay. The delay lets crashes and
     /// other events occur while the output files exist but have not replaced the segments.
     fn schedule_compaction(&mut self, life: Life, shard: usize, work: CompactionWork) {
-        let longest = if self.rng.coin() { Duration::from_millis(3) } else { Duration::from_millis(150) };
+        let longest = if self.rng.coin() {
+            Duration::from_millis(3)
+        } else {
+            Duration::from_millis(150)
+        };
         let at = self.heap.now() + self.rng.span(Duration::from_micros(10), longest);
-        self.heap.push(at, Step::Compact { life, shard, work: Box::new(work) });
+        self.heap.push(
+            at,
+            Step::Compact {
+                life,
+                shard,
+                work: Box::new(work),
+            },
+        );
     }
 
     pub(super) fn compact(&mut self, life: Life, shard: usize, work: CompactionWork) {
         let now = self.heap.now();
-        let Some(node) = self.nodes.get_mut(&life.node).filter(|node| node.life() == Some(life)) else {
+        let Some(node) = self
+            .nodes
+            .get_mut(&life.node)
+            .filter(|node| node.life() == Some(life))
+        else {
             return;
         };
         if node.paused_until > now {
             let resumed = node.paused_until;
-            self.heap.push(resumed, Step::Compact { life, shard, work: Box::new(work) });
+            self.heap.push(
+                resumed,
+                Step::Compact {
+                    life,
+                    shard,
+                    work: Box::new(work),
+                },
+            );
             return;
         }
         match work {
             CompactionWork::Begun(job) => {
                 let group = job.group();
-                self.trace(Place::at(life.node, group), "compacts", group.0, String::new);
+                self.trace(
+                    Place::at(life.node, group),
+                    "compacts",
+                    group.0,
+                    String::new,
+                );
                 self.schedule_compaction(life, shard, CompactionWork::Done(job.run()));
             }
             CompactionWork::Done(done) => {
@@ -59,13 +91,25 @@ impl World {
         if self.is_witness(life.node, group) {
             return;
         }
-        let committed = self.views.get(&(life.node, group)).map_or(Index::ZERO, |view| view.commit);
-        let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
+        let committed = self
+            .views
+            .get(&(life.node, group))
+            .map_or(Index::ZERO, |view| view.commit);
+        let Some(unit) = self
+            .nodes
+            .get_mut(&life.node)
+            .and_then(|node| node.unit(life, shard))
+        else {
             return;
         };
-        let Some(log) = unit.executor.log(group) else { return };
+        let Some(log) = unit.executor.log(group) else {
+            return;
+        };
         let facts = log.compaction_extent();
-        let clean = Rule { through: facts.clean_through, tombstones_before: facts.tombstones_before };
+        let clean = Rule {
+            through: facts.clean_through,
+            tombstones_before: facts.tombstones_before,
+        };
         let start = log.start().1;
         let records = match held(log) {
             Ok(records) => records,
@@ -81,15 +125,20 @@ impl World {
             self.mark(Mark::TombstonesDropped);
         }
         let ledger = self.judge.checks.ledger();
-        let compacted =
-            ledger.entries(group).iter().map(|it| &it.digest).take_while(|it| it.id().index <= clean.through);
-        for entry in compacted
-            .filter(|it| it.header.base_offset >= start && !records.contains_key(&it.header.base_offset))
-        {
+        let compacted = ledger
+            .entries(group)
+            .iter()
+            .map(|it| &it.digest)
+            .take_while(|it| it.id().index <= clean.through);
+        for entry in compacted.filter(|it| {
+            it.header.base_offset >= start && !records.contains_key(&it.header.base_offset)
+        }) {
             match entry.role {
                 BatchRole::Marker(_) => self.judge.marks.hit(Mark::MarkerCompacted),
                 BatchRole::Transactional
-                    if ledger.transactions(group).is_aborted(entry.header.base_offset) =>
+                    if ledger
+                        .transactions(group)
+                        .is_aborted(entry.header.base_offset) =>
                 {
                     self.judge.marks.hit(Mark::AbortedCompacted);
                 }
@@ -98,9 +147,19 @@ impl World {
         }
         let digest = clean.through.0 ^ clean.tombstones_before.0 << 32;
         self.trace(Place::at(life.node, group), "compacted", digest, || {
-            format!("{} records from {start} on, compacted by {clean:?}", records.len())
+            format!(
+                "{} records from {start} on, compacted by {clean:?}",
+                records.len()
+            )
         });
-        self.judge.fact(&Fact::Contents { life, group, start, clean, committed, records: &records });
+        self.judge.fact(&Fact::Contents {
+            life,
+            group,
+            start,
+            clean,
+            committed,
+            records: &records,
+        });
     }
 
     /// Returns a description of a replica that has not yet applied its partition's latest compaction command, if there
@@ -111,8 +170,11 @@ impl World {
             let shard = self.shard_of(group);
             for node in self.nodes.values() {
                 let process = node.process.as_ref();
-                let log = process.and_then(|process| process.shards.get(shard)?.executor.log(group));
-                let Some(facts) = log.map(raftline_storage::Log::compaction_extent) else { continue };
+                let log =
+                    process.and_then(|process| process.shards.get(shard)?.executor.log(group));
+                let Some(facts) = log.map(raftline_storage::Log::compaction_extent) else {
+                    continue;
+                };
                 let done = (facts.clean_through, facts.tombstones_before);
                 // A range that was trimmed needs no compaction.
                 let trimmed = log.is_some_and(|log| log.start().0.index >= rule.through);

@@ -48,7 +48,11 @@ impl World {
                 // With a skewed clock, time-based work could fall due long after the run ends.
                 node.wall_skew = 0;
             });
-            if self.nodes.get(&id).is_some_and(|node| node.process.is_none()) {
+            if self
+                .nodes
+                .get(&id)
+                .is_some_and(|node| node.process.is_none())
+            {
                 let at = now + self.rng.span(Duration::ZERO, Duration::from_millis(100));
                 self.heap.push(at, Step::Start(id));
             }
@@ -63,9 +67,13 @@ impl World {
     /// moved forward.
     fn resume(&mut self, id: NodeId) {
         let now = self.heap.now();
-        let Some(node) = self.nodes.get_mut(&id) else { return };
+        let Some(node) = self.nodes.get_mut(&id) else {
+            return;
+        };
         let all = std::mem::replace(&mut node.paused_until, now) > now;
-        let Some(process) = &mut node.process else { return };
+        let Some(process) = &mut node.process else {
+            return;
+        };
         if all {
             self.heap.bring_forward(
                 |step| matches!(step, Step::HeartbeatTick(life, _) | Step::HeartbeatInput(life, _) if life.node == id),
@@ -86,12 +94,21 @@ impl World {
         // A leadership transfer that failed during the faults is retried only after a back-off.
         let limit = limit + self.plan.timings.preferred_after.unwrap_or_default() * 12;
         // A replica with a torn tail waits `TORN_WAIT` for a node that is lost, barred or not yet readmitted.
-        let is_one_away = self.replacing.is_some() || self.voteless.is_some() || self.recovering.is_some();
-        let limit = if is_one_away && self.power_lost.is_some() { limit + TORN_WAIT } else { limit };
+        let is_one_away =
+            self.replacing.is_some() || self.voteless.is_some() || self.recovering.is_some();
+        let limit = if is_one_away && self.power_lost.is_some() {
+            limit + TORN_WAIT
+        } else {
+            limit
+        };
         // An operator who is draining a node finishes and then kills it, so the cluster needs a second recovery period.
         // The same applies to two empty brokers, which receive their replicas one after the other.
         let is_regrown = self.survivor.is_some() || self.former_survivor.is_some();
-        let limit = if self.retiring.is_some() || is_regrown { limit * 2 } else { limit };
+        let limit = if self.retiring.is_some() || is_regrown {
+            limit * 2
+        } else {
+            limit
+        };
         let end = begun + limit;
         let mut complaint = self.recovery_blocker();
         while let Some(what) = complaint.take() {
@@ -122,11 +139,18 @@ impl World {
     fn trace_stuck_state(&mut self) {
         for ((node, group), view) in self.views.clone() {
             self.trace(Place::at(node, group), "stands", 0, || {
-                format!("at {}, leads: {}, {:?}", view.last(), view.leads, view.memberships[0])
+                format!(
+                    "at {}, leads: {}, {:?}",
+                    view.last(),
+                    view.leads,
+                    view.memberships[0]
+                )
             });
         }
         let image = self.users.image().clone();
-        self.trace(Place::WORLD, "wanted", 0, || format!("{:?}", image.metadata_voters));
+        self.trace(Place::WORLD, "wanted", 0, || {
+            format!("{:?}", image.metadata_voters)
+        });
         for partition in image.topics.iter().flat_map(|topic| &topic.partitions) {
             self.trace(Place::WORLD, "wanted", 0, || format!("{partition:?}"));
         }
@@ -135,7 +159,13 @@ impl World {
     pub(super) fn advance(&mut self, span: Duration) {
         let until = self.heap.now() + span;
         // Schedule a dummy event, so that the clock advances even if nothing else happens.
-        self.heap.push(until, Step::Client { client: usize::MAX, at: until });
+        self.heap.push(
+            until,
+            Step::Client {
+                client: usize::MAX,
+                at: until,
+            },
+        );
         self.run(until);
     }
 
@@ -148,7 +178,9 @@ impl World {
             return Some(format!("node {node} has no new disk yet"));
         }
         let hangs = |unit: &crate::node::ShardRunner| {
-            unit.round.as_ref().is_some_and(|round| Some(round.since) <= self.faults_ended_at)
+            unit.round
+                .as_ref()
+                .is_some_and(|round| Some(round.since) <= self.faults_ended_at)
         };
         let units = self.nodes.values().filter_map(|node| node.process.as_ref());
         if units.flat_map(|process| &process.shards).any(hangs) {
@@ -161,12 +193,16 @@ impl World {
         }
         for client in self.clients() {
             match client {
-                Client::Producer(producer) if !producer.is_satisfied() => return Some(producer.describe()),
+                Client::Producer(producer) if !producer.is_satisfied() => {
+                    return Some(producer.describe());
+                }
                 Client::Consumer(consumer) => {
                     let ledger = self.judge.checks.ledger();
                     let committed = match consumer.isolation() {
                         Isolation::ReadUncommitted => ledger.next_offset(consumer.group()),
-                        Isolation::ReadCommitted => ledger.stable_offset(consumer.group(), Offset::ZERO),
+                        Isolation::ReadCommitted => {
+                            ledger.stable_offset(consumer.group(), Offset::ZERO)
+                        }
                     };
                     if consumer.next() < committed {
                         return Some(format!(
@@ -184,7 +220,9 @@ impl World {
                 Client::RedisUser(user) if !user.is_done() => {
                     return Some(format!("{user:?} has not been served"));
                 }
-                Client::TransactionalApp(app) if app.unfinished().is_some() => return app.unfinished(),
+                Client::TransactionalApp(app) if app.unfinished().is_some() => {
+                    return app.unfinished();
+                }
                 Client::Registrar(registrar) => {
                     if let Some(missing) = registrar.missing(&self.users.image().schemas) {
                         return Some(missing);
@@ -204,7 +242,12 @@ impl World {
                 | Client::TopicAdmin(_) => {}
             }
         }
-        let partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
+        let partitions = self
+            .users
+            .image()
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions);
         if let Some(partition) = partitions
             .into_iter()
             .find(|partition| partition.is_moving() || partition.awaited().next().is_some())
@@ -214,8 +257,10 @@ impl World {
                 partition.group
             ));
         }
-        let complaint =
-            self.lagging_replica().or_else(|| self.unpreferred_leader()).or_else(|| self.log_mismatch());
+        let complaint = self
+            .lagging_replica()
+            .or_else(|| self.unpreferred_leader())
+            .or_else(|| self.log_mismatch());
         complaint
             .or_else(|| self.undetected_corruption())
             .or_else(|| self.uncompacted())
@@ -227,7 +272,10 @@ impl World {
 
     fn lagging_replica(&mut self) -> Option<String> {
         let groups = self.judge.checks.ledger().groups();
-        for group in groups.filter(|group| !self.users.is_deleted(*group)).collect::<Vec<_>>() {
+        for group in groups
+            .filter(|group| !self.users.is_deleted(*group))
+            .collect::<Vec<_>>()
+        {
             let committed = self.judge.checks.ledger().last(group);
             for (life, view) in self.replicas(group) {
                 if view.last().index != committed || view.commit != committed {
@@ -249,13 +297,21 @@ impl World {
     /// runs in which leadership should return to preferred replicas.
     fn unpreferred_leader(&self) -> Option<String> {
         self.plan.timings.preferred_after?;
-        let is_slow =
-            |node: &&crate::node::Node| node.process.as_ref().is_some_and(|it| it.heartbeat.condition().slow);
+        let is_slow = |node: &&crate::node::Node| {
+            node.process
+                .as_ref()
+                .is_some_and(|it| it.heartbeat.condition().slow)
+        };
         if let Some(node) = self.nodes.values().find(is_slow) {
-            return Some(format!("node {} still counts as slow, and hands over what it leads", node.id));
+            return Some(format!(
+                "node {} still counts as slow, and hands over what it leads",
+                node.id
+            ));
         }
         let image = self.users.image();
-        if let Some(record) = leader_balance::rebalance(image, |node| !is_cordoned(image, node)).first() {
+        if let Some(record) =
+            leader_balance::rebalance(image, |node| !is_cordoned(image, node)).first()
+        {
             return Some(format!("preferred leaders are not spread: {record:?}"));
         }
         for partition in image.topics.iter().flat_map(|topic| &topic.partitions) {
@@ -265,7 +321,10 @@ impl World {
             // A closed replica cannot lead. One with undetected corruption leads until the corruption is found.
             let can_lead = replicas.iter().any(|(life, _)| life.node == preferred);
             if leader.node != preferred && can_lead {
-                return Some(format!("{leader} leads group {}, not node {preferred}", partition.group));
+                return Some(format!(
+                    "{leader} leads group {}, not node {preferred}",
+                    partition.group
+                ));
             }
         }
         None
@@ -275,22 +334,37 @@ impl World {
     /// topic.
     fn log_mismatch(&mut self) -> Option<String> {
         let image = self.users.image().clone();
-        let partitions: Vec<_> = image.topics.iter().flat_map(|topic| &topic.partitions).collect();
+        let partitions: Vec<_> = image
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .collect();
         for id in self.ids() {
-            let wanted = partitions.iter().filter(|partition| partition.replicas.contains(&id));
-            let wanted: BTreeSet<GroupId> =
-                wanted.map(|partition| partition.group).chain([GroupId::COORDINATOR]).collect();
+            let wanted = partitions
+                .iter()
+                .filter(|partition| partition.replicas.contains(&id));
+            let wanted: BTreeSet<GroupId> = wanted
+                .map(|partition| partition.group)
+                .chain([GroupId::COORDINATOR])
+                .collect();
             let shards = self.shards();
             let node = self.nodes.get_mut(&id)?;
             let names = node.disk.list(Path::new(GROUPS)).unwrap_or_default();
-            let is_wanted = |name: &&String| name.parse().is_ok_and(|group| wanted.contains(&GroupId(group)));
+            let is_wanted = |name: &&String| {
+                name.parse()
+                    .is_ok_and(|group| wanted.contains(&GroupId(group)))
+            };
             if let Some(name) = names.iter().find(|name| !is_wanted(name)) {
-                return Some(format!("node {id} still has {GROUPS}/{name}, of a topic that was deleted"));
+                return Some(format!(
+                    "node {id} still has {GROUPS}/{name}, of a topic that was deleted"
+                ));
             }
             let life = node.life()?;
             for group in wanted {
                 let shard = usize::try_from(group.0).expect("few groups") % shards;
-                let open = node.unit(life, shard).is_some_and(|unit| unit.executor.log(group).is_some());
+                let open = node
+                    .unit(life, shard)
+                    .is_some_and(|unit| unit.executor.log(group).is_some());
                 if !open {
                     return Some(format!("node {id} has not opened its log of group {group}"));
                 }
@@ -301,7 +375,11 @@ impl World {
 
     fn replicas(&self, group: GroupId) -> Vec<(Life, &View)> {
         let of = |((_, other), view): (&(NodeId, GroupId), _)| (*other == group).then_some(view);
-        self.views.iter().filter_map(of).map(|view: &View| (view.life, view)).collect()
+        self.views
+            .iter()
+            .filter_map(of)
+            .map(|view: &View| (view.life, view))
+            .collect()
     }
 
     /// Checks that an idle cluster exchanges only heartbeats. It first waits for two delayed writes of each shard's
@@ -326,7 +404,10 @@ impl World {
         let before = self.counts;
         let rounds = self.sync_rounds();
         self.advance(Duration::from_secs(2));
-        let (messages, rounds) = (self.counts.messages - before.messages, self.sync_rounds() - rounds);
+        let (messages, rounds) = (
+            self.counts.messages - before.messages,
+            self.sync_rounds() - rounds,
+        );
         // A replica that stays closed is probed indefinitely.
         let messages = if self.corrupt.is_empty() { messages } else { 0 };
         if self.counts.elections > before.elections || messages > 0 || rounds > 0 {
@@ -338,7 +419,10 @@ impl World {
             self.judge.fact(&Fact::NotLive { what: &what });
         }
         let fullest = self.network.max_bytes_in_flight();
-        let life = Life { node: NodeId(0), start: 0 };
+        let life = Life {
+            node: NodeId(0),
+            start: 0,
+        };
         self.judge.fact(&Fact::QueueLevel {
             life,
             what: "a connection at rest",
@@ -359,25 +443,46 @@ impl World {
     fn final_facts(&mut self) {
         for ((node, group), view) in self.views.clone() {
             let shard = self.shard_of(group);
-            let Some(described) = self.describe(view.life, shard, group) else { continue };
+            let Some(described) = self.describe(view.life, shard, group) else {
+                continue;
+            };
             let mut again = View::new(view.life, view.start);
-            let read = match self.nodes.get_mut(&node).and_then(|node| node.unit(view.life, shard)) {
-                Some(unit) => unit.executor.log(group).map_or(Ok(0), |log| again.refresh(log)),
+            let read = match self
+                .nodes
+                .get_mut(&node)
+                .and_then(|node| node.unit(view.life, shard))
+            {
+                Some(unit) => unit
+                    .executor
+                    .log(group)
+                    .map_or(Ok(0), |log| again.refresh(log)),
                 None => Ok(0),
             };
             if let Err(reason) = read {
                 self.unreadable(view.life, group, &reason);
             }
             let start_offset = described.start_offset;
-            self.judge.fact(&Fact::FinalStart { life: view.life, group, start_offset });
+            self.judge.fact(&Fact::FinalStart {
+                life: view.life,
+                group,
+                start_offset,
+            });
             if self.users.served.contains(&group) {
                 let last_stable_offset = described.last_stable_offset();
-                self.judge.fact(&Fact::FinalStable { life: view.life, group, last_stable_offset });
+                self.judge.fact(&Fact::FinalStable {
+                    life: view.life,
+                    group,
+                    last_stable_offset,
+                });
             }
             self.report_final_size(view.life, shard, group);
             self.report_contents(view.life, shard, group);
             self.report_producers(view.life, shard, group, described.term);
-            let leader = if described.role == Role::Leader { Some(node) } else { described.leader };
+            let leader = if described.role == Role::Leader {
+                Some(node)
+            } else {
+                described.leader
+            };
             self.judge.fact(&Fact::Final {
                 life: view.life,
                 group,

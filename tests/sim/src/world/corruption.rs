@@ -31,16 +31,22 @@ use crate::trace::Place;
 impl World {
     /// Corrupts one of the logs on the node `victim`.
     pub(super) fn corrupt_log(&mut self, victim: NodeId) {
-        let of_victim = |((node, group), _): (&(NodeId, GroupId), _)| (*node == victim).then_some(*group);
+        let of_victim =
+            |((node, group), _): (&(NodeId, GroupId), _)| (*node == victim).then_some(*group);
         let mut groups: Vec<GroupId> = self.views.iter().filter_map(of_victim).collect();
         groups.retain(|group| {
-            self.can_lose_replica(*group) && (*group != GroupId::COORDINATOR || self.can_lose_metadata())
+            self.can_lose_replica(*group)
+                && (*group != GroupId::COORDINATOR || self.can_lose_metadata())
         });
-        let Some(group) = self.rng.pick(&groups).copied() else { return };
+        let Some(group) = self.rng.pick(&groups).copied() else {
+            return;
+        };
         if self.corrupt_several(group) {
             return;
         }
-        let Some(node) = self.nodes.get(&victim).filter(|node| node.wrong.is_none()) else { return };
+        let Some(node) = self.nodes.get(&victim).filter(|node| node.wrong.is_none()) else {
+            return;
+        };
         let (disk, life) = (node.disk.clone(), node.life());
         // Read the log for the checkers while it is still intact.
         if let Some(life) = life {
@@ -48,29 +54,44 @@ impl World {
         }
         let dir = Node::data_dir().join("groups").join(group.to_string());
         let files = segments(&disk, &dir);
-        let Some(file) = self.rng.pick(&files).cloned() else { return };
+        let Some(file) = self.rng.pick(&files).cloned() else {
+            return;
+        };
         let Ok(bytes) = disk.read(&file) else { return };
         // Spare the last sector, which appends rewrite, and the first, which trims rewrite. Also spare the footer,
         // whose corruption would go unnoticed.
         let entries = &bytes[..bytes.len() / PAGE * PAGE];
-        let bytes = if entries.is_empty() { &bytes[..] } else { entries };
+        let bytes = if entries.is_empty() {
+            &bytes[..]
+        } else {
+            entries
+        };
         let used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) as u64 / SECTOR * SECTOR;
         if used <= SECTOR {
             return;
         }
         let at = self.rng.between(SECTOR, used - 1);
         // Aim at an entry header half of the time, since headers are small but matter most.
-        let at = if self.rng.coin() { at } else { self.header_near(bytes, at, used) };
+        let at = if self.rng.coin() {
+            at
+        } else {
+            self.header_near(bytes, at, used)
+        };
         let is_last = files.last() == Some(&file);
         let meant = self.rng.between(0, used - 1);
         let rot = match self.rng.between(0, 3) {
             0 if !is_last => LiveCorruption::Shortened { len: at },
             1 => LiveCorruption::Lost { at },
             2 if meant / SECTOR != at / SECTOR => LiveCorruption::Misdirected { at, meant },
-            _ => LiveCorruption::Flip { at, bit: u32::try_from(self.rng.between(0, 7)).expect("a bit") },
+            _ => LiveCorruption::Flip {
+                at,
+                bit: u32::try_from(self.rng.between(0, 7)).expect("a bit"),
+            },
         };
         if disk.corrupt_live(&file, rot).is_ok_and(|done| done) {
-            self.trace(Place::at(victim, group), "rots", at, || format!("{rot:?} of {}", file.display()));
+            self.trace(Place::at(victim, group), "rots", at, || {
+                format!("{rot:?} of {}", file.display())
+            });
             self.corrupt.insert((group, victim));
         }
     }
@@ -78,18 +99,26 @@ impl World {
     /// Sometimes corrupts most or all replicas of a partition, by flipping one bit in each. Each replica is hit in a
     /// different entry, chosen among the entries that all replicas hold. Returns whether it corrupted them.
     fn corrupt_several(&mut self, group: GroupId) -> bool {
-        let Some(replicas) = self.stable_replicas(group) else { return false };
+        let Some(replicas) = self.stable_replicas(group) else {
+            return false;
+        };
         let shard = self.shard_of(group);
         let mut settled = Vec::new();
         for id in &replicas {
-            let Some(node) = self.nodes.get(id).filter(|node| node.wrong.is_none()) else { return false };
-            let Some(floor) = self.floor_of(&node.disk, group) else { return false };
+            let Some(node) = self.nodes.get(id).filter(|node| node.wrong.is_none()) else {
+                return false;
+            };
+            let Some(floor) = self.floor_of(&node.disk, group) else {
+                return false;
+            };
             settled.push(
-                DurableLog::of(&node.disk.durable(), group).entry_ranges_below(&node.disk, group, floor),
+                DurableLog::of(&node.disk.durable(), group)
+                    .entry_ranges_below(&node.disk, group, floor),
             );
         }
         let commit = self.judge.checks.ledger().last(group);
-        let is_everywhere = |id: &EntryId| id.index <= commit && settled.iter().all(|it| it.contains_key(id));
+        let is_everywhere =
+            |id: &EntryId| id.index <= commit && settled.iter().all(|it| it.contains_key(id));
         let shared: Vec<EntryId> = settled[0].keys().copied().filter(is_everywhere).collect();
         // A repair also copies the entry after the corrupt one, so that entry must be intact on the other replicas.
         let mut apart: Vec<EntryId> = shared.windows(3).step_by(3).map(|three| three[1]).collect();
@@ -97,7 +126,11 @@ impl World {
             return false;
         }
         let spared = self.rng.between(0, replicas.len() as u64);
-        for ((id, places), _) in replicas.into_iter().zip(&settled).zip(0..).filter(|(_, nth)| *nth != spared)
+        for ((id, places), _) in replicas
+            .into_iter()
+            .zip(&settled)
+            .zip(0..)
+            .filter(|(_, nth)| *nth != spared)
         {
             let entry = *self.rng.pick(&apart).expect("as many as replicas");
             apart.retain(|other| *other != entry);
@@ -106,13 +139,21 @@ impl World {
             }
             let (file, bytes) = &places[&entry];
             let at = self.rng.between(bytes.start, bytes.end - 1);
-            let rot = LiveCorruption::Flip { at, bit: u32::try_from(self.rng.between(0, 7)).expect("a bit") };
+            let rot = LiveCorruption::Flip {
+                at,
+                bit: u32::try_from(self.rng.between(0, 7)).expect("a bit"),
+            };
             // Spare the last sector, because a later write to it would make the corruption durable.
             let disk = &self.nodes[&id].disk;
-            let last = disk.read(file).ok().and_then(|bytes| bytes.iter().rposition(|byte| *byte != 0));
+            let last = disk
+                .read(file)
+                .ok()
+                .and_then(|bytes| bytes.iter().rposition(|byte| *byte != 0));
             let is_full = last.is_some_and(|last| at / SECTOR < last as u64 / SECTOR);
             if is_full && disk.corrupt_live(file, rot).is_ok_and(|done| done) {
-                self.trace(Place::at(id, group), "rots", at, || format!("{rot:?} of {}", file.display()));
+                self.trace(Place::at(id, group), "rots", at, || {
+                    format!("{rot:?} of {}", file.display())
+                });
                 self.corrupt.insert((group, id));
             }
         }
@@ -122,20 +163,39 @@ impl World {
     /// Returns the nodes that hold a partition's replicas. Returns `None` if there is only one replica, or if this run
     /// may reassign partitions or remove entries.
     fn stable_replicas(&self, group: GroupId) -> Option<Vec<NodeId>> {
-        let Upkeep { configs, erasures, meddling, moving, .. } = &self.plan.upkeep;
-        let lasts =
-            configs.iter().all(Vec::is_empty) && erasures.is_none() && meddling.is_none() && moving.is_none();
+        let Upkeep {
+            configs,
+            erasures,
+            meddling,
+            moving,
+            ..
+        } = &self.plan.upkeep;
+        let lasts = configs.iter().all(Vec::is_empty)
+            && erasures.is_none()
+            && meddling.is_none()
+            && moving.is_none();
         // A table is always compacted, and a compacted segment cannot be repaired by range.
-        let topics = self.users.image().topics.iter().filter(|topic| !is_table(&topic.configs));
-        let partition =
-            topics.flat_map(|topic| &topic.partitions).find(|partition| partition.group == group)?;
+        let topics = self
+            .users
+            .image()
+            .topics
+            .iter()
+            .filter(|topic| !is_table(&topic.configs));
+        let partition = topics
+            .flat_map(|topic| &topic.partitions)
+            .find(|partition| partition.group == group)?;
         (lasts && partition.replicas.len() > 1).then(|| partition.replicas.clone())
     }
 
     fn floor_of(&self, disk: &SimDisk, group: GroupId) -> Option<Position> {
         let shard = u32::try_from(self.shard_of(group)).expect("few shards");
         let dir = Node::data_dir().join(format!("shard-{shard}"));
-        Some(StateFile::inspect(disk, &dir, shard).ok()?.get(&group)?.floor)
+        Some(
+            StateFile::inspect(disk, &dir, shard)
+                .ok()?
+                .get(&group)?
+                .floor,
+        )
     }
 
     fn has_corruption(&self, group: GroupId) -> bool {
@@ -145,11 +205,20 @@ impl World {
     /// Returns whether a Raft group can tolerate the loss of one replica. That requires that none of its replicas is
     /// corrupt, is being copied again, or is about to be.
     pub(super) fn can_lose_replica(&self, group: GroupId) -> bool {
-        let mut partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
-        let is_rebuilt =
-            partitions.any(|it| it.group == group && (it.is_moving() || it.awaited().next().is_some()));
-        let has_reports = matches!(&self.users.clients()[REPORTER], Client::Admin(it) if !it.is_done());
-        let lacks_files = self.nodes.values().any(|node| matches!(node.wrong, Some(WrongDisk::Lost(_))));
+        let mut partitions = self
+            .users
+            .image()
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions);
+        let is_rebuilt = partitions
+            .any(|it| it.group == group && (it.is_moving() || it.awaited().next().is_some()));
+        let has_reports =
+            matches!(&self.users.clients()[REPORTER], Client::Admin(it) if !it.is_done());
+        let lacks_files = self
+            .nodes
+            .values()
+            .any(|node| matches!(node.wrong, Some(WrongDisk::Lost(_))));
         !(self.has_corruption(group) || is_rebuilt || has_reports || lacks_files)
     }
 
@@ -157,7 +226,9 @@ impl World {
     /// of the metadata group with an intact disk.
     fn can_lose_metadata(&mut self) -> bool {
         let votes = |node: &Node| {
-            let on_disk = self.durable.on_disk(node, GroupId::COORDINATOR, self.plan.shards);
+            let on_disk = self
+                .durable
+                .on_disk(node, GroupId::COORDINATOR, self.plan.shards);
             node.wrong.is_none() && on_disk.is_ok_and(|found| !found.hard_state.joining)
         };
         self.plan.founders == self.plan.nodes && self.nodes.values().all(votes)
@@ -170,8 +241,16 @@ impl World {
         if self.corrupt.remove(&(group, id)) && self.has_corruption(group) {
             self.mark(Mark::RepairedBesideRot);
         }
-        self.mark(if group == GroupId::COORDINATOR { Mark::MetadataHealed } else { Mark::RangeRepaired });
-        if let Some(process) = self.nodes.get_mut(&id).and_then(|node| node.process.as_mut()) {
+        self.mark(if group == GroupId::COORDINATOR {
+            Mark::MetadataHealed
+        } else {
+            Mark::RangeRepaired
+        });
+        if let Some(process) = self
+            .nodes
+            .get_mut(&id)
+            .and_then(|node| node.process.as_mut())
+        {
             process.metadata_closed &= group != GroupId::COORDINATOR;
         }
     }
@@ -190,11 +269,17 @@ impl World {
     fn header_near(&mut self, bytes: &[u8], at: u64, end: u64) -> u64 {
         let is_header = |place: &u64| {
             let place = usize::try_from(*place).expect("a small file");
-            bytes.get(place..).is_some_and(|bytes| EntryHeader::decode(bytes).is_ok())
+            bytes
+                .get(place..)
+                .is_some_and(|bytes| EntryHeader::decode(bytes).is_ok())
         };
         let found = (at..end.saturating_sub(HEADER_BYTES as u64)).find(is_header);
         // Favour the record count and payload size, which no other entry repeats.
-        let (first, last) = if self.rng.coin() { (32, 39) } else { (0, HEADER_BYTES as u64 - 1) };
+        let (first, last) = if self.rng.coin() {
+            (32, 39)
+        } else {
+            (0, HEADER_BYTES as u64 - 1)
+        };
         found.map_or(at, |header| header + self.rng.between(first, last))
     }
 
@@ -219,10 +304,20 @@ impl World {
                 let at = usize::try_from(tail.last_byte).expect("a small file");
                 let byte = disk.read(&tail.file).expect("it was just read")[at];
                 let flipped = byte ^ 1 << self.rng.between(0, 7);
-                disk.damage(&tail.file, tail.last_byte, &[flipped]).expect("it is there");
-                self.trace(Place::at(victim, group), "tail rots", tail.last_byte, || tail.id.to_string());
+                disk.damage(&tail.file, tail.last_byte, &[flipped])
+                    .expect("it is there");
+                self.trace(
+                    Place::at(victim, group),
+                    "tail rots",
+                    tail.last_byte,
+                    || tail.id.to_string(),
+                );
                 self.torn.insert((victim, group), tail.id);
-                self.judge.fact(&Fact::TailCorrupted { node: victim, group, last: tail.id.index });
+                self.judge.fact(&Fact::TailCorrupted {
+                    node: victim,
+                    group,
+                    last: tail.id.index,
+                });
             }
         }
     }
@@ -231,11 +326,12 @@ impl World {
     /// destroy such a change, because the victim would fall back to the previous membership, in which it may be the
     /// only voter.
     fn loses_membership(&self, victim: NodeId, group: GroupId, id: EntryId) -> bool {
-        let entries = self
-            .views
-            .get(&(victim, group))
-            .map_or(&[][..], |view| view.range(id.index, view.last().index.next()));
-        entries.iter().any(|entry| entry.header.kind == EntryKind::Membership)
+        let entries = self.views.get(&(victim, group)).map_or(&[][..], |view| {
+            view.range(id.index, view.last().index.next())
+        });
+        entries
+            .iter()
+            .any(|entry| entry.header.kind == EntryKind::Membership)
     }
 
     /// Returns the last fsynced entry on `victim` if it can be corrupted safely. All other voters must have the entry.
@@ -247,9 +343,18 @@ impl World {
         group: GroupId,
         voters: &[NodeId],
     ) -> Option<(SimDisk, Tail)> {
-        let disk = self.nodes.get(&victim).filter(|node| node.wrong.is_none())?.disk.clone();
+        let disk = self
+            .nodes
+            .get(&victim)
+            .filter(|node| node.wrong.is_none())?
+            .disk
+            .clone();
         let tail = DurableLog::of(&disk, group).tail(group)?;
-        if with_journals(&disk).records_of(&tail.file).iter().any(|redo| redo.end() > tail.last_byte) {
+        if with_journals(&disk)
+            .records_of(&tail.file)
+            .iter()
+            .any(|redo| redo.end() > tail.last_byte)
+        {
             // Journal replay would restore the entry at the next start.
             return None;
         }
@@ -262,7 +367,12 @@ impl World {
 
     /// Returns whether a node's report of a broken invariant is expected, because the simulator deliberately corrupted
     /// the last entry of that log.
-    pub(super) fn is_of_torn_tail(&mut self, life: Life, group: GroupId, alarm: &ShardAlarm) -> bool {
+    pub(super) fn is_of_torn_tail(
+        &mut self,
+        life: Life,
+        group: GroupId,
+        alarm: &ShardAlarm,
+    ) -> bool {
         let is_it = matches!(alarm, ShardAlarm::Raft(Alarm::Torn { .. }))
             && self.torn.contains_key(&(life.node, group));
         if is_it {
@@ -279,7 +389,9 @@ impl World {
     }
 
     fn scrub_all(&mut self, id: NodeId) {
-        let Some(node) = self.nodes.get(&id) else { return };
+        let Some(node) = self.nodes.get(&id) else {
+            return;
+        };
         let Some(life) = node.life() else { return };
         let mut scrub = Scrub::new(node.disk.clone(), Node::data_dir().join("groups"));
         let bytes_max = self.rng.between(1, 4096);
@@ -303,9 +415,13 @@ impl World {
             let shard = self.shard_of(group);
             let node = self.nodes.get_mut(&id)?;
             let unit = node.life().and_then(|life| node.unit(life, shard));
-            let Some(log) = unit.and_then(|unit| unit.executor.log(group)) else { continue };
+            let Some(log) = unit.and_then(|unit| unit.executor.log(group)) else {
+                continue;
+            };
             if log.replay(Index::ZERO).any(|entry| entry.is_err()) {
-                return Some(format!("node {id} has not found the rot in its log of group {group}"));
+                return Some(format!(
+                    "node {id} has not found the rot in its log of group {group}"
+                ));
             }
         }
         None
@@ -318,7 +434,11 @@ impl World {
         if self.corrupt.contains(&(group, life.node)) {
             self.scrub_all(life.node);
         } else {
-            self.judge.fact(&Fact::Failed { life, group, reason });
+            self.judge.fact(&Fact::Failed {
+                life,
+                group,
+                reason,
+            });
         }
     }
 
@@ -345,8 +465,14 @@ impl World {
 /// Returns the segment files that hold data. A preallocated file that is still empty is skipped.
 fn segments(disk: &SimDisk, dir: &Path) -> Vec<PathBuf> {
     let names = disk.list(dir).unwrap_or_default();
-    let files = names.into_iter().filter(|name| sequence_of(name).is_some()).map(|name| dir.join(name));
-    let is_used = |file: &PathBuf| disk.read(file).is_ok_and(|bytes| bytes.iter().any(|byte| *byte != 0));
+    let files = names
+        .into_iter()
+        .filter(|name| sequence_of(name).is_some())
+        .map(|name| dir.join(name));
+    let is_used = |file: &PathBuf| {
+        disk.read(file)
+            .is_ok_and(|bytes| bytes.iter().any(|byte| *byte != 0))
+    };
     files.filter(is_used).collect()
 }
 

@@ -31,8 +31,9 @@ impl World {
     pub(super) fn lose_disk(&mut self, victim: NodeId) {
         let command = self.removal(victim);
         // After a power cut, a replica with a torn tail waits for all others to report their log ends.
-        let is_settled =
-            self.power_lost.is_none_or(|at| at + self.plan.timings.election_max * 8 < self.heap.now());
+        let is_settled = self
+            .power_lost
+            .is_none_or(|at| at + self.plan.timings.election_max * 8 < self.heap.now());
         let all_run = self.nodes.values().all(|node| node.process.is_some());
         if self.replacing.or(self.retiring).is_some()
             || !is_settled
@@ -42,7 +43,11 @@ impl World {
         {
             return;
         }
-        let death = if self.rng.coin() { CrashKind::Kill } else { CrashKind::PowerLoss };
+        let death = if self.rng.coin() {
+            CrashKind::Kill
+        } else {
+            CrashKind::PowerLoss
+        };
         self.die(victim, death);
         self.with_node(victim, |node| node.is_barred = true);
         self.trace(Place::on(victim), "disk lost", 0, String::new);
@@ -52,13 +57,19 @@ impl World {
 
     fn removal(&self, node: NodeId) -> ControllerCommand {
         let incarnation = self.nodes[&node].incarnation;
-        ControllerCommand::RemoveBroker { node, incarnation, removal: Removal::Lost }
+        ControllerCommand::RemoveBroker {
+            node,
+            incarnation,
+            removal: Removal::Lost,
+        }
     }
 
     /// Returns whether a controller exists and every Raft group keeps a majority without the node `victim`, even during
     /// a reassignment.
     pub(super) fn has_majorities_without(&self, victim: NodeId) -> bool {
-        self.views.iter().any(|((_, group), view)| *group == GroupId::COORDINATOR && view.leads)
+        self.views
+            .iter()
+            .any(|((_, group), view)| *group == GroupId::COORDINATOR && view.leads)
             && !self.needs_vote_of(victim)
     }
 
@@ -69,23 +80,42 @@ impl World {
             membership.voters.is_empty() || membership.is_majority(|node| node != victim)
         };
         // Check followers too, because a deposed leader may not know of a later membership change.
-        !self.views.values().all(|view| view.memberships.iter().all(decides))
+        !self
+            .views
+            .values()
+            .all(|view| view.memberships.iter().all(decides))
     }
 
     /// Returns whether the controller would accept the command to remove `victim`, judging by the latest metadata.
     fn can_do_without(&self, victim: NodeId, command: &ControllerCommand) -> bool {
         let image = self.users.image();
-        let alive: BTreeSet<NodeId> = self.nodes.keys().copied().filter(|node| *node != victim).collect();
+        let alive: BTreeSet<NodeId> = self
+            .nodes
+            .keys()
+            .copied()
+            .filter(|node| *node != victim)
+            .collect();
         let founders: Vec<NodeId> = (1..=self.plan.founders).map(NodeId).collect();
-        let quorum = Quorum { founders: &founders, ..Quorum::default() };
+        let quorum = Quorum {
+            founders: &founders,
+            ..Quorum::default()
+        };
         let (conditions, defaults) = (BTreeMap::new(), TopicDefaults::default());
-        let situation = Situation { image, alive: &alive, conditions: &conditions, defaults, quorum };
+        let situation = Situation {
+            image,
+            alive: &alive,
+            conditions: &conditions,
+            defaults,
+            quorum,
+        };
         image.brokers.len() == self.nodes.len() && plan(situation, command).is_ok()
     }
 
     /// Makes the simulated operator send `command`, and schedules the event `look`, which checks the reply.
     pub(super) fn send_operator_command(&mut self, command: ControllerCommand, look: Step) {
-        let Some(number) = self.users.ask_operator(command) else { return };
+        let Some(number) = self.users.ask_operator(command) else {
+            return;
+        };
         let at = self.heap.now() + self.users.delay();
         self.schedule_wake(number, at);
         self.heap.push(at + POLL_INTERVAL, look);
@@ -94,8 +124,14 @@ impl World {
     /// Checks the controller's reply, and takes the next step in replacing a node's lost disk.
     pub(super) fn replace(&mut self) {
         let Some(node) = self.replacing else { return };
-        match self.users.operator().and_then(|replacer| replacer.take_answer()) {
-            None => self.heap.push(self.heap.now() + POLL_INTERVAL, Step::Replace),
+        match self
+            .users
+            .operator()
+            .and_then(|replacer| replacer.take_answer())
+        {
+            None => self
+                .heap
+                .push(self.heap.now() + POLL_INTERVAL, Step::Replace),
             Some(Ok(ControllerReply::Admitted(joined))) => {
                 self.with_node(node, |node| (node.joined, node.is_barred) = (joined, false));
                 self.heap.push(self.heap.now(), Step::Start(node));
@@ -131,7 +167,11 @@ impl World {
             Some(Err(refused)) => {
                 let life = Life { node, start: 0 };
                 let reason = format!("a new disk is refused: {refused}");
-                self.judge.fact(&Fact::Failed { life, group: GroupId::COORDINATOR, reason: &reason });
+                self.judge.fact(&Fact::Failed {
+                    life,
+                    group: GroupId::COORDINATOR,
+                    reason: &reason,
+                });
             }
         }
     }
@@ -160,10 +200,20 @@ impl World {
             }
         }
         self.durable.forget(id);
-        let partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
+        let partitions = self
+            .users
+            .image()
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions);
         let groups: BTreeSet<GroupId> = partitions.map(|partition| partition.group).collect();
-        let groups = groups.into_iter().chain(self.judge.checks.ledger().groups());
-        for group in groups.chain([GroupId::COORDINATOR]).collect::<BTreeSet<_>>() {
+        let groups = groups
+            .into_iter()
+            .chain(self.judge.checks.ledger().groups());
+        for group in groups
+            .chain([GroupId::COORDINATOR])
+            .collect::<BTreeSet<_>>()
+        {
             self.judge.fact(&Fact::Left { node: id, group });
         }
     }
@@ -171,15 +221,20 @@ impl World {
 
 impl super::client_traffic::ClientPool {
     pub(super) fn operator(&mut self) -> Option<&mut crate::clients::operator::Operator> {
-        self.clients_mut().iter_mut().find_map(|client| match client {
-            Client::Operator(replacer) => Some(replacer),
-            _ => None,
-        })
+        self.clients_mut()
+            .iter_mut()
+            .find_map(|client| match client {
+                Client::Operator(replacer) => Some(replacer),
+                _ => None,
+            })
     }
 
     /// Gives `command` to the simulated operator to send, and returns the operator's index among the clients.
     fn ask_operator(&mut self, command: ControllerCommand) -> Option<usize> {
-        let number = self.clients().iter().position(|client| matches!(client, Client::Operator(_)))?;
+        let number = self
+            .clients()
+            .iter()
+            .position(|client| matches!(client, Client::Operator(_)))?;
         self.operator()?.ask(command);
         Some(number)
     }

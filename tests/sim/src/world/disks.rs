@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 
 use raftline_proto::entry::{EntryHeader, HEADER_BYTES};
 use raftline_proto::ids::{EntryId, GroupId, Incarnation, Index, NodeId, Position};
-use raftline_storage::segment::{HEAD_BYTES_MAX, SegmentHeader, SegmentStart, file_name, sequence_of};
+use raftline_storage::segment::{
+    HEAD_BYTES_MAX, SegmentHeader, SegmentStart, file_name, sequence_of,
+};
 use raftline_storage::{Disk, DiskFile, GroupState, Overlay, SimDisk, StateFile};
 
 use super::log_view::hash;
@@ -103,7 +105,10 @@ impl DurableLogs {
         let known = self.nodes.entry(node.id).or_default();
         let version = known.version(node);
         let image = known.image(node, version);
-        let (seen, log) = known.logs.entry(group).or_insert_with(|| (NEVER, DurableLog::default()));
+        let (seen, log) = known
+            .logs
+            .entry(group)
+            .or_insert_with(|| (NEVER, DurableLog::default()));
         if *seen != version {
             *seen = version;
             self.rolls += log.refresh(&image, &group_dir(group));
@@ -120,8 +125,10 @@ impl DurableLogs {
         let known = self.nodes.entry(node.id).or_default();
         let version = known.version(node);
         let image = known.image(node, version);
-        let (seen, states) =
-            known.states.entry(group.0 % u64::from(shards)).or_insert_with(|| (NEVER, States::new()));
+        let (seen, states) = known
+            .states
+            .entry(group.0 % u64::from(shards))
+            .or_insert_with(|| (NEVER, States::new()));
         if *seen != version {
             *seen = version;
             *states = read_states(&image, group, shards)?;
@@ -160,14 +167,21 @@ pub(super) fn with_journals(image: &SimDisk) -> Overlay<SimDisk> {
 /// Returns whether a write-ahead journal holds data that is missing from its segment.
 fn needs_journal(disk: &SimDisk) -> bool {
     let (overlay, logs) = (with_journals(disk), Node::data_dir().join("groups"));
-    let within =
-        |dir: PathBuf| disk.list(&dir).unwrap_or_default().into_iter().map(move |name| dir.join(name));
+    let within = |dir: PathBuf| {
+        disk.list(&dir)
+            .unwrap_or_default()
+            .into_iter()
+            .map(move |name| dir.join(name))
+    };
     within(logs).flat_map(within).any(|path| {
-        let Ok(file) = disk.open(&path) else { return false };
-        overlay
-            .records_of(&path)
-            .iter()
-            .any(|redo| !file.read(redo.at, redo.end()).is_ok_and(|bytes| bytes == redo.bytes))
+        let Ok(file) = disk.open(&path) else {
+            return false;
+        };
+        overlay.records_of(&path).iter().any(|redo| {
+            !file
+                .read(redo.at, redo.end())
+                .is_ok_and(|bytes| bytes == redo.bytes)
+        })
     })
 }
 
@@ -179,7 +193,8 @@ fn group_dir(group: GroupId) -> PathBuf {
 fn read_states(image: &impl Disk, group: GroupId, shards: u32) -> Result<States, String> {
     let shard = u32::try_from(group.0 % u64::from(shards)).expect("few shards");
     let dir = Node::data_dir().join(format!("shard-{shard}"));
-    StateFile::inspect(image, &dir, shard).map_err(|error| format!("a power cut now would leave {error}"))
+    StateFile::inspect(image, &dir, shard)
+        .map_err(|error| format!("a power cut now would leave {error}"))
 }
 
 impl DurableLog {
@@ -200,7 +215,9 @@ impl DurableLog {
             return true;
         }
         let place = usize::try_from(index.since(self.start.index) - 1).ok();
-        place.and_then(|place| self.entries.get(place)).is_some_and(|held| *held == (entry.id(), entry.bytes))
+        place
+            .and_then(|place| self.entries.get(place))
+            .is_some_and(|held| *held == (entry.id(), entry.bytes))
     }
 
     /// Returns whether the log holds an entry with this id. Also returns true if the entry lies before the log's start.
@@ -215,12 +232,23 @@ impl DurableLog {
     #[must_use]
     pub fn tail(&self, group: GroupId) -> Option<Tail> {
         let id = self.last();
-        let is_last = |segment: &&Segment| segment.entries.last().is_some_and(|(last, _)| *last == id);
+        let is_last =
+            |segment: &&Segment| segment.entries.last().is_some_and(|(last, _)| *last == id);
         let segment = self.segments.values().rev().find(is_last)?;
-        let SegmentHeader { base_position, compacted, sequence, .. } = segment.header;
+        let SegmentHeader {
+            base_position,
+            compacted,
+            sequence,
+            ..
+        } = segment.header;
         let file = group_dir(group).join(file_name(sequence));
         let begins = base_position + segment.last_at;
-        compacted.is_none().then_some(Tail { id, file, last_byte: segment.end - 1, begins })
+        compacted.is_none().then_some(Tail {
+            id,
+            file,
+            last_byte: segment.end - 1,
+            begins,
+        })
     }
 
     /// Returns the file and byte range of each entry that ends at or before the log position `floor`.
@@ -234,9 +262,14 @@ impl DurableLog {
         let mut places = BTreeMap::new();
         for segment in self.segments.values() {
             let file = group_dir(group).join(segment.header.file_name());
-            let Ok(bytes) = disk.read(&file) else { continue };
-            let header_at = |at: u64| EntryHeader::decode(bytes.get(usize::try_from(at).ok()?..)?).ok();
-            let Some(mut at) = (0..segment.end).find(|at| header_at(*at).is_some()) else { continue };
+            let Ok(bytes) = disk.read(&file) else {
+                continue;
+            };
+            let header_at =
+                |at: u64| EntryHeader::decode(bytes.get(usize::try_from(at).ok()?..)?).ok();
+            let Some(mut at) = (0..segment.end).find(|at| header_at(*at).is_some()) else {
+                continue;
+            };
             while let Some(header) = header_at(at) {
                 let end = at + header.entry_bytes();
                 if segment.header.position(end) <= floor && self.has(header.id) {
@@ -260,14 +293,20 @@ impl DurableLog {
         let before = self.segments.len();
         let names = disk.list(dir).unwrap_or_default();
         let sequences: Vec<u64> = names.iter().filter_map(|name| sequence_of(name)).collect();
-        self.segments.retain(|sequence, _| sequences.contains(sequence));
-        for (sequence, name) in
-            sequences.into_iter().zip(names.iter().filter(|name| sequence_of(name).is_some()))
+        self.segments
+            .retain(|sequence, _| sequences.contains(sequence));
+        for (sequence, name) in sequences
+            .into_iter()
+            .zip(names.iter().filter(|name| sequence_of(name).is_some()))
         {
             self.read_segment(disk, &dir.join(name), sequence);
         }
         self.chain();
-        if before == 0 { 0 } else { self.segments.len().saturating_sub(before) as u64 }
+        if before == 0 {
+            0
+        } else {
+            self.segments.len().saturating_sub(before) as u64
+        }
     }
 
     fn read_segment(&mut self, disk: &impl Disk, path: &Path, sequence: u64) {
@@ -275,9 +314,19 @@ impl DurableLog {
         let Ok(length) = file.len() else { return };
         let mut head = vec![0; usize::try_from(length.min(HEAD_BYTES_MAX)).expect("small")];
         let read = file.read_at(&mut head, 0);
-        let Some(header) = read.ok().and_then(|()| SegmentHeader::decode(&head).ok()) else { return };
-        let fresh = Segment { header, entries: Vec::new(), last_at: 0, end: header.entries_at() };
-        let segment = self.segments.entry(sequence).or_insert_with(|| fresh.clone());
+        let Some(header) = read.ok().and_then(|()| SegmentHeader::decode(&head).ok()) else {
+            return;
+        };
+        let fresh = Segment {
+            header,
+            entries: Vec::new(),
+            last_at: 0,
+            end: header.entries_at(),
+        };
+        let segment = self
+            .segments
+            .entry(sequence)
+            .or_insert_with(|| fresh.clone());
         if segment.header.compacted != header.compacted {
             // A compacted segment has replaced the file.
             *segment = fresh;
@@ -332,13 +381,18 @@ impl Segment {
         while let Some((last, bytes)) = self.entries.last().copied()
             && last.index < index
         {
-            self.entries.push((EntryId::new(last.term, last.index.next()), bytes));
+            self.entries
+                .push((EntryId::new(last.term, last.index.next()), bytes));
         }
     }
 }
 
 /// Returns the id, hash and size of the segment's next entry, if it is complete and valid.
-fn read_entry<F: DiskFile>(file: &F, length: u64, segment: &Segment) -> Option<(EntryId, u64, u64)> {
+fn read_entry<F: DiskFile>(
+    file: &F,
+    length: u64,
+    segment: &Segment,
+) -> Option<(EntryId, u64, u64)> {
     let at = segment.end;
     if at + HEADER_BYTES as u64 > length {
         return None;
@@ -346,7 +400,10 @@ fn read_entry<F: DiskFile>(file: &F, length: u64, segment: &Segment) -> Option<(
     let mut head = [0; HEADER_BYTES];
     file.read_at(&mut head, at).ok()?;
     let header = EntryHeader::decode(&head).ok()?;
-    let before = segment.entries.last().map_or(segment.header.previous, |(id, _)| *id);
+    let before = segment
+        .entries
+        .last()
+        .map_or(segment.header.previous, |(id, _)| *id);
     // In a compacted segment, one stored entry may represent many indexes.
     let follows = match segment.header.compacted {
         None => header.id.index == before.index.next(),
@@ -365,7 +422,11 @@ impl World {
     /// Simulates a killed process: its writes stay in the page cache, and its file handles become invalid.
     pub(super) fn kill_disk_handles(&mut self, id: NodeId) {
         self.with_node(id, |node| node.disk = node.disk.kill());
-        if self.nodes.get(&id).is_some_and(|node| needs_journal(&node.disk)) {
+        if self
+            .nodes
+            .get(&id)
+            .is_some_and(|node| needs_journal(&node.disk))
+        {
             self.mark(Mark::KilledWithTails);
         }
     }
@@ -384,7 +445,11 @@ impl World {
         if lost {
             self.mark(Mark::PowerLossWithUnsynced);
         }
-        if self.nodes.get(&id).is_some_and(|node| needs_journal(&node.disk)) {
+        if self
+            .nodes
+            .get(&id)
+            .is_some_and(|node| needs_journal(&node.disk))
+        {
             self.mark(Mark::OnlyInJournal);
         }
     }
@@ -402,7 +467,9 @@ impl World {
     }
 
     pub(super) fn end_disk_full(&mut self, id: NodeId) {
-        self.trace(Place::on(id), "roomy", 0, || "the disk has room again".to_owned());
+        self.trace(Place::on(id), "roomy", 0, || {
+            "the disk has room again".to_owned()
+        });
         self.free_disk(id);
     }
 
@@ -417,7 +484,13 @@ impl World {
     /// open, must keep all replicas online, and must retry whatever fails.
     pub(super) fn limit_descriptors(&mut self, id: NodeId) {
         let more = self.rng.index_through(3);
-        let Some(node) = self.nodes.get_mut(&id).filter(|node| node.process.is_some()) else { return };
+        let Some(node) = self
+            .nodes
+            .get_mut(&id)
+            .filter(|node| node.process.is_some())
+        else {
+            return;
+        };
         node.descriptors_max = Some(node.disk.descriptors() + more);
         let shortages = node.disk.counters().shortages;
         let end = self.heap.now() + self.fault_duration() * 2;
@@ -425,17 +498,32 @@ impl World {
     }
 
     pub(super) fn lift_descriptor_limit(&mut self, id: NodeId, shortages: u64) {
-        self.trace(Place::on(id), "descriptors", 0, || "it may open what it likes again".to_owned());
+        self.trace(Place::on(id), "descriptors", 0, || {
+            "it may open what it likes again".to_owned()
+        });
         self.with_node(id, |node| node.descriptors_max = None);
-        if self.nodes.get(&id).is_some_and(|node| node.disk.counters().shortages > shortages) {
+        if self
+            .nodes
+            .get(&id)
+            .is_some_and(|node| node.disk.counters().shortages > shortages)
+        {
             self.mark(Mark::DescriptorsShort);
         }
     }
 
     /// Runs `act` under the node's descriptor limit. Files that the checkers opened do not count against the process.
-    pub(super) fn with_descriptor_limit<T>(&mut self, id: NodeId, act: impl FnOnce(&mut Self) -> T) -> T {
-        let bound = self.nodes.get(&id).and_then(|node| Some((node.disk.clone(), node.descriptors_max?)));
-        let Some((disk, most)) = bound else { return act(self) };
+    pub(super) fn with_descriptor_limit<T>(
+        &mut self,
+        id: NodeId,
+        act: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        let bound = self
+            .nodes
+            .get(&id)
+            .and_then(|node| Some((node.disk.clone(), node.descriptors_max?)));
+        let Some((disk, most)) = bound else {
+            return act(self);
+        };
         disk.set_descriptors_max(Some(most.max(disk.descriptors())));
         let done = act(self);
         disk.set_descriptors_max(None);
@@ -452,7 +540,9 @@ impl World {
     /// Returns the index of a replica's last durable entry. It is used by tests that script a specific scenario.
     #[must_use]
     pub fn durable_last(&mut self, id: NodeId, group: GroupId) -> Index {
-        let Some(node) = self.nodes.get(&id) else { return Index::ZERO };
+        let Some(node) = self.nodes.get(&id) else {
+            return Index::ZERO;
+        };
         self.durable.log(node, group).last().index
     }
 }

@@ -26,7 +26,9 @@ impl World {
         self.heap.push(again, Step::Fault(number));
         self.counts.faults += 1;
         let Some(victim) = self.victim() else { return };
-        self.trace(Place::on(victim), "fault", fault as u64, || format!("{fault:?}"));
+        self.trace(Place::on(victim), "fault", fault as u64, || {
+            format!("{fault:?}")
+        });
         match fault {
             Fault::Kill => self.die(victim, CrashKind::Kill),
             Fault::PowerLoss => self.die(victim, CrashKind::PowerLoss),
@@ -38,7 +40,11 @@ impl World {
             }
             Fault::CrashInTurn => {
                 let effects = self.rng.index_through(30);
-                let death = if self.rng.coin() { CrashKind::Kill } else { CrashKind::PowerLoss };
+                let death = if self.rng.coin() {
+                    CrashKind::Kill
+                } else {
+                    CrashKind::PowerLoss
+                };
                 self.with_node(victim, |node| node.dies_after = Some((effects, death)));
             }
             Fault::Partition => self.partition(victim),
@@ -60,9 +66,12 @@ impl World {
                 let until = self.heap.now() + self.fault_duration() * 4;
                 self.with_node(victim, |node| node.hangs_until = until);
             }
-            Fault::ClockJump if self.plan.upkeep.retention_ms_max().is_some() => self.clock_jumps_far(victim),
+            Fault::ClockJump if self.plan.upkeep.retention_ms_max().is_some() => {
+                self.clock_jumps_far(victim)
+            }
             Fault::ClockJump => {
-                let jump = i64::try_from(self.rng.between(0, 7_200_000)).expect("two hours") - 3_600_000;
+                let jump =
+                    i64::try_from(self.rng.between(0, 7_200_000)).expect("two hours") - 3_600_000;
                 self.with_node(victim, |node| node.wall_skew += jump);
             }
             Fault::SlowDisk => {
@@ -95,7 +104,10 @@ impl World {
 
     /// Isolates or kills a leader, if it still leads.
     pub(super) fn fail_leader(&mut self, life: Life, group: GroupId) {
-        let leads = self.views.get(&(life.node, group)).is_some_and(|view| view.life == life && view.leads);
+        let leads = self
+            .views
+            .get(&(life.node, group))
+            .is_some_and(|view| view.life == life && view.leads);
         if self.faults_ended_at.is_some() || !leads {
             return;
         }
@@ -116,10 +128,18 @@ impl World {
     /// Crashes a node's process, and schedules its restart.
     pub(super) fn die(&mut self, id: NodeId, death: CrashKind) {
         let now = self.heap.now();
-        let Some(node) = self.nodes.get_mut(&id) else { return };
-        let Some(process) = node.process.take() else { return };
+        let Some(node) = self.nodes.get_mut(&id) else {
+            return;
+        };
+        let Some(process) = node.process.take() else {
+            return;
+        };
         // While one disk is lost, a power cut could take the tail of a second replica.
-        let death = if self.replacing.is_some() { CrashKind::Kill } else { death };
+        let death = if self.replacing.is_some() {
+            CrashKind::Kill
+        } else {
+            death
+        };
         if death == CrashKind::PowerLoss {
             self.power_lost = Some(now);
         }
@@ -133,7 +153,9 @@ impl World {
         }
         drop(process);
         let told = death == CrashKind::Kill;
-        self.trace(Place::on(id), "dies", u64::from(told), || format!("{death:?}"));
+        self.trace(Place::on(id), "dies", u64::from(told), || {
+            format!("{death:?}")
+        });
         match death {
             CrashKind::Kill => self.kill_disk_handles(id),
             CrashKind::PowerLoss => {
@@ -152,7 +174,11 @@ impl World {
     /// Counts down to a scheduled crash, and crashes the process at zero. It is called before each write, message or
     /// reply. Returns whether the process is dead.
     pub(super) fn dies_now(&mut self, life: Life) -> bool {
-        let Some(node) = self.nodes.get_mut(&life.node).filter(|node| node.life() == Some(life)) else {
+        let Some(node) = self
+            .nodes
+            .get_mut(&life.node)
+            .filter(|node| node.life() == Some(life))
+        else {
             return true;
         };
         match &mut node.dies_after {
@@ -179,14 +205,21 @@ impl World {
             self.nodes.values_mut().for_each(|node| node.wall_skew = 0);
             return;
         }
-        if self.nodes.get(&victim).is_none_or(|node| node.process.is_none()) {
+        if self
+            .nodes
+            .get(&victim)
+            .is_none_or(|node| node.process.is_none())
+        {
             return;
         }
         let far = i64::try_from(self.rng.between(400, 9 * 24 * 3_600_000)).expect("nine days");
         let skew = if self.rng.coin() { far } else { -far };
         if self.rng.hit(Odds::percent(30)) {
             self.mark(Mark::ClocksOffTogether);
-            let running = self.nodes.values_mut().filter(|node| node.process.is_some());
+            let running = self
+                .nodes
+                .values_mut()
+                .filter(|node| node.process.is_some());
             running.for_each(|node| node.wall_skew = skew);
             return;
         }
@@ -200,8 +233,11 @@ impl World {
         self.rng.shuffle(&mut ids);
         let alone = self.rng.coin();
         let cut_at = self.rng.index_through(ids.len().saturating_sub(1));
-        let inside: Vec<NodeId> =
-            if alone { vec![victim] } else { ids.into_iter().take(cut_at.max(1)).collect() };
+        let inside: Vec<NodeId> = if alone {
+            vec![victim]
+        } else {
+            ids.into_iter().take(cut_at.max(1)).collect()
+        };
         let crosses = |(from, to): &(NodeId, NodeId)| inside.contains(from) != inside.contains(to);
         let pairs: Vec<_> = self.network.pairs().into_iter().filter(crosses).collect();
         self.mark(Mark::Partitioned);
@@ -233,7 +269,9 @@ impl World {
 
     /// Ends a network partition. About half of the affected connections turn out to be broken.
     pub(super) fn heal_partition(&mut self, pairs: &[(NodeId, NodeId)]) {
-        self.trace(Place::WORLD, "mend", pairs.len() as u64, || format!("{pairs:?}"));
+        self.trace(Place::WORLD, "mend", pairs.len() as u64, || {
+            format!("{pairs:?}")
+        });
         self.network.heal(pairs);
         for (from, to) in pairs {
             if self.rng.coin() {
@@ -247,8 +285,14 @@ impl World {
         let now = self.heap.now();
         let until = now + self.fault_duration() * 2;
         let shard = self.rng.index_through(self.shards() - 1);
-        let Some(life) = self.nodes.get(&victim).and_then(|node| node.life()) else { return };
-        if let Some(unit) = self.nodes.get_mut(&victim).and_then(|node| node.unit(life, shard)) {
+        let Some(life) = self.nodes.get(&victim).and_then(|node| node.life()) else {
+            return;
+        };
+        if let Some(unit) = self
+            .nodes
+            .get_mut(&victim)
+            .and_then(|node| node.unit(life, shard))
+        {
             unit.paused_until = unit.paused_until.max(until);
             self.mark(Mark::Paused);
         }
@@ -266,14 +310,23 @@ impl World {
         if let Some(generation) = self.network.connection(from, to) {
             self.network.hang_up(from, to);
             let at = self.heap.now() + self.rng.span(Duration::ZERO, Duration::from_millis(4));
-            self.heap.push(at, Step::Broken { from, to, generation });
+            self.heap.push(
+                at,
+                Step::Broken {
+                    from,
+                    to,
+                    generation,
+                },
+            );
         }
     }
 
     /// Handles a replica that went offline. The run fails unless an injected fault on this log, or a failed fsync,
     /// explains it.
     pub(super) fn group_failed(&mut self, life: Life, group: GroupId, reason: &str) {
-        self.trace(Place::at(life.node, group), "closed", 0, || reason.to_owned());
+        self.trace(Place::at(life.node, group), "closed", 0, || {
+            reason.to_owned()
+        });
         if group == GroupId::COORDINATOR {
             self.with_node(life.node, |node| {
                 if let Some(process) = &mut node.process {
@@ -281,27 +334,45 @@ impl World {
                 }
             });
         }
-        let is_voteless =
-            reason == VOTES_LOST && self.awaiting_terms.is_some_and(|(node, _)| node == life.node);
-        if is_voteless || self.closed_by_loss(life, group) || self.closed_by_corruption(life, group) {
+        let is_voteless = reason == VOTES_LOST
+            && self
+                .awaiting_terms
+                .is_some_and(|(node, _)| node == life.node);
+        if is_voteless || self.closed_by_loss(life, group) || self.closed_by_corruption(life, group)
+        {
             return;
         }
         let excused = |node: &crate::node::Node| node.sync_fails && reason.contains("sync");
         if self.nodes.get(&life.node).is_some_and(excused) {
             self.counts.closed_by_disk += 1;
-            self.with_node(life.node, |node| node.dies_after = Some((0, CrashKind::Kill)));
+            self.with_node(life.node, |node| {
+                node.dies_after = Some((0, CrashKind::Kill))
+            });
         } else {
-            self.judge.fact(&Fact::Failed { life, group, reason });
+            self.judge.fact(&Fact::Failed {
+                life,
+                group,
+                reason,
+            });
         }
     }
 
     /// Sometimes crashes the process after a background thread has removed a deleted topic's files, but before the
     /// shard learns of the removal. Returns whether it crashed.
     pub(super) fn dies_after_removal(&mut self, life: Life) -> bool {
-        let deletes = self.plan.upkeep.meddling.as_ref().is_some_and(|meddling| meddling.deletes);
+        let deletes = self
+            .plan
+            .upkeep
+            .meddling
+            .as_ref()
+            .is_some_and(|meddling| meddling.deletes);
         let dies = deletes && self.faults_ended_at.is_none() && self.rng.hit(Odds::percent(8));
         if dies {
-            let death = if self.rng.coin() { CrashKind::Kill } else { CrashKind::PowerLoss };
+            let death = if self.rng.coin() {
+                CrashKind::Kill
+            } else {
+                CrashKind::PowerLoss
+            };
             self.die(life.node, death);
         }
         dies
@@ -313,7 +384,8 @@ impl World {
             Family::Plain => (20, 2500),
             Family::Adversarial => (2, 500),
         };
-        self.rng.span(Duration::from_millis(least), Duration::from_millis(most))
+        self.rng
+            .span(Duration::from_millis(least), Duration::from_millis(most))
     }
 
     /// Picks the node that a fault hits. At least half of the time it picks a leader. In runs that alter topics, it
@@ -328,8 +400,12 @@ impl World {
         {
             return Some(coordinator);
         }
-        let leaders: Vec<NodeId> =
-            self.views.iter().filter(|(_, view)| view.leads).map(|((node, _), _)| *node).collect();
+        let leaders: Vec<NodeId> = self
+            .views
+            .iter()
+            .filter(|(_, view)| view.leads)
+            .map(|((node, _), _)| *node)
+            .collect();
         let ids = self.ids();
         if self.rng.coin()
             && let Some(leader) = self.rng.pick(&leaders)

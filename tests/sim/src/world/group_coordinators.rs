@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use raftline_coordinators::consumer_groups::Groups;
 use raftline_coordinators::consumer_groups::limits::GroupsConfig;
-use raftline_coordinators::consumer_groups::types::{Answer, GroupRequest, GroupResponse, OffsetFetch};
+use raftline_coordinators::consumer_groups::types::{
+    Answer, GroupRequest, GroupResponse, OffsetFetch,
+};
 use raftline_machines::machine::RuntimeConfig;
 use raftline_machines::runtime::RuntimeEvent;
 use raftline_proto::ids::{GroupId, PartitionIndex};
@@ -54,19 +56,33 @@ impl Simulated for Groups {
 
     /// Reports the committed state of a coordinator that leads its partition.
     fn inspect(world: &mut World, life: Life, of: GroupId) {
-        let Some(runtime) = world.hosted::<Self>(life, of).map(|hosted| &hosted.runtime) else { return };
-        let Some(term) = runtime.leads_in() else { return };
+        let Some(runtime) = world.hosted::<Self>(life, of).map(|hosted| &hosted.runtime) else {
+            return;
+        };
+        let Some(term) = runtime.leads_in() else {
+            return;
+        };
         let records: Vec<_> = runtime.machine().records().collect();
-        world.judge.fact(&Fact::Groups { life, of, term, records: &records });
+        world.judge.fact(&Fact::Groups {
+            life,
+            of,
+            term,
+            records: &records,
+        });
     }
 }
 
 impl World {
     /// Handles a client's consumer group request. A node that does not lead responds with `NotCoordinator`.
     pub(super) fn ask_coordinator(&mut self, life: Life, id: RequestId, request: GroupRequest) {
-        self.trace(Place::on(life.node), "asked", id.0, || format!("{request:?}"));
+        self.trace(Place::on(life.node), "asked", id.0, || {
+            format!("{request:?}")
+        });
         if let GroupRequest::OffsetFetch(fetch) = &request {
-            self.judge.fact(&Fact::GroupFetchAsked { request: id, group: &fetch.group });
+            self.judge.fact(&Fact::GroupFetchAsked {
+                request: id,
+                group: &fetch.group,
+            });
         }
         let freshness = request.freshness();
         self.ask_machine::<Groups>(life, id, request, freshness);
@@ -74,10 +90,18 @@ impl World {
 
     /// Sends a coordinator's response, if the request is still pending.
     fn respond_to_member(&mut self, life: Life, request: RequestId, answer: Answer) {
-        let Some(asker) = self.take_pending(request) else { return };
-        self.trace(Place::on(life.node), "answered", request.0, || format!("{answer:?}"));
+        let Some(asker) = self.take_pending(request) else {
+            return;
+        };
+        self.trace(Place::on(life.node), "answered", request.0, || {
+            format!("{answer:?}")
+        });
         let (number, tag, commits) = match asker {
-            Requester::Client { number, tag, commits } => (number, tag, commits),
+            Requester::Client {
+                number,
+                tag,
+                commits,
+            } => (number, tag, commits),
             Requester::Relay(relay) => return self.relay_group_answer(*relay, answer),
             Requester::Machine { .. } | Requester::Share(_) | Requester::FinalRead(_) => return,
         };
@@ -85,18 +109,38 @@ impl World {
             && outcomes.iter().all(|outcome| outcome.error.is_none())
         {
             self.mark(Mark::GroupCommitted);
-            let GroupCommit { group, partition, offset, .. } = commit;
+            let GroupCommit {
+                group,
+                partition,
+                offset,
+                ..
+            } = commit;
             let (partition, offset) = (*partition, *offset);
-            self.trace(Place::on(life.node), "committed", offset.cast_unsigned(), || {
-                format!("{offset} of partition {partition} by group {group}")
+            self.trace(
+                Place::on(life.node),
+                "committed",
+                offset.cast_unsigned(),
+                || format!("{offset} of partition {partition} by group {group}"),
+            );
+            self.judge.fact(&Fact::GroupCommitted {
+                life,
+                request,
+                group,
+                partition,
+                offset,
             });
-            self.judge.fact(&Fact::GroupCommitted { life, request, group, partition, offset });
             self.ask_deposed(life, group);
         }
         if let Ok(GroupResponse::Offsets(offsets)) = &answer {
-            let offsets: Vec<_> =
-                offsets.iter().map(|it| (it.topic_partition.partition, it.offset)).collect();
-            self.judge.fact(&Fact::GroupFetched { life, request, offsets: &offsets });
+            let offsets: Vec<_> = offsets
+                .iter()
+                .map(|it| (it.topic_partition.partition, it.offset))
+                .collect();
+            self.judge.fact(&Fact::GroupFetched {
+                life,
+                request,
+                offsets: &offsets,
+            });
         }
         self.send_back(number, life.node, tag, Some(Response::Group(answer)));
     }
@@ -104,8 +148,12 @@ impl World {
     /// Fetches a consumer group's offsets from every leading coordinator other than `successor`. Those coordinators
     /// have not yet noticed that they were replaced, and the check is that they do not return stale offsets.
     fn ask_deposed(&mut self, successor: Life, group: &str) {
-        let leads =
-            |it: &Process| it.machines.groups.values().any(|hosted| hosted.runtime.leads_in().is_some());
+        let leads = |it: &Process| {
+            it.machines
+                .groups
+                .values()
+                .any(|hosted| hosted.runtime.leads_in().is_some())
+        };
         let others = self.nodes.values().filter_map(|node| node.process.as_ref());
         for process in others.filter(|it| it.life != successor && leads(it)) {
             let fetch = OffsetFetch {
@@ -116,8 +164,19 @@ impl World {
                 require_stable: false,
             };
             let ask = Request::Group(Box::new(GroupRequest::OffsetFetch(fetch)));
-            let call = Box::new(Call { tag: u64::MAX, to: process.life.node, ask });
-            self.heap.push(self.heap.now(), Step::Request { client: REPORTER, call, straggles: false });
+            let call = Box::new(Call {
+                tag: u64::MAX,
+                to: process.life.node,
+                ask,
+            });
+            self.heap.push(
+                self.heap.now(),
+                Step::Request {
+                    client: REPORTER,
+                    call,
+                    straggles: false,
+                },
+            );
         }
     }
 }

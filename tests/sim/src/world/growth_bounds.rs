@@ -51,32 +51,66 @@ impl World {
         let requests = self.clients().len() as u64 * (self.plan.load.window + 1);
         let bytes = self.bytes_max();
         for node in self.nodes.values() {
-            let Some(process) = &node.process else { continue };
+            let Some(process) = &node.process else {
+                continue;
+            };
             let life = process.life;
             let mut fill = |what, level: usize, bound| {
-                self.judge.fact(&Fact::QueueLevel { life, what, level: level as u64, bound });
+                self.judge.fact(&Fact::QueueLevel {
+                    life,
+                    what,
+                    level: level as u64,
+                    bound,
+                });
             };
             for unit in &process.shards {
                 let held = unit.shard.footprint();
-                fill("requests that a shard", held.requests, requests * SLOTS_PER_REQUEST);
-                fill("entries to be applied that a shard", held.entries, requests * PENDING_PER_BATCH);
+                fill(
+                    "requests that a shard",
+                    held.requests,
+                    requests * SLOTS_PER_REQUEST,
+                );
+                fill(
+                    "entries to be applied that a shard",
+                    held.entries,
+                    requests * PENDING_PER_BATCH,
+                );
                 fill("plans that a shard", held.timers, groups * PLANS_PER_GROUP);
-                fill("work that an executor", unit.executor.waiting(), groups * PLANS_PER_GROUP);
+                fill(
+                    "work that an executor",
+                    unit.executor.waiting(),
+                    groups * PLANS_PER_GROUP,
+                );
             }
-            fill("peers that a pulse waits for", process.heartbeat.waiting(), u64::from(self.plan.nodes));
+            fill(
+                "peers that a pulse waits for",
+                process.heartbeat.waiting(),
+                u64::from(self.plan.nodes),
+            );
             let nameless = node.disk.descriptors().saturating_sub(node.disk.files());
-            fill("open files without a name", nameless, groups * UNLINKED_PER_GROUP);
+            fill(
+                "open files without a name",
+                nameless,
+                groups * UNLINKED_PER_GROUP,
+            );
             let used = usize::try_from(node.disk.used_bytes()).expect("it is in memory");
             fill("bytes on the disk", used, bytes);
         }
     }
 
     fn bytes_max(&self) -> u64 {
-        let keeps = (1..).map(raftline_proto::ids::TopicId).map(|topic| self.plan.upkeep.retention(topic).0);
-        let partitions = self.plan.topics.iter().zip(keeps).map(|(partitions, keeps)| {
-            let keeps = keeps.expect("a watched run keeps so many bytes of each topic");
-            u64::from(*partitions) * (keeps + SEGMENTS_SPARE * self.plan.segment_bytes)
-        });
+        let keeps = (1..)
+            .map(raftline_proto::ids::TopicId)
+            .map(|topic| self.plan.upkeep.retention(topic).0);
+        let partitions = self
+            .plan
+            .topics
+            .iter()
+            .zip(keeps)
+            .map(|(partitions, keeps)| {
+                let keeps = keeps.expect("a watched run keeps so many bytes of each topic");
+                u64::from(*partitions) * (keeps + SEGMENTS_SPARE * self.plan.segment_bytes)
+            });
         partitions.sum::<u64>() + OTHER_BYTES
     }
 }

@@ -4,7 +4,9 @@
 use raftline_executor::payload::{PeerBody, PeerMessage};
 use raftline_proto::ids::{BootId, GroupId, NodeId};
 use raftline_proto::time::{Monotonic, Now};
-use raftline_shard::heartbeat::{HeartbeatAction, HeartbeatMonitor, HeartbeatPayload, ShardVitals, Vitals};
+use raftline_shard::heartbeat::{
+    HeartbeatAction, HeartbeatMonitor, HeartbeatPayload, ShardVitals, Vitals,
+};
 use raftline_shard::types::Event;
 use raftline_storage::SimDisk;
 
@@ -42,21 +44,31 @@ impl World {
         let is_of_lost_disk = match &news {
             HeartbeatInput::Heartbeat(from, boot, _) => self.nodes.get(from).is_some_and(|node| {
                 node.former_image.is_some()
-                    && node.process.as_ref().is_none_or(|process| process.boot != *boot)
+                    && node
+                        .process
+                        .as_ref()
+                        .is_none_or(|process| process.boot != *boot)
             }),
             _ => false,
         };
-        let Some(node) = self.nodes.get_mut(&life.node).filter(|node| node.life() == Some(life)) else {
+        let Some(node) = self
+            .nodes
+            .get_mut(&life.node)
+            .filter(|node| node.life() == Some(life))
+        else {
             return;
         };
         if node.paused_until > now {
             let resumed = node.paused_until;
-            self.heap.push(resumed, Step::HeartbeatInput(life, Box::new(news)));
+            self.heap
+                .push(resumed, Step::HeartbeatInput(life, Box::new(news)));
             return;
         }
         let clocks = node.clocks(now);
         let clock = clocks.monotonic;
-        let Some(process) = &mut node.process else { return };
+        let Some(process) = &mut node.process else {
+            return;
+        };
         let mut beats = Vec::new();
         let pulse = &mut process.heartbeat;
         match news {
@@ -78,7 +90,11 @@ impl World {
     /// Runs the heartbeat monitor's timer that was scheduled for `at`, unless the timer has been rescheduled since.
     pub(super) fn tick_heartbeat(&mut self, life: Life, at: Monotonic) {
         let now = self.heap.now();
-        let Some(node) = self.nodes.get_mut(&life.node).filter(|node| node.life() == Some(life)) else {
+        let Some(node) = self
+            .nodes
+            .get_mut(&life.node)
+            .filter(|node| node.life() == Some(life))
+        else {
             return;
         };
         if node.paused_until > now {
@@ -88,19 +104,32 @@ impl World {
         }
         let clocks = node.clocks(now);
         let (full, clock_rate) = (node.is_full, node.clock_rate);
-        let Some(process) = &mut node.process else { return };
+        let Some(process) = &mut node.process else {
+            return;
+        };
         if process.heartbeat_at != Some(at) {
             return;
         }
         process.heartbeat_at = None;
         let born = process.born;
         let local = |at: Monotonic| Monotonic(at.0.saturating_sub(born.0) * clock_rate / 100);
-        let shards: Vec<ShardVitals> = process.shards.iter().map(|unit| unit.vitals(local)).collect();
+        let shards: Vec<ShardVitals> = process
+            .shards
+            .iter()
+            .map(|unit| unit.vitals(local))
+            .collect();
         let synced = process.synced.map(local);
         let mut beats = Vec::new();
         let recorded = process.recorded();
         let metadata_closed = process.metadata_closed;
-        let vitals = Vitals { shards: &shards, synced, probe: None, full, metadata_closed, recorded };
+        let vitals = Vitals {
+            shards: &shards,
+            synced,
+            probe: None,
+            full,
+            metadata_closed,
+            recorded,
+        };
         process.heartbeat.tick(clocks, vitals, &mut beats);
         self.perform_heartbeat_actions(life, beats);
         self.schedule_heartbeat(life);
@@ -108,12 +137,24 @@ impl World {
 
     /// Schedules the monitor's next tick.
     pub(super) fn schedule_heartbeat(&mut self, life: Life) {
-        let Some(node) = self.nodes.get_mut(&life.node).filter(|node| node.life() == Some(life)) else {
+        let Some(node) = self
+            .nodes
+            .get_mut(&life.node)
+            .filter(|node| node.life() == Some(life))
+        else {
             return;
         };
-        let Some(due) = node.process.as_ref().map(|process| process.heartbeat.deadline()) else { return };
+        let Some(due) = node
+            .process
+            .as_ref()
+            .map(|process| process.heartbeat.deadline())
+        else {
+            return;
+        };
         let at = node.virtual_time(due).max(self.heap.now());
-        let Some(process) = &mut node.process else { return };
+        let Some(process) = &mut node.process else {
+            return;
+        };
         if process.heartbeat_at.is_none_or(|planned| at < planned) {
             process.heartbeat_at = Some(at);
             self.heap.push(at, Step::HeartbeatTick(life, at));
@@ -124,9 +165,17 @@ impl World {
         for beat in beats {
             match beat {
                 HeartbeatAction::Send { to, sign } => {
-                    let message = PeerMessage { group: GroupId::COORDINATOR, body: PeerBody::Alive(sign) };
+                    let message = PeerMessage {
+                        group: GroupId::COORDINATOR,
+                        body: PeerBody::Alive(sign),
+                    };
                     let now = self.heap.now();
-                    let mut port = Port { from: life.node, now, network: &mut self.network, out: Vec::new() };
+                    let mut port = Port {
+                        from: life.node,
+                        now,
+                        network: &mut self.network,
+                        out: Vec::new(),
+                    };
                     let _ = raftline_executor::Environment::<SimDisk>::send(&mut port, to, message);
                     for one in port.out {
                         if let super::port::Out::Message(to, message, fate) = one {
@@ -140,11 +189,21 @@ impl World {
                     if peer == life.node {
                         self.mark(Mark::ShardStuck);
                     }
-                    self.trace(Place::on(life.node), "liveness", mix(u64::from(peer.0)), || {
-                        format!("peer {peer} {change:?}")
-                    });
+                    self.trace(
+                        Place::on(life.node),
+                        "liveness",
+                        mix(u64::from(peer.0)),
+                        || format!("peer {peer} {change:?}"),
+                    );
                     for shard in 0..self.shards() {
-                        self.deliver(life.node, shard, Event::Liveness { peer, change: change.clone() });
+                        self.deliver(
+                            life.node,
+                            shard,
+                            Event::Liveness {
+                                peer,
+                                change: change.clone(),
+                            },
+                        );
                     }
                 }
             }

@@ -24,54 +24,106 @@ impl World {
             self.counts.messages += 1;
             self.report_message(life, to, *group, raft, &fate);
         }
-        let Delivery::Arrives { at, flight, overtakes } = fate else { return };
+        let Delivery::Arrives {
+            at,
+            flight,
+            overtakes,
+        } = fate
+        else {
+            return;
+        };
         if at.len() > 1 {
             self.mark(Mark::Duplicated);
         }
         if overtakes {
             self.mark(Mark::Reordered);
         }
-        let Some(boot) = self.nodes.get(&life.node).and_then(|node| node.process.as_ref()).map(|it| it.boot)
+        let Some(boot) = self
+            .nodes
+            .get(&life.node)
+            .and_then(|node| node.process.as_ref())
+            .map(|it| it.boot)
         else {
             return;
         };
         for (nth, at) in at.into_iter().enumerate() {
             let message = Box::new(message.clone());
-            self.heap.push(at, Step::Arrive { flight, boot, message, nth });
+            self.heap.push(
+                at,
+                Step::Arrive {
+                    flight,
+                    boot,
+                    message,
+                    nth,
+                },
+            );
         }
     }
 
     /// Traces a Raft message. Reports votes and acknowledgements to the checkers, with the sender's durable state.
-    fn report_message(&mut self, life: Life, to: NodeId, group: GroupId, message: &Message, fate: &Delivery) {
+    fn report_message(
+        &mut self,
+        life: Life,
+        to: NodeId,
+        group: GroupId,
+        message: &Message,
+        fate: &Delivery,
+    ) {
         let word = match fate {
             Delivery::Busy => "busy",
             Delivery::Lost => "send lost",
             Delivery::Arrives { .. } => "send",
         };
-        self.trace(Place::at(life.node, group), word, digest(message) ^ mix(u64::from(to.0)), || {
-            format!("to n{to} {message:?}")
-        });
+        self.trace(
+            Place::at(life.node, group),
+            word,
+            digest(message) ^ mix(u64::from(to.0)),
+            || format!("to n{to} {message:?}"),
+        );
         match message {
             Message::Vote { .. }
             | Message::VoteReply { granted: true, .. }
-            | Message::AppendReply { result: AppendResult::Matched { .. }, .. } => {
-                let Some(node) = self.nodes.get(&life.node) else { return };
+            | Message::AppendReply {
+                result: AppendResult::Matched { .. },
+                ..
+            } => {
+                let Some(node) = self.nodes.get(&life.node) else {
+                    return;
+                };
                 let shards = self.plan.shards;
                 match self.durable.on_disk(node, group, shards) {
-                    Ok(disk) => self.judge.fact(&Fact::Sent { life, group, to, message, disk: &disk }),
-                    Err(reason) => self.judge.fact(&Fact::Failed { life, group, reason: &reason }),
+                    Ok(disk) => self.judge.fact(&Fact::Sent {
+                        life,
+                        group,
+                        to,
+                        message,
+                        disk: &disk,
+                    }),
+                    Err(reason) => self.judge.fact(&Fact::Failed {
+                        life,
+                        group,
+                        reason: &reason,
+                    }),
                 }
             }
             Message::VoteReply { granted: false, .. } => self.mark(Mark::VoteRefused),
-            Message::PreVoteReply { granted: false, leader: Some(_), .. } => self.mark(Mark::PreVoteRefused),
-            Message::AppendReply { result: AppendResult::Rejected { .. }, .. } => {
-                self.mark(Mark::AppendRejected)
-            }
+            Message::PreVoteReply {
+                granted: false,
+                leader: Some(_),
+                ..
+            } => self.mark(Mark::PreVoteRefused),
+            Message::AppendReply {
+                result: AppendResult::Rejected { .. },
+                ..
+            } => self.mark(Mark::AppendRejected),
             Message::TimeoutNow { .. } => self.mark(Mark::Transferred),
             Message::PreVote { .. }
             | Message::PreVoteReply { .. }
             | Message::Append { .. }
-            | Message::AppendReply { result: AppendResult::Torn { .. }, .. }
+            | Message::AppendReply {
+                result: AppendResult::Torn { .. },
+                ..
+            }
             | Message::SteppedDown { .. }
             | Message::Vouched { .. }
             | Message::Reset { .. } => {}
@@ -79,7 +131,13 @@ impl World {
     }
 
     /// Delivers one copy of a message to its node, unless the network drops it.
-    pub(super) fn arrive(&mut self, flight: Transit, boot: BootId, message: PeerMessage, nth: usize) {
+    pub(super) fn arrive(
+        &mut self,
+        flight: Transit,
+        boot: BootId,
+        message: PeerMessage,
+        nth: usize,
+    ) {
         match self.network.arrive(flight) {
             Arrival::Dropped => return,
             Arrival::Stale => self.mark(Mark::StaleDelivered),
@@ -90,7 +148,9 @@ impl World {
         match body {
             // These messages belong to broker code outside the shard, which is not simulated.
             PeerBody::Leads(_) | PeerBody::Closed { .. } | PeerBody::Applied(_) => {}
-            PeerBody::Alive(sign) => self.notify_monitor(to, HeartbeatInput::Heartbeat(from, boot, sign)),
+            PeerBody::Alive(sign) => {
+                self.notify_monitor(to, HeartbeatInput::Heartbeat(from, boot, sign))
+            }
             PeerBody::Side { message, entries } => {
                 self.trace(Place::at(to, group), "arrive", u64::from(from.0), || {
                     format!("from n{from} {message:?}")
@@ -98,7 +158,16 @@ impl World {
                 let mut bytes = entries.concat();
                 self.maybe_corrupt(&mut bytes);
                 let payload = (!bytes.is_empty()).then(|| Payload::Entries(bytes.into()));
-                self.deliver(to, self.shard_of(group), Event::Side { from, group, message, payload });
+                self.deliver(
+                    to,
+                    self.shard_of(group),
+                    Event::Side {
+                        from,
+                        group,
+                        message,
+                        payload,
+                    },
+                );
             }
             PeerBody::Raft { message, entries } => {
                 self.trace(
@@ -108,32 +177,56 @@ impl World {
                     || format!("from n{from} {message:?}"),
                 );
                 let mut bytes = BytesMut::new();
-                entries.iter().for_each(|part| bytes.extend_from_slice(part));
+                entries
+                    .iter()
+                    .for_each(|part| bytes.extend_from_slice(part));
                 if self.maybe_corrupt(&mut bytes) {
-                    assert!(decode_run(&bytes.freeze()).is_err(), "a flipped bit passes for an entry");
+                    assert!(
+                        decode_run(&bytes.freeze()).is_err(),
+                        "a flipped bit passes for an entry"
+                    );
                     return;
                 }
                 let bytes = bytes.freeze();
                 let entries = match decode_run(&bytes) {
                     Ok(entries) => entries,
                     Err(error) => {
-                        let reason = format!("node {from} sent entries that cannot be read: {error}");
-                        let life = Life { node: from, start: 0 };
-                        self.judge.fact(&Fact::Failed { life, group, reason: &reason });
+                        let reason =
+                            format!("node {from} sent entries that cannot be read: {error}");
+                        let life = Life {
+                            node: from,
+                            start: 0,
+                        };
+                        self.judge.fact(&Fact::Failed {
+                            life,
+                            group,
+                            reason: &reason,
+                        });
                         return;
                     }
                 };
                 let payload = (!bytes.is_empty()).then_some(Payload::Entries(bytes));
                 let shard = self.shard_of(group);
-                self.deliver(to, shard, Event::Peer { from, group, message, entries, payload });
+                self.deliver(
+                    to,
+                    shard,
+                    Event::Peer {
+                        from,
+                        group,
+                        message,
+                        entries,
+                        payload,
+                    },
+                );
             }
         }
     }
 
     /// Flips a bit in `entries` with the same probability as message loss. Returns whether it did.
     fn maybe_corrupt(&mut self, entries: &mut [u8]) -> bool {
-        let does =
-            !entries.is_empty() && self.faults_ended_at.is_none() && self.rng.hit(self.plan.network.loss);
+        let does = !entries.is_empty()
+            && self.faults_ended_at.is_none()
+            && self.rng.hit(self.plan.network.loss);
         if does {
             entries[self.rng.index_through(entries.len() - 1)] ^= 1 << self.rng.between(0, 7);
         }
@@ -147,7 +240,14 @@ impl World {
             if let Some(generation) = self.network.connection(peer, id) {
                 let at = self.heap.now() + self.rng.span(Duration::ZERO, Duration::from_millis(5));
                 self.network.hang_up(peer, id);
-                self.heap.push(at, Step::Broken { from: peer, to: id, generation });
+                self.heap.push(
+                    at,
+                    Step::Broken {
+                        from: peer,
+                        to: id,
+                        generation,
+                    },
+                );
             }
         }
     }
@@ -159,9 +259,18 @@ impl World {
             self.network.hang_up(id, peer);
             if let Some(generation) = self.network.connection(peer, id) {
                 let (least, most) = if told { (1, 10) } else { (300, 3000) };
-                let wait = self.rng.span(Duration::from_millis(least), Duration::from_millis(most));
+                let wait = self
+                    .rng
+                    .span(Duration::from_millis(least), Duration::from_millis(most));
                 let at = self.heap.now() + wait;
-                self.heap.push(at, Step::Broken { from: peer, to: id, generation });
+                self.heap.push(
+                    at,
+                    Step::Broken {
+                        from: peer,
+                        to: id,
+                        generation,
+                    },
+                );
             }
         }
     }
@@ -174,7 +283,9 @@ impl World {
         if self.network.connection(from, to).is_some() {
             return;
         }
-        self.trace(Place::on(from), "disconnected", u64::from(to.0), || format!("from n{to}"));
+        self.trace(Place::on(from), "disconnected", u64::from(to.0), || {
+            format!("from n{to}")
+        });
         self.with_node(from, |node| node.save_peer_record(to));
         self.notify_monitor(from, HeartbeatInput::Disconnected(to));
         self.dial_soon(from, to, Duration::from_millis(20));
@@ -189,7 +300,11 @@ impl World {
 
     pub(super) fn dial(&mut self, from: NodeId, to: NodeId) {
         self.dialling.remove(&(from, to));
-        let runs = |id: &NodeId| self.nodes.get(id).is_some_and(|node| node.process.is_some());
+        let runs = |id: &NodeId| {
+            self.nodes
+                .get(id)
+                .is_some_and(|node| node.process.is_some())
+        };
         if !runs(&from) || self.network.connection(from, to).is_some() {
             return;
         }
@@ -200,7 +315,9 @@ impl World {
                 self.dial_soon(from, to, Duration::from_millis(120));
                 return;
             }
-            self.trace(Place::on(from), "connected", u64::from(to.0), || format!("to n{to}"));
+            self.trace(Place::on(from), "connected", u64::from(to.0), || {
+                format!("to n{to}")
+            });
             self.notify_monitor(from, HeartbeatInput::Connected(to));
             return;
         }
@@ -217,13 +334,30 @@ fn digest(message: &Message) -> u64 {
     let (kind, term, rest) = match message {
         Message::PreVote { term, last } => (1, term, id(*last)),
         Message::PreVoteReply { term, granted, .. } => (2, term, u64::from(*granted)),
-        Message::Vote { term, last, transfer } => (3, term, id(*last) ^ u64::from(*transfer)),
+        Message::Vote {
+            term,
+            last,
+            transfer,
+        } => (3, term, id(*last) ^ u64::from(*transfer)),
         Message::VoteReply { term, granted } => (4, term, u64::from(*granted)),
-        Message::Append { term, previous, commit, round, .. } => {
-            (5, term, id(*previous) ^ mix(commit.0) ^ round.0)
-        }
-        Message::AppendReply { term, result, round } => match result {
-            AppendResult::Matched { durable, received, commit, joining } => {
+        Message::Append {
+            term,
+            previous,
+            commit,
+            round,
+            ..
+        } => (5, term, id(*previous) ^ mix(commit.0) ^ round.0),
+        Message::AppendReply {
+            term,
+            result,
+            round,
+        } => match result {
+            AppendResult::Matched {
+                durable,
+                received,
+                commit,
+                joining,
+            } => {
                 let held = mix(durable.0) ^ mix(received.0 + 1) ^ commit.0;
                 (6, term, held ^ round.0 ^ u64::from(*joining) << 32)
             }
@@ -233,9 +367,12 @@ fn digest(message: &Message) -> u64 {
         Message::TimeoutNow { term } => (8, term, 0),
         Message::SteppedDown { term } => (9, term, 0),
         Message::Vouched { term, entry } => (11, term, id(*entry)),
-        Message::Reset { term, start, membership: _, commit } => {
-            (10, term, id(start.previous) ^ mix(commit.0))
-        }
+        Message::Reset {
+            term,
+            start,
+            membership: _,
+            commit,
+        } => (10, term, id(start.previous) ^ mix(commit.0)),
     };
     mix(kind ^ mix(term.0 ^ mix(rest)))
 }

@@ -83,9 +83,14 @@ impl View {
         // Follow a trim or a reset.
         let (start, _) = log.start();
         if start.index > self.last().index {
-            *self = Self { life: self.life, elected: self.elected, ..Self::new(self.life, start) };
+            *self = Self {
+                life: self.life,
+                elected: self.elected,
+                ..Self::new(self.life, start)
+            };
         } else if start.index > self.start.index {
-            let dropped = usize::try_from(start.index.since(self.start.index)).expect("few entries");
+            let dropped =
+                usize::try_from(start.index.since(self.start.index)).expect("few entries");
             self.entries.drain(..dropped);
             self.start = start;
         }
@@ -96,15 +101,19 @@ impl View {
         let before = self.entries.len();
         let mut from = self.last().index.next();
         while from <= last.index {
-            let read =
-                log.read_entries(from, last.index.next(), u64::MAX).map_err(|error| error.to_string())?;
+            let read = log
+                .read_entries(from, last.index.next(), u64::MAX)
+                .map_err(|error| error.to_string())?;
             for part in read.parts {
                 self.entries.extend(digests(&part)?);
             }
             from = read.up_to;
         }
         if self.last() != last {
-            return Err(format!("the log says that it ends at {last}, its entries end at {}", self.last()));
+            return Err(format!(
+                "the log says that it ends at {last}, its entries end at {}",
+                self.last()
+            ));
         }
         Ok(self.entries.len() - before)
     }
@@ -139,14 +148,22 @@ pub fn digest(header: EntryHeader, entry: &[u8]) -> Result<Digest, String> {
     let (content, producer, role, records) = match header.kind {
         EntryKind::Data => {
             let batch = BatchHeader::decode(payload).map_err(|error| error.to_string())?;
-            let role = match (batch.attributes.is_control(), batch.attributes.is_transactional()) {
+            let role = match (
+                batch.attributes.is_control(),
+                batch.attributes.is_transactional(),
+            ) {
                 (true, _) => BatchRole::Marker(
                     batch::marker::decode(&batch, payload).map_err(|error| error.to_string())?,
                 ),
                 (false, true) => BatchRole::Transactional,
                 (false, false) => BatchRole::Plain,
             };
-            (content_of(payload), batch.producer, role, batch.record_count)
+            (
+                content_of(payload),
+                batch.producer,
+                role,
+                batch.record_count,
+            )
         }
         EntryKind::NoOp
         | EntryKind::Membership
@@ -157,16 +174,33 @@ pub fn digest(header: EntryHeader, entry: &[u8]) -> Result<Digest, String> {
     };
     let (rule, told) = match header.kind {
         EntryKind::Command => match Command::decode(payload).map_err(|error| error.to_string())? {
-            Command::Compact { through, tombstones_before, .. } => {
-                (Some(Rule { through, tombstones_before }), None)
-            }
+            Command::Compact {
+                through,
+                tombstones_before,
+                ..
+            } => (
+                Some(Rule {
+                    through,
+                    tombstones_before,
+                }),
+                None,
+            ),
             Command::TrimTo { offset, .. } => (None, Some(CommandFact::DeleteBelow(offset))),
             Command::Producers { .. } => (None, Some(CommandFact::Producers)),
             Command::MachineSnapshot { .. } => (None, None),
         },
         _ => (None, None),
     };
-    Ok(Digest { header, bytes: hash(entry), content, producer, role, records, rule, told })
+    Ok(Digest {
+        header,
+        bytes: hash(entry),
+        content,
+        producer,
+        role,
+        records,
+        rule,
+        told,
+    })
 }
 
 /// Hashes a batch without the fields that the leader sets, so that the result matches the producer's original.
@@ -201,7 +235,13 @@ pub fn records(batch: &Bytes) -> Result<Vec<(Offset, RecordFact)>, String> {
     let view = BatchView::open(batch).map_err(|error| error.to_string())?;
     let boiled = |record: Result<batch::Record<'_>, _>| {
         let record = record.map_err(|error: batch::BatchError| error.to_string())?;
-        Ok((record.offset, RecordFact { key: record.key.map(hash), value: record.value.map(hash) }))
+        Ok((
+            record.offset,
+            RecordFact {
+                key: record.key.map(hash),
+                value: record.value.map(hash),
+            },
+        ))
     };
     view.records().map(boiled).collect()
 }

@@ -12,7 +12,9 @@ use raftline_coordinators::transactions::Transactions;
 use raftline_executor::machine_log;
 use raftline_executor::payload::{OutReply, Payload};
 use raftline_machines::machine::{EncodedRecord, Freshness, Machine, RuntimeConfig};
-use raftline_machines::runtime::{Action, Actions, LogReply, LogRequest, Runtime, RuntimeEvent, Ticket};
+use raftline_machines::runtime::{
+    Action, Actions, LogReply, LogRequest, Runtime, RuntimeEvent, Ticket,
+};
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex, Term};
 use raftline_proto::time::{Monotonic, Now};
 use raftline_raft::types::Role;
@@ -37,8 +39,11 @@ pub(super) trait Simulated: Machine + Sized {
 
     fn is_bound_to(topic: &TopicImage) -> bool;
 
-    fn create(plan: &Plan, image: &MetadataImage, partition: PartitionIndex)
-    -> Option<(Self, RuntimeConfig)>;
+    fn create(
+        plan: &Plan,
+        image: &MetadataImage,
+        partition: PartitionIndex,
+    ) -> Option<(Self, RuntimeConfig)>;
 
     /// Reports an answer to the checkers, and sends it to its client.
     fn respond(world: &mut World, life: Life, request: RequestId, answer: Self::Answer);
@@ -138,14 +143,20 @@ impl World {
 
     /// Forgets the role of a deleted replica. A leader that is moved away may never report that it stepped down.
     pub(super) fn forget_role(&mut self, life: Life, group: GroupId) {
-        if self.machines(life).is_some_and(|machines| machines.roles.remove(&group).is_some()) {
+        if self
+            .machines(life)
+            .is_some_and(|machines| machines.roles.remove(&group).is_some())
+        {
             self.update_machines(life);
         }
     }
 
     /// Returns the leader of `group` according to the process's own replica.
     pub(super) fn known_leader(&mut self, life: Life, group: GroupId) -> Option<NodeId> {
-        self.machines(life)?.roles.get(&group).and_then(|(_, leader, _)| *leader)
+        self.machines(life)?
+            .roles
+            .get(&group)
+            .and_then(|(_, leader, _)| *leader)
     }
 
     /// Returns the term in which the process leads `group`, if it does.
@@ -167,12 +178,20 @@ impl World {
 
     /// Starts and stops machines to match the node's replicas, and reports topic and leader changes to them.
     fn reconcile<M: Simulated>(&mut self, life: Life) {
-        let Some(image) = self.machines(life).and_then(|machines| machines.image.clone()) else { return };
+        let Some(image) = self
+            .machines(life)
+            .and_then(|machines| machines.image.clone())
+        else {
+            return;
+        };
         for topic in image.topics.iter().filter(|topic| M::is_bound_to(topic)) {
             for (index, partition) in (0..).map(PartitionIndex).zip(&topic.partitions) {
                 let group = partition.group;
-                let leadership = self.machines(life).and_then(|machines| machines.roles.get(&group).copied());
-                let elected = leadership.and_then(|(term, _, role)| (role == Role::Leader).then_some(term));
+                let leadership = self
+                    .machines(life)
+                    .and_then(|machines| machines.roles.get(&group).copied());
+                let elected =
+                    leadership.and_then(|(term, _, role)| (role == Role::Leader).then_some(term));
                 if elected.is_none() && !machine_log::stores_records(partition, life.node) {
                     self.stop_machine::<M>(life, group);
                     continue;
@@ -201,15 +220,26 @@ impl World {
         (group, index): (GroupId, PartitionIndex),
         image: &MetadataImage,
     ) {
-        let (Some((machine, pace)), Some(now)) = (M::create(&self.plan, image, index), self.clocks(life))
+        let (Some((machine, pace)), Some(now)) =
+            (M::create(&self.plan, image, index), self.clocks(life))
         else {
             return;
         };
         let mut actions = Vec::new();
-        let (runtime, number) = (Runtime::new(machine, pace, now, &mut actions), self.rng.any());
+        let (runtime, number) = (
+            Runtime::new(machine, pace, now, &mut actions),
+            self.rng.any(),
+        );
         let (topics, waiting) = Default::default();
         if let Some(machines) = self.machines(life) {
-            let hosted = HostedMachine { number, runtime, topics, leadership: None, tick_at: None, waiting };
+            let hosted = HostedMachine {
+                number,
+                runtime,
+                topics,
+                leadership: None,
+                tick_at: None,
+                waiting,
+            };
             M::running(machines).insert(group, hosted);
         }
         self.perform_actions::<M>(life, group, actions);
@@ -217,7 +247,9 @@ impl World {
 
     /// Drops a machine. The clients of its waiting requests see their connections break.
     fn stop_machine<M: Simulated>(&mut self, life: Life, group: GroupId) {
-        let stopped = self.machines(life).and_then(|machines| M::running(machines).remove(&group));
+        let stopped = self
+            .machines(life)
+            .and_then(|machines| M::running(machines).remove(&group));
         for request in stopped.into_iter().flat_map(|hosted| hosted.waiting) {
             if let Some(asker) = self.take_pending(request) {
                 self.disconnect(asker, life.node);
@@ -233,7 +265,9 @@ impl World {
         request: M::Request,
         freshness: Freshness,
     ) {
-        let group = self.machines(life).and_then(|machines| M::running(machines).keys().next().copied());
+        let group = self
+            .machines(life)
+            .and_then(|machines| M::running(machines).keys().next().copied());
         self.ask_machine_of::<M>(life, group, id, request, freshness);
     }
 
@@ -252,7 +286,9 @@ impl World {
             Some(group) => self.with_machine::<M>(life, group, |hosted, now, actions| {
                 hosted.waiting.insert(id);
                 hosted.runtime.check_clock(now, is_doubted);
-                hosted.runtime.handle_request(now, id, request, freshness, actions);
+                hosted
+                    .runtime
+                    .handle_request(now, id, request, freshness, actions);
             }),
         }
     }
@@ -265,28 +301,60 @@ impl World {
         number: u64,
         input: MachineInput,
     ) {
-        let Some(node) = self.nodes.get(&life.node).filter(|node| node.life() == Some(life)) else { return };
+        let Some(node) = self
+            .nodes
+            .get(&life.node)
+            .filter(|node| node.life() == Some(life))
+        else {
+            return;
+        };
         if node.paused_until > self.heap.now() {
             let resumed = node.paused_until;
-            self.heap.push(resumed, Step::MachineInput { life, group, number, input });
+            self.heap.push(
+                resumed,
+                Step::MachineInput {
+                    life,
+                    group,
+                    number,
+                    input,
+                },
+            );
             return;
         }
         let is_doubted = self.is_clock_doubted(life);
-        if self.hosted::<Groups>(life, group).is_some_and(|hosted| hosted.number == number) {
+        if self
+            .hosted::<Groups>(life, group)
+            .is_some_and(|hosted| hosted.number == number)
+        {
             self.handle_input::<Groups>(life, group, input, is_doubted);
-        } else if self.hosted::<Table>(life, group).is_some_and(|hosted| hosted.number == number) {
+        } else if self
+            .hosted::<Table>(life, group)
+            .is_some_and(|hosted| hosted.number == number)
+        {
             self.handle_input::<Table>(life, group, input, is_doubted);
-        } else if self.hosted::<Region>(life, group).is_some_and(|hosted| hosted.number == number) {
+        } else if self
+            .hosted::<Region>(life, group)
+            .is_some_and(|hosted| hosted.number == number)
+        {
             self.handle_input::<Region>(life, group, input, is_doubted);
-        } else if self.hosted::<Transactions>(life, group).is_some_and(|hosted| hosted.number == number) {
+        } else if self
+            .hosted::<Transactions>(life, group)
+            .is_some_and(|hosted| hosted.number == number)
+        {
             self.handle_input::<Transactions>(life, group, input, is_doubted);
-        } else if self.hosted::<ShareCoordinator>(life, group).is_some_and(|hosted| hosted.number == number) {
+        } else if self
+            .hosted::<ShareCoordinator>(life, group)
+            .is_some_and(|hosted| hosted.number == number)
+        {
             self.handle_input::<ShareCoordinator>(life, group, input, is_doubted);
         }
     }
 
     pub(super) fn is_clock_doubted(&self, life: Life) -> bool {
-        let process = self.nodes.get(&life.node).and_then(|node| node.process.as_ref());
+        let process = self
+            .nodes
+            .get(&life.node)
+            .and_then(|node| node.process.as_ref());
         process.is_some_and(|process| process.heartbeat.clock_doubt().is_some())
     }
 
@@ -298,7 +366,9 @@ impl World {
         is_doubted: bool,
     ) {
         match input {
-            MachineInput::Delayed(ticket, question) => self.submit::<M>(life, group, ticket, question),
+            MachineInput::Delayed(ticket, question) => {
+                self.submit::<M>(life, group, ticket, question)
+            }
             MachineInput::Reply(ticket, reply) => {
                 self.with_machine::<M>(life, group, |hosted, now, actions| {
                     machine_log::answered(&mut hosted.runtime, now, (ticket, *reply), actions);
@@ -306,14 +376,18 @@ impl World {
             }
             MachineInput::CallReturned(ticket, succeeded) => {
                 self.with_machine::<M>(life, group, |hosted, now, actions| {
-                    hosted.runtime.call_returned(now, ticket, succeeded, actions);
+                    hosted
+                        .runtime
+                        .call_returned(now, ticket, succeeded, actions);
                 })
             }
-            MachineInput::Tick(at) => self.with_machine::<M>(life, group, |hosted, now, actions| {
-                if hosted.tick_at.take_if(|planned| *planned == at).is_some() {
-                    hosted.runtime.tick(now, is_doubted, actions);
-                }
-            }),
+            MachineInput::Tick(at) => {
+                self.with_machine::<M>(life, group, |hosted, now, actions| {
+                    if hosted.tick_at.take_if(|planned| *planned == at).is_some() {
+                        hosted.runtime.tick(now, is_doubted, actions);
+                    }
+                })
+            }
         }
     }
 
@@ -323,7 +397,9 @@ impl World {
         group: GroupId,
         act: impl FnOnce(&mut HostedMachine<M>, Now, &mut Actions<M>),
     ) {
-        let (Some(now), Some(hosted)) = (self.clocks(life), self.hosted::<M>(life, group)) else { return };
+        let (Some(now), Some(hosted)) = (self.clocks(life), self.hosted::<M>(life, group)) else {
+            return;
+        };
         let mut actions = Vec::new();
         act(hosted, now, &mut actions);
         self.perform_actions::<M>(life, group, actions);
@@ -334,16 +410,28 @@ impl World {
             match action {
                 Action::Ask(ticket, question) => self.ask_log::<M>(life, group, ticket, question),
                 Action::Respond { request, answer } => {
-                    self.hosted::<M>(life, group).map(|hosted| hosted.waiting.remove(&request));
+                    self.hosted::<M>(life, group)
+                        .map(|hosted| hosted.waiting.remove(&request));
                     M::respond(self, life, request, answer);
                 }
                 Action::Call(ticket, call) => {
-                    if let Some(number) = self.hosted::<M>(life, group).map(|hosted| hosted.number) {
-                        self.send_call(Caller { life, group, number, ticket }, call);
+                    if let Some(number) = self.hosted::<M>(life, group).map(|hosted| hosted.number)
+                    {
+                        self.send_call(
+                            Caller {
+                                life,
+                                group,
+                                number,
+                                ticket,
+                            },
+                            call,
+                        );
                     }
                 }
                 Action::Report(event) => {
-                    self.trace(Place::at(life.node, group), "machine", 0, || format!("{event:?}"));
+                    self.trace(Place::at(life.node, group), "machine", 0, || {
+                        format!("{event:?}")
+                    });
                     M::mark(self, &event);
                 }
             }
@@ -353,46 +441,99 @@ impl World {
     }
 
     fn schedule_tick<M: Simulated>(&mut self, life: Life, group: GroupId) {
-        let deadline = self.hosted::<M>(life, group).and_then(|hosted| hosted.runtime.next_deadline());
-        let (Some(deadline), Some(node)) = (deadline, self.nodes.get(&life.node)) else { return };
-        let at = node.virtual_time(deadline).max(Monotonic(self.heap.now().0 + 1));
-        if let Some(hosted) =
-            self.hosted::<M>(life, group).filter(|it| it.tick_at.is_none_or(|planned| at < planned))
+        let deadline = self
+            .hosted::<M>(life, group)
+            .and_then(|hosted| hosted.runtime.next_deadline());
+        let (Some(deadline), Some(node)) = (deadline, self.nodes.get(&life.node)) else {
+            return;
+        };
+        let at = node
+            .virtual_time(deadline)
+            .max(Monotonic(self.heap.now().0 + 1));
+        if let Some(hosted) = self
+            .hosted::<M>(life, group)
+            .filter(|it| it.tick_at.is_none_or(|planned| at < planned))
         {
             hosted.tick_at = Some(at);
             let (number, input) = (hosted.number, MachineInput::Tick(at));
-            self.heap.push(at, Step::MachineInput { life, group, number, input });
+            self.heap.push(
+                at,
+                Step::MachineInput {
+                    life,
+                    group,
+                    number,
+                    input,
+                },
+            );
         }
     }
 
     /// Sends a request to the log. Rarely, a follower's read is first held back for so long that compaction overtakes
     /// it.
-    fn ask_log<M: Simulated>(&mut self, life: Life, group: GroupId, ticket: Ticket, question: LogRequest) {
-        let may_stall = matches!(question, LogRequest::Read { .. }) && self.faults_ended_at.is_none();
+    fn ask_log<M: Simulated>(
+        &mut self,
+        life: Life,
+        group: GroupId,
+        ticket: Ticket,
+        question: LogRequest,
+    ) {
+        let may_stall =
+            matches!(question, LogRequest::Read { .. }) && self.faults_ended_at.is_none();
         if !(may_stall && self.rng.hit(Odds::per_mille(10))) {
             return self.submit::<M>(life, group, ticket, question);
         }
-        let Some(number) = self.hosted::<M>(life, group).map(|hosted| hosted.number) else { return };
-        let at = self.heap.now() + self.rng.span(Duration::from_millis(100), Duration::from_secs(4));
+        let Some(number) = self.hosted::<M>(life, group).map(|hosted| hosted.number) else {
+            return;
+        };
+        let at = self.heap.now()
+            + self
+                .rng
+                .span(Duration::from_millis(100), Duration::from_secs(4));
         self.heap.push(
             at,
-            Step::MachineInput { life, group, number, input: MachineInput::Delayed(ticket, question) },
+            Step::MachineInput {
+                life,
+                group,
+                number,
+                input: MachineInput::Delayed(ticket, question),
+            },
         );
     }
 
-    fn submit<M: Simulated>(&mut self, life: Life, group: GroupId, ticket: Ticket, question: LogRequest) {
-        let (Some(now), Some(hosted)) = (self.clocks(life), self.hosted::<M>(life, group)) else { return };
-        let asker = Requester::Machine { group, number: hosted.number, ticket };
-        let records =
-            if let LogRequest::Append { records, .. } = &question { Some(records.clone()) } else { None };
+    fn submit<M: Simulated>(
+        &mut self,
+        life: Life,
+        group: GroupId,
+        ticket: Ticket,
+        question: LogRequest,
+    ) {
+        let (Some(now), Some(hosted)) = (self.clocks(life), self.hosted::<M>(life, group)) else {
+            return;
+        };
+        let asker = Requester::Machine {
+            group,
+            number: hosted.number,
+            ticket,
+        };
+        let records = if let LogRequest::Append { records, .. } = &question {
+            Some(records.clone())
+        } else {
+            None
+        };
         let is_append = records.is_some() || matches!(question, LogRequest::WriteSnapshot { .. });
         let is_busy = is_append && self.rng.hit(Odds::per_mille(5));
-        let event = if is_busy { Err(ProduceError::Busy) } else { machine_log::event(question, group, now) };
+        let event = if is_busy {
+            Err(ProduceError::Busy)
+        } else {
+            machine_log::event(question, group, now)
+        };
         let event = match event {
             Ok(event) => event,
             Err(error) => {
                 return self.with_machine::<M>(life, group, |hosted, now, actions| {
-                    hosted.runtime.answered(now, ticket, LogReply::Appended(Err(error)), actions);
+                    hosted
+                        .runtime
+                        .answered(now, ticket, LogReply::Appended(Err(error)), actions);
                 });
             }
         };
@@ -415,17 +556,34 @@ impl World {
             Event::Produce { produce, payload } => {
                 let content = self.report_batch(life.node, payload.bytes());
                 let (group, durability) = (produce.group, produce.durability);
-                RequestInfo::Produce { group, content, info: produce.batch, durability }
+                RequestInfo::Produce {
+                    group,
+                    content,
+                    info: produce.batch,
+                    durability,
+                }
             }
-            &Event::Fetch(FetchRequest { group, from, served_by, isolation, .. }) => {
-                RequestInfo::Fetch(FetchInfo { group, from, served_by, isolation })
-            }
+            &Event::Fetch(FetchRequest {
+                group,
+                from,
+                served_by,
+                isolation,
+                ..
+            }) => RequestInfo::Fetch(FetchInfo {
+                group,
+                from,
+                served_by,
+                isolation,
+            }),
             _ => RequestInfo::Other,
         }
     }
 
     pub(super) fn clocks(&self, life: Life) -> Option<Now> {
-        let node = self.nodes.get(&life.node).filter(|node| node.life() == Some(life))?;
+        let node = self
+            .nodes
+            .get(&life.node)
+            .filter(|node| node.life() == Some(life))?;
         Some(node.clocks(self.heap.now()))
     }
 }

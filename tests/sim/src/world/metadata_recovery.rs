@@ -32,18 +32,28 @@ impl World {
         }
         let is_set_up = matches!(&self.clients()[0], Client::Admin(admin) if admin.is_done())
             && image.applied == self.judge.checks.ledger().last(GroupId::COORDINATOR);
-        let groups = image.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.group);
+        let groups = image
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .map(|it| it.group);
         if self.survivor.is_some()
             || image.recoveries > 0
             || !is_set_up
-            || !groups.chain([GroupId::COORDINATOR]).all(|group| self.holds_all_committed(node, group))
+            || !groups
+                .chain([GroupId::COORDINATOR])
+                .all(|group| self.holds_all_committed(node, group))
         {
             return;
         }
         self.trace(Place::on(node), "survives", 0, String::new);
         self.survivor_loses_votes(node, self.shards() - 1);
-        let lost: Vec<_> =
-            self.nodes.values().filter(|it| it.id != node).map(|it| (it.id, it.incarnation)).collect();
+        let lost: Vec<_> = self
+            .nodes
+            .values()
+            .filter(|it| it.id != node)
+            .map(|it| (it.id, it.incarnation))
+            .collect();
         for (other, _) in &lost {
             self.die(*other, CrashKind::Kill);
             self.with_node(*other, |other| other.is_barred = true);
@@ -55,25 +65,35 @@ impl World {
     /// Sends the next command for recovering the cluster from one node, once the previous command has been answered.
     /// The command is chosen from the current metadata.
     pub(super) fn recover_cluster(&mut self) {
-        let Some(Survivor { node, lost }) = self.survivor.clone() else { return };
+        let Some(Survivor { node, lost }) = self.survivor.clone() else {
+            return;
+        };
         let again = self.heap.now() + POLL_INTERVAL;
         if self.replacing.is_some() || self.users.operator().is_some_and(|it| it.is_asking()) {
             return self.heap.push(again, Step::RecoverCluster);
         }
         let image = self.users.image().clone();
         if image.recoveries == 0 {
-            return self
-                .send_operator_command(ControllerCommand::RecoverMetadata { lost }, Step::RecoverCluster);
+            return self.send_operator_command(
+                ControllerCommand::RecoverMetadata { lost },
+                Step::RecoverCluster,
+            );
         }
         for topic in image.topics.iter() {
-            if let Some((index, _)) = (0..).zip(&topic.partitions).find(|(_, it)| epoch_of(it) == 0) {
+            if let Some((index, _)) = (0..)
+                .zip(&topic.partitions)
+                .find(|(_, it)| epoch_of(it) == 0)
+            {
                 return match self.recovery_of(topic, index, node) {
                     Some(command) => self.send_operator_command(command, Step::RecoverCluster),
                     None => self.heap.push(again, Step::RecoverCluster),
                 };
             }
         }
-        if let Some((other, _)) = lost.iter().find(|(other, disk)| self.nodes[other].incarnation == *disk) {
+        if let Some((other, _)) = lost
+            .iter()
+            .find(|(other, disk)| self.nodes[other].incarnation == *disk)
+        {
             self.admit_empty(*other);
             self.heap.push(again, Step::RecoverCluster);
         } else {

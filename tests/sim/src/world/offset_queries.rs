@@ -22,13 +22,25 @@ impl World {
         query: OffsetQuery,
     ) -> Event<Payload> {
         if let Some(query) = queried(query) {
-            self.judge.fact(&Fact::OffsetQueried { question: request.0, group, query });
+            self.judge.fact(&Fact::OffsetQueried {
+                question: request.0,
+                group,
+                query,
+            });
         }
         // Half of the queries for the end offset read it from the local replica, after a read barrier.
         if query == OffsetQuery::Latest && self.rng.coin() {
-            return Event::Barrier { request, group, assurance: Assurance::Lease };
+            return Event::Barrier {
+                request,
+                group,
+                assurance: Assurance::Lease,
+            };
         }
-        Event::ListOffset { request, group, query }
+        Event::ListOffset {
+            request,
+            group,
+            query,
+        }
     }
 
     /// Reports a query's result as it leaves the node.
@@ -42,7 +54,9 @@ impl World {
     ) {
         let answer = match (query, reply) {
             (_, OutReply::Shard(Reply::Assured(Ok((assurance, end))))) => {
-                let Some(replica) = self.describe(life, self.shard_of(group), group) else { return };
+                let Some(replica) = self.describe(life, self.shard_of(group), group) else {
+                    return;
+                };
                 match assurance {
                     Assurance::Lease => self.mark(Mark::LeaseRead),
                     Assurance::ReadIndex if replica.leader != Some(life.node) => {
@@ -52,11 +66,19 @@ impl World {
                 }
                 QueryResult::End(*end)
             }
-            (OffsetQuery::Earliest, OutReply::Shard(Reply::Offset(Ok(start)))) => QueryResult::Start(*start),
-            (OffsetQuery::Latest, OutReply::Shard(Reply::Offset(Ok(end)))) => QueryResult::End(*end),
-            (OffsetQuery::EndOfTerm(_), OutReply::EndOfTerm { found: Some((term, end)), .. }) => {
-                QueryResult::EndOfTerm(*term, *end)
+            (OffsetQuery::Earliest, OutReply::Shard(Reply::Offset(Ok(start)))) => {
+                QueryResult::Start(*start)
             }
+            (OffsetQuery::Latest, OutReply::Shard(Reply::Offset(Ok(end)))) => {
+                QueryResult::End(*end)
+            }
+            (
+                OffsetQuery::EndOfTerm(_),
+                OutReply::EndOfTerm {
+                    found: Some((term, end)),
+                    ..
+                },
+            ) => QueryResult::EndOfTerm(*term, *end),
             // The term precedes the log, so its readers continue at the log's start.
             (OffsetQuery::EndOfTerm(term), OutReply::EndOfTerm { found: None, start }) => {
                 QueryResult::EndOfTerm(term, *start)
@@ -66,8 +88,13 @@ impl World {
         if self.heap.now().since(since) > Duration::from_micros(500) {
             self.mark(Mark::QuestionParked);
         }
-        if matches!((answer, reply), (QueryResult::EndOfTerm(..), OutReply::EndOfTerm { found: Some(_), .. }))
-        {
+        if matches!(
+            (answer, reply),
+            (
+                QueryResult::EndOfTerm(..),
+                OutReply::EndOfTerm { found: Some(_), .. }
+            )
+        ) {
             self.mark(Mark::EpochValidated);
         }
         let (kind, offset) = match answer {
@@ -75,8 +102,15 @@ impl World {
             QueryResult::End(offset) => (2, offset),
             QueryResult::EndOfTerm(term, offset) => (mix(term.0), offset),
         };
-        self.trace(Place::at(life.node, group), "told", kind ^ offset.0, || format!("{answer:?}"));
-        self.judge.fact(&Fact::OffsetReturned { question: request.0, life, group, answer });
+        self.trace(Place::at(life.node, group), "told", kind ^ offset.0, || {
+            format!("{answer:?}")
+        });
+        self.judge.fact(&Fact::OffsetReturned {
+            question: request.0,
+            life,
+            group,
+            answer,
+        });
     }
 }
 

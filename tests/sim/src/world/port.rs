@@ -74,7 +74,11 @@ impl Environment<SimDisk> for Port<'_> {
     fn send(&mut self, to: NodeId, message: PeerMessage) -> SendOutcome {
         let (class, bytes) = class_and_size(&message);
         let fate = self.network.send(self.now, self.from, to, class, bytes);
-        let outcome = if fate == Delivery::Busy { SendOutcome::Busy } else { SendOutcome::Sent };
+        let outcome = if fate == Delivery::Busy {
+            SendOutcome::Busy
+        } else {
+            SendOutcome::Sent
+        };
         self.out.push(Out::Message(to, message, fate));
         outcome
     }
@@ -123,7 +127,12 @@ impl Environment<SimDisk> for Port<'_> {
     }
 
     fn leader_changed(&mut self, group: GroupId, term: Term, leader: Option<NodeId>, role: Role) {
-        self.out.push(Out::Leader { group, term, leader, role });
+        self.out.push(Out::Leader {
+            group,
+            term,
+            leader,
+            role,
+        });
     }
 
     fn report(&mut self, command: ControllerCommand) {
@@ -160,7 +169,10 @@ impl Environment<SimDisk> for Port<'_> {
 fn class_and_size(message: &PeerMessage) -> (StreamClass, u64) {
     const ENVELOPE_BYTES: u64 = 40;
     let class = match &message.body {
-        PeerBody::Raft { message: Message::Append { .. } | Message::Reset { .. }, .. } => StreamClass::Bulk,
+        PeerBody::Raft {
+            message: Message::Append { .. } | Message::Reset { .. },
+            ..
+        } => StreamClass::Bulk,
         PeerBody::Side { entries, .. } if !entries.is_empty() => StreamClass::Bulk,
         PeerBody::Raft { .. }
         | PeerBody::Side { .. }

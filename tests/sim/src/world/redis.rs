@@ -40,28 +40,50 @@ impl Simulated for Region {
         topic.id == REDIS_TOPIC
     }
 
-    fn create(plan: &Plan, _: &MetadataImage, partition: PartitionIndex) -> Option<(Self, RuntimeConfig)> {
+    fn create(
+        plan: &Plan,
+        _: &MetadataImage,
+        partition: PartitionIndex,
+    ) -> Option<(Self, RuntimeConfig)> {
         let region = Self::new(partition, Arc::new(MemoryBudget::new(u64::MAX)))
             .with_page_bytes(plan.upkeep.redis?.page_bytes);
-        Some((region, RuntimeConfig { append_timeout: plan.load.patience / 2, snapshot_after: u64::MAX }))
+        Some((
+            region,
+            RuntimeConfig {
+                append_timeout: plan.load.patience / 2,
+                snapshot_after: u64::MAX,
+            },
+        ))
     }
 
     fn respond(world: &mut World, life: Life, request: RequestId, answer: RegionAnswer) {
-        let Some(Requester::Client { number, tag, .. }) = world.take_pending(request) else { return };
-        world.trace(Place::on(life.node), "answered", request.0, || format!("{answer:?}"));
+        let Some(Requester::Client { number, tag, .. }) = world.take_pending(request) else {
+            return;
+        };
+        world.trace(Place::on(life.node), "answered", request.0, || {
+            format!("{answer:?}")
+        });
         match &answer {
-            Ok(Outcome::Replies(replies)) if replies.replies.is_empty() => world.mark(Mark::SlotNotOwned),
+            Ok(Outcome::Replies(replies)) if replies.replies.is_empty() => {
+                world.mark(Mark::SlotNotOwned)
+            }
             Ok(Outcome::Page(page)) if page.next.is_none() => world.mark(Mark::SplitRestarted),
             _ => {}
         }
-        world.judge.fact(&Fact::RedisAnswered { life, request, answer: &answer });
+        world.judge.fact(&Fact::RedisAnswered {
+            life,
+            request,
+            answer: &answer,
+        });
         world.send_back(number, life.node, tag, Some(Response::Region(answer)));
     }
 
     fn mark(world: &mut World, event: &RuntimeEvent) {
         // The digest would hide a wrong copy from the checker, by starting the copy again.
         if matches!(event, RuntimeEvent::Notice(text) if text.contains(COPY_MISMATCH)) {
-            world.judge.fact(&Fact::NotLive { what: "a split's copy differs from its source" });
+            world.judge.fact(&Fact::NotLive {
+                what: "a split's copy differs from its source",
+            });
         }
     }
 }
@@ -69,25 +91,42 @@ impl Simulated for Region {
 impl World {
     pub(super) fn redis_creation(&self, replication: u32) -> Option<ControllerCommand> {
         let tombstone_ms = self.plan.upkeep.redis?.tombstone_ms;
-        Some(table_creation((REDIS_TOPIC, "redis"), TableKind::ShardedRedis, replication, tombstone_ms))
+        Some(table_creation(
+            (REDIS_TOPIC, "redis"),
+            TableKind::ShardedRedis,
+            replication,
+            tombstone_ms,
+        ))
     }
 
     pub(super) fn add_redis_users(&mut self) {
-        let Some(load) = self.plan.upkeep.redis else { return };
+        let Some(load) = self.plan.upkeep.redis else {
+            return;
+        };
         let roles = [RedisRole::Writer, RedisRole::Reader, RedisRole::Splitter];
         for (role, name) in roles.into_iter().chain(roles).zip(1..) {
-            self.add_client(Client::RedisUser(Box::new(RedisUser::new(role, name, load))));
+            self.add_client(Client::RedisUser(Box::new(RedisUser::new(
+                role, name, load,
+            ))));
         }
     }
 
     pub(super) fn ask_region(&mut self, life: Life, request: RequestId, call: RegionCall) {
-        let RegionCall { group, operation, intent } = call;
-        self.trace(Place::at(life.node, group), "asked", request.0, || format!("{operation:?}"));
+        let RegionCall {
+            group,
+            operation,
+            intent,
+        } = call;
+        self.trace(Place::at(life.node, group), "asked", request.0, || {
+            format!("{operation:?}")
+        });
         if let Some(intent) = intent {
             self.judge.fact(&Fact::RedisAsked { request, intent });
         }
         let step = match &operation {
-            Operation::Export(export) if export.after.is_some_and(|it| it.collection == SCAN_ENDED) => {
+            Operation::Export(export)
+                if export.after.is_some_and(|it| it.collection == SCAN_ENDED) =>
+            {
                 Some(Mark::SplitFenceFailed)
             }
             Operation::Export(_) => Some(Mark::SplitExportFailed),
@@ -102,14 +141,21 @@ impl World {
                 is_cleaning.then_some(Mark::SplitCleanupFailed)
             }
         };
-        step.into_iter().for_each(|step| self.maybe_fail_split(life, group, step));
+        step.into_iter()
+            .for_each(|step| self.maybe_fail_split(life, group, step));
         let freshness = freshness(&operation);
         self.ask_machine_of::<Region>(life, Some(group), request, operation, freshness);
     }
 
     /// Notes a command for the controller, which may be the last step of a split.
     pub(super) fn note_split_command(&mut self, life: Life, command: &ControllerCommand) {
-        if matches!(command, ControllerCommand::SplitRegion { phase: SplitPhase::Commit, .. }) {
+        if matches!(
+            command,
+            ControllerCommand::SplitRegion {
+                phase: SplitPhase::Commit,
+                ..
+            }
+        ) {
             self.maybe_fail_split(life, GroupId::COORDINATOR, Mark::SplitCommitFailed);
         }
     }
@@ -120,10 +166,16 @@ impl World {
         if let Some(split) = map.splits().first() {
             return Some(format!("{split:?} has not ended"));
         }
-        let (processes, mut digests) =
-            (self.nodes.values().filter_map(|node| node.process.as_ref()), BTreeMap::new());
-        let all = processes
-            .flat_map(|it| it.machines.regions.iter().map(|(group, hosted)| (it.life, *group, hosted)));
+        let (processes, mut digests) = (
+            self.nodes.values().filter_map(|node| node.process.as_ref()),
+            BTreeMap::new(),
+        );
+        let all = processes.flat_map(|it| {
+            it.machines
+                .regions
+                .iter()
+                .map(|(group, hosted)| (it.life, *group, hosted))
+        });
         all.filter(|(life, group, _)| self.views.contains_key(&(life.node, *group))).find_map(
             |(life, group, hosted)| {
                 let (applied, end) =
@@ -144,8 +196,13 @@ impl World {
 
     /// Sometimes fails the leader that performs a step of a split, shortly before or after the step commits.
     fn maybe_fail_split(&mut self, life: Life, group: GroupId, step: Mark) {
-        let Some(load) = self.plan.upkeep.redis else { return };
-        let leads = self.views.get(&(life.node, group)).is_some_and(|view| view.leads);
+        let Some(load) = self.plan.upkeep.redis else {
+            return;
+        };
+        let leads = self
+            .views
+            .get(&(life.node, group))
+            .is_some_and(|view| view.leads);
         let is_allowed =
             self.faults_ended_at.is_none() && self.heap.now() > Monotonic::ZERO + self.plan.grace;
         // A split has many steps of the other kinds, but only one of each of these.

@@ -34,9 +34,17 @@ pub(super) struct Pending {
 pub(super) enum Requester {
     /// A simulated client: its index, its correlation tag for the request, and the offset that the request commits, if
     /// any.
-    Client { number: usize, tag: u64, commits: Option<GroupCommit> },
+    Client {
+        number: usize,
+        tag: u64,
+        commits: Option<GroupCommit>,
+    },
     /// A state machine. `number` is its instance id, and `group` is the Raft group of its partition.
-    Machine { group: GroupId, number: u64, ticket: Ticket },
+    Machine {
+        group: GroupId,
+        number: u64,
+        ticket: Ticket,
+    },
     /// A broker's service that handles a transactional request or a marker.
     Relay(Box<Relay>),
     /// A broker's service that works for a share group's queue.
@@ -47,10 +55,20 @@ pub(super) enum Requester {
 
 /// The details of a request that the checkers need when it is answered.
 pub(super) enum RequestInfo {
-    Produce { group: GroupId, content: u64, info: BatchInfo, durability: Durability },
+    Produce {
+        group: GroupId,
+        content: u64,
+        info: BatchInfo,
+        durability: Durability,
+    },
     Fetch(FetchInfo),
-    Delete { group: GroupId },
-    Offset { group: GroupId, query: OffsetQuery },
+    Delete {
+        group: GroupId,
+    },
+    Offset {
+        group: GroupId,
+        query: OffsetQuery,
+    },
     Other,
 }
 
@@ -79,12 +97,23 @@ impl World {
         asked: RequestInfo,
     ) {
         let since = self.heap.now();
-        self.users.pending.insert(request, Pending { asker, life, since, asked });
+        self.users.pending.insert(
+            request,
+            Pending {
+                asker,
+                life,
+                since,
+                asked,
+            },
+        );
     }
 
     /// Removes a pending request, and returns its sender.
     pub(super) fn take_pending(&mut self, request: RequestId) -> Option<Requester> {
-        self.users.pending.remove(&request).map(|pending| pending.asker)
+        self.users
+            .pending
+            .remove(&request)
+            .map(|pending| pending.asker)
     }
 
     /// Reports a batch's records to the checkers the first time that it is sent. Returns the batch's hash.
@@ -93,7 +122,10 @@ impl World {
         if !self.users.first_asked.contains_key(&content) {
             let said = records(batch).expect("a batch just built");
             let said: Vec<RecordFact> = said.into_iter().map(|(_, record)| record).collect();
-            self.judge.fact(&Fact::Batch { content, records: &said });
+            self.judge.fact(&Fact::Batch {
+                content,
+                records: &said,
+            });
         }
         self.users.first_asked.entry(content).or_insert(to);
         content
@@ -110,22 +142,36 @@ impl World {
         let batches = match served(fetched) {
             Ok(batches) => batches,
             Err(reason) => {
-                self.judge.fact(&Fact::Failed { life, group, reason: &reason });
+                self.judge.fact(&Fact::Failed {
+                    life,
+                    group,
+                    reason: &reason,
+                });
                 return;
             }
         };
-        let records: u64 = batches.iter().map(|batch| u64::from(batch.record_count)).sum();
+        let records: u64 = batches
+            .iter()
+            .map(|batch| u64::from(batch.record_count))
+            .sum();
         self.counts.served += records;
         if self.heap.now().since(since) > Duration::from_millis(2) {
             self.mark(Mark::FetchParked);
         }
-        if self.views.get(&(life.node, group)).is_some_and(|view| !view.leads) {
+        if self
+            .views
+            .get(&(life.node, group))
+            .is_some_and(|view| !view.leads)
+        {
             self.mark(Mark::FollowerServed);
         }
         let high_watermark = fetched.high_watermark;
-        self.trace(Place::at(life.node, group), "served", mix(from.0) ^ records, || {
-            format!("{records} records from {from}, high watermark {high_watermark}")
-        });
+        self.trace(
+            Place::at(life.node, group),
+            "served",
+            mix(from.0) ^ records,
+            || format!("{records} records from {from}, high watermark {high_watermark}"),
+        );
         self.report_served(life, asked, fetched, &batches);
     }
 
@@ -137,11 +183,17 @@ impl World {
         fetched: &FetchedBatches,
         batches: &[ServedBatch],
     ) {
-        let FetchInfo { group, from, served_by, isolation } = asked;
+        let FetchInfo {
+            group,
+            from,
+            served_by,
+            isolation,
+        } = asked;
         if isolation == Isolation::ReadCommitted {
             self.report_committed_read(life, asked, fetched);
         }
-        let (high_watermark, readable_end) = (fetched.high_watermark, fetched.readable_end(isolation));
+        let (high_watermark, readable_end) =
+            (fetched.high_watermark, fetched.readable_end(isolation));
         self.judge.fact(&Fact::Served {
             life,
             group,
@@ -163,11 +215,26 @@ impl World {
     }
 
     /// Sends a response, in order with earlier ones on that connection. `None` means that the connection broke.
-    pub(super) fn send_back(&mut self, client: usize, from: NodeId, tag: u64, reply: Option<Response>) {
+    pub(super) fn send_back(
+        &mut self,
+        client: usize,
+        from: NodeId,
+        tag: u64,
+        reply: Option<Response>,
+    ) {
         let delay = self.users.delay();
         let now = self.heap.now();
-        let at = self.users.arrival(now, client, from, Direction::ToClient, delay);
-        self.heap.push(at, Step::Response { client, tag, reply: reply.map(Box::new) });
+        let at = self
+            .users
+            .arrival(now, client, from, Direction::ToClient, delay);
+        self.heap.push(
+            at,
+            Step::Response {
+                client,
+                tag,
+                reply: reply.map(Box::new),
+            },
+        );
     }
 
     /// Drops a dead process's pending requests. If `told` is true, the clients see their connections break. Otherwise
@@ -181,7 +248,9 @@ impl World {
             .map(|(request, _)| *request)
             .collect();
         for request in held {
-            let Some(pending) = self.users.pending.remove(&request) else { continue };
+            let Some(pending) = self.users.pending.remove(&request) else {
+                continue;
+            };
             if told {
                 self.disconnect(pending.asker, life.node);
             }
@@ -201,7 +270,9 @@ pub(super) struct GroupCommit {
 
 /// Returns the first offset that `request` commits, or `None` if it is not a commit.
 pub(super) fn committed_by(request: &GroupRequest) -> Option<GroupCommit> {
-    let GroupRequest::OffsetCommit(commit) = request else { return None };
+    let GroupRequest::OffsetCommit(commit) = request else {
+        return None;
+    };
     let first = commit.offsets.first()?;
     Some(GroupCommit {
         group: commit.group.clone(),

@@ -34,8 +34,14 @@ impl TrimProposal {
     pub(super) fn of(effect: &Effect<Payload>) -> Option<Self> {
         match effect {
             Effect::Append { entry, .. } => match entry.body {
-                EntryBody::Command(Command::TrimTo { offset, reason }) if reason != TrimReason::Asked => {
-                    Some(Self { group: entry.header.group, below: offset, reason })
+                EntryBody::Command(Command::TrimTo { offset, reason })
+                    if reason != TrimReason::Asked =>
+                {
+                    Some(Self {
+                        group: entry.header.group,
+                        below: offset,
+                        reason,
+                    })
                 }
                 _ => None,
             },
@@ -47,29 +53,67 @@ impl TrimProposal {
 impl World {
     /// Reports a proposed deletion of old entries to the checkers, with the log size that would remain and the age of
     /// the newest deleted record.
-    pub(super) fn report_trim_proposal(&mut self, life: Life, shard: usize, decision: &TrimProposal) {
-        let TrimProposal { group, below, reason } = *decision;
+    pub(super) fn report_trim_proposal(
+        &mut self,
+        life: Life,
+        shard: usize,
+        decision: &TrimProposal,
+    ) {
+        let TrimProposal {
+            group,
+            below,
+            reason,
+        } = *decision;
         let millis = i64::try_from(self.heap.now().0 / 1000).expect("virtual time is short");
-        let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
+        let Some(unit) = self
+            .nodes
+            .get_mut(&life.node)
+            .and_then(|node| node.unit(life, shard))
+        else {
             return;
         };
-        let Some(log) = unit.executor.log(group) else { return };
+        let Some(log) = unit.executor.log(group) else {
+            return;
+        };
         let Some(held) = held(log) else { return };
-        let left = held.iter().filter(|entry| entry.header.base_offset >= below);
-        let left_bytes = header_bytes(log) + left.map(|entry| entry.header.entry_bytes()).sum::<u64>();
+        let left = held
+            .iter()
+            .filter(|entry| entry.header.base_offset >= below);
+        let left_bytes =
+            header_bytes(log) + left.map(|entry| entry.header.entry_bytes()).sum::<u64>();
         let gone = held.iter().filter(|entry| entry.header.base_offset < below);
         let newest = gone.filter_map(|entry| entry.newest).max();
         let newest_age_ms = newest.map(|newest| WALL_START + millis - newest.get());
         self.trace(Place::at(life.node, group), "decides", below.0, || {
             format!("to let go of what is below {below}, by {reason}; {left_bytes} bytes are left")
         });
-        self.judge.fact(&Fact::TrimProposed { life, group, below, reason, left_bytes, newest_age_ms });
-        self.mark(if reason == TrimReason::Age { Mark::Outlived } else { Mark::Retained });
+        self.judge.fact(&Fact::TrimProposed {
+            life,
+            group,
+            below,
+            reason,
+            left_bytes,
+            newest_age_ms,
+        });
+        self.mark(if reason == TrimReason::Age {
+            Mark::Outlived
+        } else {
+            Mark::Retained
+        });
     }
 
     /// Returns the current start of each of these Raft groups' logs.
-    pub(super) fn starts(&mut self, life: Life, shard: usize, groups: &[GroupId]) -> Vec<(GroupId, Start)> {
-        let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
+    pub(super) fn starts(
+        &mut self,
+        life: Life,
+        shard: usize,
+        groups: &[GroupId],
+    ) -> Vec<(GroupId, Start)> {
+        let Some(unit) = self
+            .nodes
+            .get_mut(&life.node)
+            .and_then(|node| node.unit(life, shard))
+        else {
             return Vec::new();
         };
         let start = |group: &GroupId| Some((*group, unit.executor.log(*group)?.start()));
@@ -77,30 +121,60 @@ impl World {
     }
 
     /// Reports a deletion of old entries to the checkers if the log's start has advanced past `before`.
-    pub(super) fn report_trim(&mut self, life: Life, shard: usize, (group, before): (GroupId, Start)) {
-        let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
+    pub(super) fn report_trim(
+        &mut self,
+        life: Life,
+        shard: usize,
+        (group, before): (GroupId, Start),
+    ) {
+        let Some(unit) = self
+            .nodes
+            .get_mut(&life.node)
+            .and_then(|node| node.unit(life, shard))
+        else {
             return;
         };
-        let Some(log) = unit.executor.log(group) else { return };
+        let Some(log) = unit.executor.log(group) else {
+            return;
+        };
         let (start, start_offset) = log.start();
         if start.index <= before.0.index || self.users.is_deleted(group) {
             return;
         }
-        self.trace(Place::at(life.node, group), "lets go", start.index.0, || {
-            format!("up to offset {start_offset}, entry {start}")
+        self.trace(
+            Place::at(life.node, group),
+            "lets go",
+            start.index.0,
+            || format!("up to offset {start_offset}, entry {start}"),
+        );
+        self.judge.fact(&Fact::Trimmed {
+            life,
+            group,
+            start,
+            start_offset,
         });
-        self.judge.fact(&Fact::Trimmed { life, group, start, start_offset });
     }
 
     /// Reports the start of a reopened log to the checkers. The start may have advanced unobserved: the previous
     /// process may have died after deleting old segments, but before that deletion was reported.
     pub(super) fn report_log_start(&mut self, life: Life, shard: usize, group: GroupId) {
-        let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
+        let Some(unit) = self
+            .nodes
+            .get_mut(&life.node)
+            .and_then(|node| node.unit(life, shard))
+        else {
             return;
         };
-        let Some(log) = unit.executor.log(group) else { return };
+        let Some(log) = unit.executor.log(group) else {
+            return;
+        };
         let (start, start_offset) = log.start();
-        self.judge.fact(&Fact::OpenedAt { life, group, start, start_offset });
+        self.judge.fact(&Fact::OpenedAt {
+            life,
+            group,
+            start,
+            start_offset,
+        });
     }
 
     /// Reports a log's size and remaining offsets at the end of the run.
@@ -109,20 +183,33 @@ impl World {
         let unsettled_bytes_max = self.plan.segment_bytes * 3;
         let kept = Duration::from_millis(self.plan.upkeep.retention_ms_max().unwrap_or(0))
             + self.plan.timings.retention_interval * 2;
-        let expired_ms =
-            i64::try_from(self.elapsed().saturating_sub(kept).as_millis()).expect("virtual time is short");
-        let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
+        let expired_ms = i64::try_from(self.elapsed().saturating_sub(kept).as_millis())
+            .expect("virtual time is short");
+        let Some(unit) = self
+            .nodes
+            .get_mut(&life.node)
+            .and_then(|node| node.unit(life, shard))
+        else {
             return;
         };
-        let Some(log) = unit.executor.log(group) else { return };
+        let Some(log) = unit.executor.log(group) else {
+            return;
+        };
         let bytes = log.bytes();
         let left = log.next_offset().since(log.start().1);
         // A marker carries the time of the broker that wrote it. If that clock was ahead, the marker is not old yet, and
         // it keeps its segment and all later ones.
-        let is_young =
-            |entry: &HeldEntry| entry.is_marker && entry.newest > Some(Timestamp(WALL_START + expired_ms));
-        let has_young_marker = self.plan.transactions.is_some() && held(log).iter().flatten().any(is_young);
-        self.judge.fact(&Fact::FinalBytes { life, group, bytes, unsettled_bytes_max });
+        let is_young = |entry: &HeldEntry| {
+            entry.is_marker && entry.newest > Some(Timestamp(WALL_START + expired_ms))
+        };
+        let has_young_marker =
+            self.plan.transactions.is_some() && held(log).iter().flatten().any(is_young);
+        self.judge.fact(&Fact::FinalBytes {
+            life,
+            group,
+            bytes,
+            unsettled_bytes_max,
+        });
         // A single broker never trusts its clock again after a jump.
         if self.plan.nodes > 1 && !has_young_marker {
             self.judge.fact(&Fact::FinalAge { life, group, left });
@@ -133,10 +220,17 @@ impl World {
 /// Returns an upper bound for the total size of a log's segment headers. It allows for the list of voters that a header
 /// includes after a membership change.
 fn header_bytes(log: &Log<SimDisk>) -> u64 {
-    let is_another =
-        |held: HeldEntry| held.header.kind == EntryKind::Membership && held.header.id.index > Index(1);
-    let says_more = log.start_membership().is_some() || held(log).into_iter().flatten().any(is_another);
-    log.segment_count() as u64 * if says_more { HEAD_BYTES_MAX } else { SEGMENT_HEADER_BYTES }
+    let is_another = |held: HeldEntry| {
+        held.header.kind == EntryKind::Membership && held.header.id.index > Index(1)
+    };
+    let says_more =
+        log.start_membership().is_some() || held(log).into_iter().flatten().any(is_another);
+    log.segment_count() as u64
+        * if says_more {
+            HEAD_BYTES_MAX
+        } else {
+            SEGMENT_HEADER_BYTES
+        }
 }
 
 /// An entry's header, and the timestamp of its newest record.
@@ -157,11 +251,15 @@ fn held(log: &Log<SimDisk>) -> Option<Vec<HeldEntry>> {
             while let Ok(header) = EntryHeader::decode(rest) {
                 let size = usize::try_from(header.entry_bytes()).expect("entries are small");
                 let (entry, after) = rest.split_at_checked(size)?;
-                let batch =
-                    (header.kind == EntryKind::Data).then(|| BatchHeader::decode(&entry[HEADER_BYTES..]));
+                let batch = (header.kind == EntryKind::Data)
+                    .then(|| BatchHeader::decode(&entry[HEADER_BYTES..]));
                 let batch = batch.and_then(Result::ok);
                 let is_marker = batch.is_some_and(|batch| batch.attributes.is_control());
-                held.push(HeldEntry { header, newest: batch.map(|batch| batch.max_timestamp), is_marker });
+                held.push(HeldEntry {
+                    header,
+                    newest: batch.map(|batch| batch.max_timestamp),
+                    is_marker,
+                });
                 rest = after;
             }
         }

@@ -61,7 +61,13 @@ impl Simulated for ShareCoordinator {
     }
 
     fn create(plan: &Plan, _: &MetadataImage, _: PartitionIndex) -> Option<(Self, RuntimeConfig)> {
-        Some((Self::default(), RuntimeConfig { append_timeout: plan.load.patience, ..RUNTIME }))
+        Some((
+            Self::default(),
+            RuntimeConfig {
+                append_timeout: plan.load.patience,
+                ..RUNTIME
+            },
+        ))
     }
 
     fn respond(world: &mut World, _: Life, request: RequestId, answer: ShareAnswer) {
@@ -83,15 +89,29 @@ impl World {
             QueueCall::Coordinator(_) => (SHARES.name, QueueInput::Answer(ticket, None)),
             QueueCall::DeadLetters(_) => (DEAD_LETTERS, QueueInput::DeadLetters(ticket, 0)),
         };
-        let Some(to) = self.internal_group(topic).and_then(|group| self.route(queue.0, group)) else {
+        let Some(to) = self
+            .internal_group(topic)
+            .and_then(|group| self.route(queue.0, group))
+        else {
             return self.send_to_queue(queue, RETRY_PAUSE, failure);
         };
         self.send_to_queue(queue, CALL_TIMEOUT, failure);
         let straggles = self.faults_ended_at.is_none() && self.rng.hit(Odds::percent(1));
-        let delay = if straggles { self.rng.span(CALL_TIMEOUT, CALL_TIMEOUT * 4) } else { self.hop_delay() };
+        let delay = if straggles {
+            self.rng.span(CALL_TIMEOUT, CALL_TIMEOUT * 4)
+        } else {
+            self.hop_delay()
+        };
         self.heap.push(
             self.heap.now() + delay,
-            Step::QueueHop { to, hop: Box::new(QueueHop { queue, ticket, call }) },
+            Step::QueueHop {
+                to,
+                hop: Box::new(QueueHop {
+                    queue,
+                    ticket,
+                    call,
+                }),
+            },
         );
     }
 
@@ -99,33 +119,52 @@ impl World {
         if let Some(at) = self.resumes_at(to) {
             return self.heap.push(at, Step::QueueHop { to, hop });
         }
-        let Some(life) = self.nodes.get(&to).and_then(crate::node::Node::life) else { return };
+        let Some(life) = self.nodes.get(&to).and_then(crate::node::Node::life) else {
+            return;
+        };
         let (request, call) = (self.next_request(), hop.call.clone());
         let asker = Requester::Share(Box::new(ShareRelay::Call(*hop)));
         match call {
             QueueCall::Coordinator(operation) => {
                 self.add_pending(request, asker, life, RequestInfo::Other);
-                let asked =
-                    Request { group: SHARE_GROUP.to_owned(), may_create: true, operation: Some(operation) };
+                let asked = Request {
+                    group: SHARE_GROUP.to_owned(),
+                    may_create: true,
+                    operation: Some(operation),
+                };
                 self.ask_machine::<ShareCoordinator>(life, request, asked, Freshness::Local);
             }
             QueueCall::DeadLetters(letters) => {
-                let (Some(now), Some(group)) = (self.clocks(life), self.internal_group(DEAD_LETTERS)) else {
+                let (Some(now), Some(group)) =
+                    (self.clocks(life), self.internal_group(DEAD_LETTERS))
+                else {
                     return;
                 };
                 // The checkers identify a batch by its content, so each attempt needs its own.
-                let origin = Origin { group: &request.0.to_string(), topic: SOURCE_TOPIC, partition: 0 };
+                let origin = Origin {
+                    group: &request.0.to_string(),
+                    topic: SOURCE_TOPIC,
+                    partition: 0,
+                };
                 let (batch, count) = dead_letters(origin, &letters, &[], (now.wall, usize::MAX));
                 assert_eq!(count, letters.len(), "the batch has no size limit");
                 let (content, durability) = (self.report_batch(to, &batch), Durability::Quorum);
-                let info = BatchHeader::decode(&batch).expect("a batch just built").info();
+                let info = BatchHeader::decode(&batch)
+                    .expect("a batch just built")
+                    .info();
                 self.add_pending(
                     request,
                     asker,
                     life,
-                    RequestInfo::Produce { group, content, info, durability },
+                    RequestInfo::Produce {
+                        group,
+                        content,
+                        info,
+                        durability,
+                    },
                 );
-                let (deadline, precondition) = (now.monotonic + self.plan.load.patience, Precondition::None);
+                let (deadline, precondition) =
+                    (now.monotonic + self.plan.load.patience, Precondition::None);
                 let produce = ProduceRequest {
                     request,
                     group,
@@ -138,7 +177,10 @@ impl World {
                 self.deliver(
                     to,
                     self.shard_of(group),
-                    Event::Produce { produce, payload: Payload::Batch(batch) },
+                    Event::Produce {
+                        produce,
+                        payload: Payload::Batch(batch),
+                    },
                 );
             }
         }
@@ -154,13 +196,18 @@ impl World {
                 };
                 self.send_to_queue(queue, delay, QueueInput::Read(read, reply));
             }
-            ShareRelay::Call(QueueHop { queue, ticket, call: QueueCall::DeadLetters(mut letters) }) => {
+            ShareRelay::Call(QueueHop {
+                queue,
+                ticket,
+                call: QueueCall::DeadLetters(mut letters),
+            }) => {
                 if !matches!(reply, OutReply::Shard(Reply::Produced(Ok(_)))) {
                     letters.clear();
                 }
                 for letter in &letters {
                     self.mark(Mark::DeadLetterWritten);
-                    self.judge.fact(&Fact::Share(ShareFact::DeadLettered(letter.offset)));
+                    self.judge
+                        .fact(&Fact::Share(ShareFact::DeadLettered(letter.offset)));
                 }
                 self.return_to_queue(
                     queue,
@@ -174,7 +221,12 @@ impl World {
 
     fn return_to_queue(&mut self, queue: QueueId, is_failure: bool, input: QueueInput) {
         if self.faults_ended_at.is_some() || !self.rng.hit(Odds::percent(1)) {
-            let delay = self.hop_delay() + if is_failure { RETRY_PAUSE } else { Duration::ZERO };
+            let delay = self.hop_delay()
+                + if is_failure {
+                    RETRY_PAUSE
+                } else {
+                    Duration::ZERO
+                };
             self.send_to_queue(queue, delay, input);
         }
     }

@@ -21,7 +21,9 @@ use raftline_proto::time::Monotonic;
 use raftline_proto::transactions::Isolation;
 use raftline_shard::controller::group_configs::{DEAD_LETTER_TOPIC, ShareSettings};
 use raftline_shard::controller::internal_topics::SHARES;
-use raftline_shard::types::{ControllerCommand, Event, FetchError, FetchRequest, Reply, RequestId, ServedBy};
+use raftline_shard::types::{
+    ControllerCommand, Event, FetchError, FetchRequest, Reply, RequestId, ServedBy,
+};
 
 use super::requests::{FetchInfo, RequestInfo, Requester};
 use super::share_relay::{QueueCall, ShareRelay};
@@ -75,24 +77,32 @@ pub enum QueueInput {
 impl World {
     /// Returns the commands that create the group's topics.
     pub(super) fn share_creations(&self, replication: u32) -> Vec<ControllerCommand> {
-        let create = |id, name: &str, configs: BTreeMap<String, String>| ControllerCommand::CreateTopic {
-            id: TopicId(id),
-            name: name.to_owned(),
-            partitions: Some(1),
-            replication: Some(replication),
-            configs: configs
-                .into_iter()
-                .chain([("segment.bytes".to_owned(), self.plan.segment_bytes.to_string())])
-                .collect(),
-            assignment: Vec::new(),
-        };
-        let commands =
-            vec![create(1004, SHARES.name, SHARES.configs()), create(1005, DEAD_LETTERS, BTreeMap::new())];
+        let create =
+            |id, name: &str, configs: BTreeMap<String, String>| ControllerCommand::CreateTopic {
+                id: TopicId(id),
+                name: name.to_owned(),
+                partitions: Some(1),
+                replication: Some(replication),
+                configs: configs
+                    .into_iter()
+                    .chain([(
+                        "segment.bytes".to_owned(),
+                        self.plan.segment_bytes.to_string(),
+                    )])
+                    .collect(),
+                assignment: Vec::new(),
+            };
+        let commands = vec![
+            create(1004, SHARES.name, SHARES.configs()),
+            create(1005, DEAD_LETTERS, BTreeMap::new()),
+        ];
         self.plan.upkeep.shares.map_or_else(Vec::new, |_| commands)
     }
 
     pub(super) fn add_share_consumers(&mut self) {
-        let Some(load) = self.plan.upkeep.shares else { return };
+        let Some(load) = self.plan.upkeep.shares else {
+            return;
+        };
         for name in 1..=load.consumers {
             self.add_client(Client::ShareConsumer(ShareConsumer::new(name, load)));
         }
@@ -106,15 +116,34 @@ impl World {
         if self.hosted_queue(life).is_none() {
             self.start_queue(life, source.group);
         }
-        if self.hosted_queue(life).is_none_or(|hosted| hosted.queue.is_none()) {
+        if self
+            .hosted_queue(life)
+            .is_none_or(|hosted| hosted.queue.is_none())
+        {
             // A consumer stays with a leader whose queue is still loading.
             let response = self.hosted_queue(life).map(|_| Response::Share(Vec::new()));
             return self.respond_to_consumer(life, request, response);
         }
-        self.judge.fact(&Fact::Share(ShareFact::Arrived { request, call, at: self.heap.now(), source }));
-        let Some(HostedQueue { queue: Some(queue), waiting, .. }) = self.hosted_queue(life) else { return };
-        call.closed.into_iter().for_each(|holder| queue.release_all(now, holder));
-        let is_acknowledged = queue.acknowledge(now, call.holder, &call.acknowledgements).is_ok();
+        self.judge.fact(&Fact::Share(ShareFact::Arrived {
+            request,
+            call,
+            at: self.heap.now(),
+            source,
+        }));
+        let Some(HostedQueue {
+            queue: Some(queue),
+            waiting,
+            ..
+        }) = self.hosted_queue(life)
+        else {
+            return;
+        };
+        call.closed
+            .into_iter()
+            .for_each(|holder| queue.release_all(now, holder));
+        let is_acknowledged = queue
+            .acknowledge(now, call.holder, &call.acknowledgements)
+            .is_ok();
         queue.want(now, now.monotonic);
         let limits = AcquireLimits {
             records_max: call.records_max,
@@ -122,7 +151,12 @@ impl World {
             is_strict: request.0.is_multiple_of(2),
         };
         let acquired = queue.acquire(now, call.holder, limits).ranges;
-        waiting.push(WaitingResponse { write: queue.pending_write(), request, is_acknowledged, acquired });
+        waiting.push(WaitingResponse {
+            write: queue.pending_write(),
+            request,
+            is_acknowledged,
+            acquired,
+        });
         if !is_acknowledged {
             self.mark(Mark::AcknowledgementRefused);
         }
@@ -131,10 +165,24 @@ impl World {
 
     pub(super) fn deliver_to_queue(&mut self, life: Life, number: u64, input: QueueInput) {
         if let Some(at) = self.resumes_at(life.node) {
-            return self.heap.push(at, Step::QueueInput { life, number, input: Box::new(input) });
+            return self.heap.push(
+                at,
+                Step::QueueInput {
+                    life,
+                    number,
+                    input: Box::new(input),
+                },
+            );
         }
-        let leads_in = self.share_source().and_then(|source| self.leads_in(life, source.group));
-        let Some(hosted) = self.hosted_queue(life).filter(|hosted| hosted.number == number) else { return };
+        let leads_in = self
+            .share_source()
+            .and_then(|source| self.leads_in(life, source.group));
+        let Some(hosted) = self
+            .hosted_queue(life)
+            .filter(|hosted| hosted.number == number)
+        else {
+            return;
+        };
         match (input, &mut hosted.queue) {
             (QueueInput::Answer(ticket, answer), _) => {
                 if let Some((_, operation)) = hosted.call.take_if(|(latest, _)| *latest == ticket) {
@@ -142,7 +190,8 @@ impl World {
                 }
             }
             (QueueInput::DeadLetters(ticket, count), Some(queue)) => {
-                if let Some((_, letters)) = hosted.letters.take_if(|(latest, _)| *latest == ticket) {
+                if let Some((_, letters)) = hosted.letters.take_if(|(latest, _)| *latest == ticket)
+                {
                     queue.dead_letters_written(&letters[..count]);
                 }
             }
@@ -156,7 +205,10 @@ impl World {
                         start_offset,
                         high_watermark,
                         ..
-                    }))) => ReadResult::OutOfRange { start: start_offset.0, end: high_watermark.0 },
+                    }))) => ReadResult::OutOfRange {
+                        start: start_offset.0,
+                        end: high_watermark.0,
+                    },
                     _ => ReadResult::Batches(Vec::new()),
                 };
                 let is_overtaken = matches!(result, ReadResult::OutOfRange { .. });
@@ -165,9 +217,16 @@ impl World {
                     self.mark(Mark::RetentionPassedQueue);
                 }
             }
-            (QueueInput::Tick(at), _) => hosted.tick_at = hosted.tick_at.filter(|planned| *planned != at),
-            (QueueInput::CheckLeadership, _) if leads_in != Some(hosted.term) => self.stop_queue(life),
-            (QueueInput::CheckLeadership | QueueInput::DeadLetters(..) | QueueInput::Read(..), _) => {}
+            (QueueInput::Tick(at), _) => {
+                hosted.tick_at = hosted.tick_at.filter(|planned| *planned != at)
+            }
+            (QueueInput::CheckLeadership, _) if leads_in != Some(hosted.term) => {
+                self.stop_queue(life)
+            }
+            (
+                QueueInput::CheckLeadership | QueueInput::DeadLetters(..) | QueueInput::Read(..),
+                _,
+            ) => {}
         }
         self.advance_queue(life);
     }
@@ -181,13 +240,27 @@ impl World {
         }
     }
 
-    pub(super) fn send_to_queue(&mut self, (life, number): (Life, u64), delay: Duration, input: QueueInput) {
-        self.heap.push(self.heap.now() + delay, Step::QueueInput { life, number, input: Box::new(input) });
+    pub(super) fn send_to_queue(
+        &mut self,
+        (life, number): (Life, u64),
+        delay: Duration,
+        input: QueueInput,
+    ) {
+        self.heap.push(
+            self.heap.now() + delay,
+            Step::QueueInput {
+                life,
+                number,
+                input: Box::new(input),
+            },
+        );
     }
 
     /// Describes the records that the group has not finished, if there are any.
     pub(super) fn unfinished_share_records(&self) -> Option<String> {
-        let ShareSource { group, isolation, .. } = self.share_source()?;
+        let ShareSource {
+            group, isolation, ..
+        } = self.share_source()?;
         let ledger = self.judge.checks.ledger();
         let end = if isolation == Isolation::ReadCommitted {
             ledger.stable_offset(group, Offset::ZERO)
@@ -195,9 +268,13 @@ impl World {
             ledger.next_offset(group)
         };
         let processes = self.nodes.values().filter_map(|node| node.process.as_ref());
-        let runtimes = processes.flat_map(|it| it.machines.shares.values().map(|hosted| &hosted.runtime));
-        let leader = runtimes.filter(|it| it.leads_in().is_some()).max_by_key(|it| it.leads_in());
-        let head = leader.and_then(|it| it.machine().head(SHARE_GROUP, SOURCE.topic(), SOURCE.index));
+        let runtimes =
+            processes.flat_map(|it| it.machines.shares.values().map(|hosted| &hosted.runtime));
+        let leader = runtimes
+            .filter(|it| it.leads_in().is_some())
+            .max_by_key(|it| it.leads_in());
+        let head =
+            leader.and_then(|it| it.machine().head(SHARE_GROUP, SOURCE.topic(), SOURCE.index));
         head.is_none_or(|head| head.start < end.0)
             .then(|| format!("the share group has not reached offset {end}: {head:?}"))
     }
@@ -223,7 +300,9 @@ impl World {
             unfinished_max: load.unfinished_max,
             isolation: source.isolation,
             backoff: load.backoff,
-            ..ShareSettings::of(&[(DEAD_LETTER_TOPIC.name.to_owned(), DEAD_LETTERS.to_owned())].into())
+            ..ShareSettings::of(
+                &[(DEAD_LETTER_TOPIC.name.to_owned(), DEAD_LETTERS.to_owned())].into(),
+            )
         })
     }
 
@@ -232,14 +311,26 @@ impl World {
     }
 
     fn start_queue(&mut self, life: Life, group: GroupId) {
-        let (Some(term), number) = (self.leads_in(life, group), self.rng.any()) else { return };
+        let (Some(term), number) = (self.leads_in(life, group), self.rng.any()) else {
+            return;
+        };
         if let Some(machines) = self.machines(life) {
             let (queue, call, letters, waiting, tick_at) = Default::default();
-            machines.queue = Some(HostedQueue { number, term, queue, call, letters, waiting, tick_at });
+            machines.queue = Some(HostedQueue {
+                number,
+                term,
+                queue,
+                call,
+                letters,
+                waiting,
+                tick_at,
+            });
         }
         let heartbeat = Heartbeat {
             member_id: life.to_string(),
-            subscription: Some(Subscription { topics: vec![SOURCE_TOPIC.to_owned()] }),
+            subscription: Some(Subscription {
+                topics: vec![SOURCE_TOPIC.to_owned()],
+            }),
             session_timeout_ms: 2000,
             ..Heartbeat::default()
         };
@@ -247,14 +338,25 @@ impl World {
     }
 
     fn stop_queue(&mut self, life: Life) {
-        let stopped = self.machines(life).and_then(|machines| machines.queue.take());
+        let stopped = self
+            .machines(life)
+            .and_then(|machines| machines.queue.take());
         for waiting in stopped.into_iter().flat_map(|hosted| hosted.waiting) {
             self.refuse_share_call(life, waiting.request);
         }
     }
 
-    fn on_coordinator_answer(&mut self, life: Life, operation: Operation, answer: Option<ShareAnswer>) {
-        let open = Operation::Open(Open { partition: Some(SOURCE), owner: self.rng.any(), start: Some(0) });
+    fn on_coordinator_answer(
+        &mut self,
+        life: Life,
+        operation: Operation,
+        answer: Option<ShareAnswer>,
+    ) {
+        let open = Operation::Open(Open {
+            partition: Some(SOURCE),
+            owner: self.rng.any(),
+            start: Some(0),
+        });
         match (
             answer.filter(|answer| !answer.as_ref().is_err_and(|failure| failure.is_retriable())),
             operation,
@@ -267,10 +369,13 @@ impl World {
                 if !progress.pages.is_empty() {
                     self.mark(Mark::UnfinishedRecordsTakenOver);
                 }
-                let (Some(now), Some(settings)) = (self.clocks(life), self.share_settings()) else { return };
+                let (Some(now), Some(settings)) = (self.clocks(life), self.share_settings()) else {
+                    return;
+                };
                 let queue = Queue::open(now, SOURCE, &progress, Arc::new(settings), Arc::default())
                     .expect("valid pages");
-                self.hosted_queue(life).map(|hosted| hosted.queue.replace(queue));
+                self.hosted_queue(life)
+                    .map(|hosted| hosted.queue.replace(queue));
             }
             (Some(Ok(_)), _) => {
                 _ = self
@@ -289,7 +394,9 @@ impl World {
 
     fn call_coordinator(&mut self, life: Life, operation: Operation) {
         let ticket = self.rng.any();
-        let Some(hosted) = self.hosted_queue(life) else { return };
+        let Some(hosted) = self.hosted_queue(life) else {
+            return;
+        };
         hosted.call = Some((ticket, operation.clone()));
         let queue = (life, hosted.number);
         self.send_queue_call(queue, ticket, QueueCall::Coordinator(operation));
@@ -297,18 +404,37 @@ impl World {
 
     /// Sends the responses whose write has committed, starts the queue's tasks, and sets its timer.
     fn advance_queue(&mut self, life: Life) {
-        let expiry = if self.is_clock_doubted(life) { Expiry::Paused } else { Expiry::Allowed };
+        let expiry = if self.is_clock_doubted(life) {
+            Expiry::Paused
+        } else {
+            Expiry::Allowed
+        };
         let read_bytes = self.rng.index_through(16 << 10) + 2;
-        let (Some(now), Some(HostedQueue { number, queue: Some(queue), waiting, .. })) =
-            (self.clocks(life), self.hosted_queue(life))
+        let (
+            Some(now),
+            Some(HostedQueue {
+                number,
+                queue: Some(queue),
+                waiting,
+                ..
+            }),
+        ) = (self.clocks(life), self.hosted_queue(life))
         else {
             return;
         };
         queue.tick(now, expiry);
-        let ready: Vec<_> = waiting.extract_if(.., |response| response.write <= queue.committed()).collect();
+        let ready: Vec<_> = waiting
+            .extract_if(.., |response| response.write <= queue.committed())
+            .collect();
         let tasks: Vec<_> = std::iter::from_fn(|| queue.next_task(now, read_bytes)).collect();
         let (id, deadline) = ((life, *number), queue.next_deadline(now));
-        for WaitingResponse { request, is_acknowledged, acquired, .. } in ready {
+        for WaitingResponse {
+            request,
+            is_acknowledged,
+            acquired,
+            ..
+        } in ready
+        {
             self.trace(Place::on(life.node), "shared", request.0, || {
                 format!("{is_acknowledged}, {acquired:?}")
             });
@@ -325,16 +451,21 @@ impl World {
                 Task::Write(write) => self.call_coordinator(life, Operation::Write(write)),
                 Task::DeadLetters(letters) => {
                     let ticket = self.rng.any();
-                    self.hosted_queue(life).map(|hosted| hosted.letters.replace((ticket, letters.clone())));
+                    self.hosted_queue(life)
+                        .map(|hosted| hosted.letters.replace((ticket, letters.clone())));
                     self.send_queue_call(id, ticket, QueueCall::DeadLetters(letters));
                 }
             }
         }
-        let due =
-            deadline.zip(self.nodes.get(&life.node)).map(|(deadline, node)| node.virtual_time(deadline));
-        let Some(at) = due.map(|at| at.max(Monotonic(self.heap.now().0 + 1))) else { return };
-        if let Some(hosted) =
-            self.hosted_queue(life).filter(|it| it.tick_at.is_none_or(|planned| at < planned))
+        let due = deadline
+            .zip(self.nodes.get(&life.node))
+            .map(|(deadline, node)| node.virtual_time(deadline));
+        let Some(at) = due.map(|at| at.max(Monotonic(self.heap.now().0 + 1))) else {
+            return;
+        };
+        if let Some(hosted) = self
+            .hosted_queue(life)
+            .filter(|it| it.tick_at.is_none_or(|planned| at < planned))
         {
             hosted.tick_at = Some(at);
             self.send_to_queue(id, at.since(self.heap.now()), QueueInput::Tick(at));
@@ -342,19 +473,32 @@ impl World {
     }
 
     fn read_for_queue(&mut self, (life, number): (Life, u64), read: QueueRead, bytes_max: usize) {
-        let (Some(now), Some(ShareSource { group, isolation, .. })) =
-            (self.clocks(life), self.share_source())
+        let (
+            Some(now),
+            Some(ShareSource {
+                group, isolation, ..
+            }),
+        ) = (self.clocks(life), self.share_source())
         else {
             return;
         };
-        let wait = Duration::from_millis(if read.target == ReadTarget::Ahead { 300 } else { 0 });
+        let wait = Duration::from_millis(if read.target == ReadTarget::Ahead {
+            300
+        } else {
+            0
+        });
         let (request, from, served_by) = (self.next_request(), Offset(read.from), ServedBy::Leader);
         let asker = Requester::Share(Box::new(ShareRelay::Read((life, number), read)));
         self.add_pending(
             request,
             asker,
             life,
-            RequestInfo::Fetch(FetchInfo { group, from, served_by, isolation }),
+            RequestInfo::Fetch(FetchInfo {
+                group,
+                from,
+                served_by,
+                isolation,
+            }),
         );
         let (bytes_max, deadline) = (bytes_max as u64, now.monotonic + wait);
         let fetch = FetchRequest {

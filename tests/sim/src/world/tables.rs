@@ -9,7 +9,9 @@ use raftline_proto::ids::{GroupId, PartitionIndex, TopicId};
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::topic_configs::tables::TableKind;
 use raftline_shard::types::{ControllerCommand, RequestId};
-use raftline_tables::tables::{MemoryBudget, Operation, Outcome, Table, TableAnswer, TableError, freshness};
+use raftline_tables::tables::{
+    MemoryBudget, Operation, Outcome, Table, TableAnswer, TableError, freshness,
+};
 
 use super::World;
 use super::machines::{HostedMachine, Machines, Simulated};
@@ -30,26 +32,54 @@ impl Simulated for Table {
         TableKind::of(&topic.configs) == Some(TableKind::Etcd)
     }
 
-    fn create(plan: &Plan, image: &MetadataImage, _: PartitionIndex) -> Option<(Self, RuntimeConfig)> {
-        let table = Self::new(image.cluster.as_ref()?.0.0, Arc::new(MemoryBudget::new(u64::MAX)));
-        Some((table, RuntimeConfig { append_timeout: plan.load.patience / 2, snapshot_after: u64::MAX }))
+    fn create(
+        plan: &Plan,
+        image: &MetadataImage,
+        _: PartitionIndex,
+    ) -> Option<(Self, RuntimeConfig)> {
+        let table = Self::new(
+            image.cluster.as_ref()?.0.0,
+            Arc::new(MemoryBudget::new(u64::MAX)),
+        );
+        Some((
+            table,
+            RuntimeConfig {
+                append_timeout: plan.load.patience / 2,
+                snapshot_after: u64::MAX,
+            },
+        ))
     }
 
     fn respond(world: &mut World, life: Life, request: RequestId, answer: TableAnswer) {
-        let Some(Requester::Client { number, tag, .. }) = world.take_pending(request) else { return };
-        world.trace(Place::on(life.node), "answered", request.0, || format!("{answer:?}"));
+        let Some(Requester::Client { number, tag, .. }) = world.take_pending(request) else {
+            return;
+        };
+        world.trace(Place::on(life.node), "answered", request.0, || {
+            format!("{answer:?}")
+        });
         let follows = world.machines(life).is_some_and(|machines| {
-            machines.tables.values().all(|hosted| hosted.runtime.leads_in().is_none())
+            machines
+                .tables
+                .values()
+                .all(|hosted| hosted.runtime.leads_in().is_none())
         });
         match &answer {
             Ok(Outcome::Range(_)) if follows => world.mark(Mark::TableReadAtFollower),
             Ok(Outcome::Txn(txn)) if !txn.succeeded => world.mark(Mark::TableCompareFailed),
-            Ok(Outcome::Poll(found)) if found.compact_revision > 0 => world.mark(Mark::TableWatchCompacted),
-            Ok(Outcome::KeepAlive(renewal)) if renewal.ttl == 0 => world.mark(Mark::TableLeaseEnded),
+            Ok(Outcome::Poll(found)) if found.compact_revision > 0 => {
+                world.mark(Mark::TableWatchCompacted)
+            }
+            Ok(Outcome::KeepAlive(renewal)) if renewal.ttl == 0 => {
+                world.mark(Mark::TableLeaseEnded)
+            }
             Err(TableError::OutcomeUnknown) => world.mark(Mark::TableOutcomeUnknown),
             _ => {}
         }
-        world.judge.fact(&Fact::Table(TableFact::Answered { life, request, answer: &answer }));
+        world.judge.fact(&Fact::Table(TableFact::Answered {
+            life,
+            request,
+            answer: &answer,
+        }));
         world.send_back(number, life.node, tag, Some(Response::Table(answer)));
     }
 
@@ -60,7 +90,11 @@ impl Simulated for Table {
     }
 
     fn appends(world: &mut World, content: u64, records: &[EncodedRecord]) {
-        world.judge.fact(&Fact::Table(TableFact::Appended { at: world.heap.now(), content, records }));
+        world.judge.fact(&Fact::Table(TableFact::Appended {
+            at: world.heap.now(),
+            content,
+            records,
+        }));
     }
 }
 
@@ -103,16 +137,25 @@ impl World {
     }
 
     pub(super) fn add_table_users(&mut self) {
-        let Some(load) = self.plan.upkeep.table else { return };
-        let roles =
-            [UserRole::Writer, UserRole::Writer, UserRole::Reader, UserRole::Watcher, UserRole::LeaseHolder];
+        let Some(load) = self.plan.upkeep.table else {
+            return;
+        };
+        let roles = [
+            UserRole::Writer,
+            UserRole::Writer,
+            UserRole::Reader,
+            UserRole::Watcher,
+            UserRole::LeaseHolder,
+        ];
         for (role, name) in roles.into_iter().zip(1..) {
             self.add_client(Client::TableUser(TableUser::new(role, name, load)));
         }
     }
 
     pub(super) fn ask_table(&mut self, life: Life, request: RequestId, operation: Operation) {
-        self.trace(Place::on(life.node), "asked", request.0, || format!("{operation:?}"));
+        self.trace(Place::on(life.node), "asked", request.0, || {
+            format!("{operation:?}")
+        });
         self.judge.fact(&Fact::Table(TableFact::Asked {
             at: self.heap.now(),
             request,
@@ -124,8 +167,12 @@ impl World {
 
     fn table_replicas(&self) -> impl Iterator<Item = (Life, GroupId, &HostedMachine<Table>)> {
         let processes = self.nodes.values().filter_map(|node| node.process.as_ref());
-        let all = processes
-            .flat_map(|it| it.machines.tables.iter().map(|(group, hosted)| (it.life, *group, hosted)));
+        let all = processes.flat_map(|it| {
+            it.machines
+                .tables
+                .iter()
+                .map(|(group, hosted)| (it.life, *group, hosted))
+        });
         // A replica that stays offline after corruption cannot feed its machine.
         all.filter(|(life, group, _)| self.views.contains_key(&(life.node, *group)))
     }
@@ -133,10 +180,14 @@ impl World {
     /// Describes a table replica that has not applied the whole log, or that still has a lease, if there is one.
     pub(super) fn unsettled_table(&self) -> Option<String> {
         self.table_replicas().find_map(|(life, group, hosted)| {
-            let (applied, end) = (hosted.runtime.applied(), self.judge.checks.ledger().next_offset(group));
+            let (applied, end) = (
+                hosted.runtime.applied(),
+                self.judge.checks.ledger().next_offset(group),
+            );
             let leases = hosted.runtime.machine().usage().leases;
-            (applied != Some(end) || leases > 0)
-                .then(|| format!("{life}'s table has applied {applied:?} of {end}, and has {leases} leases"))
+            (applied != Some(end) || leases > 0).then(|| {
+                format!("{life}'s table has applied {applied:?} of {end}, and has {leases} leases")
+            })
         })
     }
 
@@ -145,8 +196,15 @@ impl World {
         let contents = |(life, _, hosted): (_, _, &HostedMachine<Table>)| {
             (life, hosted.runtime.machine().records().collect())
         };
-        for (life, records) in self.table_replicas().map(contents).collect::<Vec<(Life, Vec<_>)>>() {
-            self.judge.fact(&Fact::Table(TableFact::Final { life, records: &records }));
+        for (life, records) in self
+            .table_replicas()
+            .map(contents)
+            .collect::<Vec<(Life, Vec<_>)>>()
+        {
+            self.judge.fact(&Fact::Table(TableFact::Final {
+                life,
+                records: &records,
+            }));
         }
     }
 }

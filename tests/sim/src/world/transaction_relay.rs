@@ -9,7 +9,9 @@
 
 use std::time::Duration;
 
-use raftline_coordinators::consumer_groups::types::{Answer, GroupError, GroupRequest, VerifiedTransaction};
+use raftline_coordinators::consumer_groups::types::{
+    Answer, GroupError, GroupRequest, VerifiedTransaction,
+};
 use raftline_coordinators::transactions::record::Participant;
 use raftline_coordinators::transactions::types::{
     Operation, TransactionAnswer, TransactionError, TransactionRequest, TransactionResponse,
@@ -100,24 +102,58 @@ impl World {
     ) {
         if let Some(at) = self.repeat_at() {
             let ask = Request::Transactional(request.clone());
-            let call = Box::new(clients::Call { tag, to: life.node, ask });
-            self.heap.push(at, Step::Request { client, call, straggles: true });
+            let call = Box::new(clients::Call {
+                tag,
+                to: life.node,
+                ask,
+            });
+            self.heap.push(
+                at,
+                Step::Request {
+                    client,
+                    call,
+                    straggles: true,
+                },
+            );
         }
-        let TransactionalRequest { id, transaction, version, body } = *request;
-        let sender = Sender { client, tag, transaction, life };
+        let TransactionalRequest {
+            id,
+            transaction,
+            version,
+            body,
+        } = *request;
+        let sender = Sender {
+            client,
+            tag,
+            transaction,
+            life,
+        };
         match body {
             TransactionalBody::Coordinator(operation, spare) => {
                 if matches!(operation, Operation::End { .. }) {
-                    self.judge.fact(&Fact::Transaction(transaction, TransactionFact::EndArrived));
+                    self.judge
+                        .fact(&Fact::Transaction(transaction, TransactionFact::EndArrived));
                 }
-                let request = TransactionRequest::One { id, operation, spare };
+                let request = TransactionRequest::One {
+                    id,
+                    operation,
+                    spare,
+                };
                 self.ask_transaction_coordinator(life, Relay::Operation(sender), request);
             }
             TransactionalBody::Write(producer, partition, content) => {
                 let Some(now) = self.clocks(life) else { return };
                 let (group, asked_at) = (partition.group, now.monotonic);
-                let write =
-                    RelayedWrite { sender, id, version, producer, partition, content, since: None, asked_at };
+                let write = RelayedWrite {
+                    sender,
+                    id,
+                    version,
+                    producer,
+                    partition,
+                    content,
+                    since: None,
+                    asked_at,
+                };
                 if matches!(write.content, Content::Batch(_)) {
                     let request = self.next_request();
                     let relay = Requester::Relay(Box::new(Relay::Write(write)));
@@ -125,12 +161,19 @@ impl World {
                     self.deliver(
                         life.node,
                         self.shard_of(group),
-                        Event::CheckTransaction { request, group, producer },
+                        Event::CheckTransaction {
+                            request,
+                            group,
+                            producer,
+                        },
                     );
                 } else if self.known_leader(life, group) == Some(life.node) {
                     self.verify(write);
                 } else {
-                    self.answer_sender(sender, Some(Response::Group(Err(GroupError::NotCoordinator))));
+                    self.answer_sender(
+                        sender,
+                        Some(Response::Group(Err(GroupError::NotCoordinator))),
+                    );
                 }
             }
         }
@@ -140,9 +183,18 @@ impl World {
     pub(super) fn send_call(&mut self, caller: Caller, call: Call) {
         let (CallRequest::Marker(write) | CallRequest::OffsetsMarker(write)) = call.request;
         self.mark_decision(caller.life, caller.group, write);
-        let Some(to) = self.route(caller.life, call.target) else { return self.return_call(caller, false) };
+        let Some(to) = self.route(caller.life, call.target) else {
+            return self.return_call(caller, false);
+        };
         if let Some(at) = self.repeat_at() {
-            self.heap.push(at, Step::Hop { to, hop: Box::new(Hop::Marker(caller, call)), straggles: true });
+            self.heap.push(
+                at,
+                Step::Hop {
+                    to,
+                    hop: Box::new(Hop::Marker(caller, call)),
+                    straggles: true,
+                },
+            );
         }
         if !self.is_lost() {
             self.send_hop(to, Hop::Marker(caller, call));
@@ -150,24 +202,45 @@ impl World {
     }
 
     pub(super) fn on_hop(&mut self, to: NodeId, hop: Box<Hop>) {
-        let Some(node) = self.nodes.get(&to) else { return };
+        let Some(node) = self.nodes.get(&to) else {
+            return;
+        };
         if let Some(at) = self.resumes_at(to) {
-            return self.heap.push(at, Step::Hop { to, hop, straggles: false });
+            return self.heap.push(
+                at,
+                Step::Hop {
+                    to,
+                    hop,
+                    straggles: false,
+                },
+            );
         }
         match (*hop, node.life()) {
             (Hop::Verification(write), Some(life)) => {
                 let (producer, participants) = (write.producer, vec![write.partition.clone()]);
                 let operation = match write.version {
-                    TransactionVersion::One => Operation::Verify { producer, participants },
-                    TransactionVersion::Two => Operation::Add { producer, participants },
+                    TransactionVersion::One => Operation::Verify {
+                        producer,
+                        participants,
+                    },
+                    TransactionVersion::Two => Operation::Add {
+                        producer,
+                        participants,
+                    },
                 };
-                let request = TransactionRequest::One { id: write.id.clone(), operation, spare: None };
+                let request = TransactionRequest::One {
+                    id: write.id.clone(),
+                    operation,
+                    spare: None,
+                };
                 self.ask_transaction_coordinator(life, Relay::Write(write), request);
             }
             (Hop::Append(write, serial), life) if life == Some(write.sender.life) => {
                 self.append(write, serial)
             }
-            (Hop::Verification(write) | Hop::Append(write, _), _) => self.answer_sender(write.sender, None),
+            (Hop::Verification(write) | Hop::Append(write, _), _) => {
+                self.answer_sender(write.sender, None)
+            }
             (Hop::Marker(caller, call), Some(life)) => self.write_marker(life, caller, call),
             (Hop::Marker(caller, _), None) => self.return_call(caller, false),
         }
@@ -175,18 +248,29 @@ impl World {
 
     pub(super) fn relay_shard_reply(&mut self, relay: Relay, reply: OutReply) {
         match (relay, reply) {
-            (Relay::Write(write), OutReply::Shard(Reply::TransactionChecked(checked))) => match checked {
-                Ok(None) => self.send_hop(write.sender.life.node, Hop::Append(write, None)),
-                Ok(since) => self.verify(RelayedWrite { since, ..write }),
-                Err(error) => {
-                    let refusal = Response::Shard(OutReply::Shard(Reply::Produced(Err(error))));
-                    self.answer_sender(write.sender, Some(refusal));
+            (Relay::Write(write), OutReply::Shard(Reply::TransactionChecked(checked))) => {
+                match checked {
+                    Ok(None) => self.send_hop(write.sender.life.node, Hop::Append(write, None)),
+                    Ok(since) => self.verify(RelayedWrite { since, ..write }),
+                    Err(error) => {
+                        let refusal = Response::Shard(OutReply::Shard(Reply::Produced(Err(error))));
+                        self.answer_sender(write.sender, Some(refusal));
+                    }
                 }
-            },
-            (Relay::Marker(caller, write, group), OutReply::Shard(Reply::Produced(Ok(produced)))) => {
+            }
+            (
+                Relay::Marker(caller, write, group),
+                OutReply::Shard(Reply::Produced(Ok(produced))),
+            ) => {
                 if produced.duplicate {
                     self.mark(Mark::DuplicateMarkerIgnored);
-                    if self.judge.checks.ledger().transactions(group).is_open(write.producer.id) {
+                    if self
+                        .judge
+                        .checks
+                        .ledger()
+                        .transactions(group)
+                        .is_open(write.producer.id)
+                    {
                         self.mark(Mark::MarkerLateForNextTransaction);
                     }
                 }
@@ -196,14 +280,26 @@ impl World {
         }
     }
 
-    pub(super) fn relay_coordinator_answer(&mut self, life: Life, relay: Relay, answer: TransactionAnswer) {
-        let (Relay::Operation(sender) | Relay::Write(RelayedWrite { sender, .. })) = relay else { return };
+    pub(super) fn relay_coordinator_answer(
+        &mut self,
+        life: Life,
+        relay: Relay,
+        answer: TransactionAnswer,
+    ) {
+        let (Relay::Operation(sender) | Relay::Write(RelayedWrite { sender, .. })) = relay else {
+            return;
+        };
         let joined = match &answer {
-            Ok(TransactionResponse::Joined { serial, missing }) if missing.is_empty() => Some(*serial),
+            Ok(TransactionResponse::Joined { serial, missing }) if missing.is_empty() => {
+                Some(*serial)
+            }
             Ok(_) | Err(_) => None,
         };
         if let Some(serial) = joined {
-            self.judge.fact(&Fact::Transaction(sender.transaction, TransactionFact::Joined(serial)));
+            self.judge.fact(&Fact::Transaction(
+                sender.transaction,
+                TransactionFact::Joined(serial),
+            ));
         }
         if answer == Err(TransactionError::Fenced) {
             self.mark(Mark::ZombieFenced);
@@ -239,7 +335,9 @@ impl World {
     /// Reports to the origin of a request that its outcome is unknown.
     pub(super) fn fail_relay(&mut self, relay: Relay) {
         match relay {
-            Relay::Operation(sender) | Relay::Offsets(sender) | Relay::Write(RelayedWrite { sender, .. }) => {
+            Relay::Operation(sender)
+            | Relay::Offsets(sender)
+            | Relay::Write(RelayedWrite { sender, .. }) => {
                 self.answer_sender(sender, None);
             }
             Relay::Marker(caller, ..) => self.return_call(caller, false),
@@ -250,26 +348,46 @@ impl World {
         let coordinator = self.internal_group(TRANSACTIONS.name);
         match coordinator.and_then(|group| self.route(write.sender.life, group)) {
             Some(to) => self.send_hop(to, Hop::Verification(write)),
-            None => self
-                .answer_sender(write.sender, Some(Response::Transaction(Err(TransactionError::Unavailable)))),
+            None => self.answer_sender(
+                write.sender,
+                Some(Response::Transaction(Err(TransactionError::Unavailable))),
+            ),
         }
     }
 
     fn append(&mut self, write: RelayedWrite, serial: Option<Serial>) {
-        let RelayedWrite { sender, version, producer, partition, content, since, asked_at, .. } = write;
+        let RelayedWrite {
+            sender,
+            version,
+            producer,
+            partition,
+            content,
+            since,
+            asked_at,
+            ..
+        } = write;
         match (content, serial) {
             (Content::Batch(batch), _) => {
-                let last_marker =
-                    self.judge.checks.ledger().transactions(partition.group).last_marker(producer.id);
+                let last_marker = self
+                    .judge
+                    .checks
+                    .ledger()
+                    .transactions(partition.group)
+                    .last_marker(producer.id);
                 if since.is_some_and(|since| last_marker > Some(since.index))
                     && version == TransactionVersion::One
                 {
                     self.mark(Mark::MarkerOvertookBatch);
                 }
                 let starts_at_zero = version == TransactionVersion::Two;
-                let precondition = since
-                    .map_or(Precondition::None, |since| Precondition::Verified { since, starts_at_zero });
-                let info = BatchHeader::decode(&batch).expect("a batch just built").info();
+                let precondition =
+                    since.map_or(Precondition::None, |since| Precondition::Verified {
+                        since,
+                        starts_at_zero,
+                    });
+                let info = BatchHeader::decode(&batch)
+                    .expect("a batch just built")
+                    .info();
                 let client = (sender.client, sender.tag);
                 // The shard must wait for a quorum's disks, whatever the request asks for.
                 self.produce(
@@ -281,7 +399,11 @@ impl World {
                 );
             }
             (Content::Offsets(commit), Some(serial)) => {
-                let verified = VerifiedTransaction { producer, serial, asked_at };
+                let verified = VerifiedTransaction {
+                    producer,
+                    serial,
+                    asked_at,
+                };
                 let request = GroupRequest::TransactionalCommit(commit, verified);
                 self.ask_group_coordinator(sender.life, Relay::Offsets(sender), request);
             }
@@ -291,7 +413,12 @@ impl World {
 
     fn write_marker(&mut self, life: Life, caller: Caller, Call { target, request }: Call) {
         let Some(now) = self.clocks(life) else { return };
-        self.trace(Place::at(life.node, target), "marker", caller.ticket.0, || format!("{request:?}"));
+        self.trace(
+            Place::at(life.node, target),
+            "marker",
+            caller.ticket.0,
+            || format!("{request:?}"),
+        );
         match request {
             CallRequest::Marker(write) => {
                 let request = self.next_request();
@@ -315,19 +442,41 @@ impl World {
 
     fn ask_group_coordinator(&mut self, life: Life, relay: Relay, request: GroupRequest) {
         let id = self.next_request();
-        self.add_pending(id, Requester::Relay(Box::new(relay)), life, RequestInfo::Other);
+        self.add_pending(
+            id,
+            Requester::Relay(Box::new(relay)),
+            life,
+            RequestInfo::Other,
+        );
         self.ask_coordinator(life, id, request);
     }
 
     /// Sends a call's result to its state machine. A success sometimes arrives as a failure, or not at all.
-    fn return_call(&mut self, Caller { life, group, number, ticket }: Caller, succeeded: bool) {
+    fn return_call(
+        &mut self,
+        Caller {
+            life,
+            group,
+            number,
+            ticket,
+        }: Caller,
+        succeeded: bool,
+    ) {
         if self.is_lost() {
             return;
         }
         let is_broken = self.faults_ended_at.is_none() && self.rng.hit(Odds::percent(3));
         let input = MachineInput::CallReturned(ticket, succeeded && !is_broken);
         let at = self.heap.now() + self.hop_delay();
-        self.heap.push(at, Step::MachineInput { life, group, number, input });
+        self.heap.push(
+            at,
+            Step::MachineInput {
+                life,
+                group,
+                number,
+                input,
+            },
+        );
     }
 
     fn answer_sender(&mut self, sender: Sender, response: Option<Response>) {
@@ -336,18 +485,30 @@ impl World {
 
     /// Returns a node that claims to lead `group` and that `from` can reach, or else the leader that `from` knows.
     pub(super) fn route(&mut self, from: Life, group: GroupId) -> Option<NodeId> {
-        let claimed = self.leader_of(&[group]).or_else(|| self.known_leader(from, group));
+        let claimed = self
+            .leader_of(&[group])
+            .or_else(|| self.known_leader(from, group));
         claimed.filter(|to| *to == from.node || !self.network.is_cut(from.node, *to))
     }
 
     fn send_hop(&mut self, to: NodeId, hop: Hop) {
         let at = self.heap.now() + self.hop_delay();
-        self.heap.push(at, Step::Hop { to, hop: Box::new(hop), straggles: false });
+        self.heap.push(
+            at,
+            Step::Hop {
+                to,
+                hop: Box::new(hop),
+                straggles: false,
+            },
+        );
     }
 
     pub(super) fn hop_delay(&mut self) -> Duration {
         let is_slow = self.faults_ended_at.is_none() && self.rng.hit(Odds::percent(12));
-        self.rng.span(Duration::from_micros(20), Duration::from_millis(if is_slow { 150 } else { 2 }))
+        self.rng.span(
+            Duration::from_micros(20),
+            Duration::from_millis(if is_slow { 150 } else { 2 }),
+        )
     }
 
     /// Decides whether a message vanishes. That is rare, because only a long timeout reveals it.
@@ -357,7 +518,11 @@ impl World {
 
     /// Decides whether a message arrives once more, and returns when.
     fn repeat_at(&mut self) -> Option<Monotonic> {
-        let repeats = self.plan.transactions.filter(|_| self.faults_ended_at.is_none())?.repeats;
+        let repeats = self
+            .plan
+            .transactions
+            .filter(|_| self.faults_ended_at.is_none())?
+            .repeats;
         let delay = self.rng.span(Duration::ZERO, Duration::from_millis(600));
         self.rng.hit(repeats).then(|| self.heap.now() + delay)
     }

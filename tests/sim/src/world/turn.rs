@@ -32,11 +32,24 @@ const INBOX_BOUND: u64 = 8192;
 impl World {
     /// Queues an event for a shard, if its node is running.
     pub(super) fn deliver(&mut self, to: NodeId, shard: usize, event: Event<Payload>) {
-        let Some(life) = self.nodes.get(&to).and_then(|node| node.life()) else { return };
-        let Some(unit) = self.nodes.get_mut(&to).and_then(|node| node.unit(life, shard)) else { return };
+        let Some(life) = self.nodes.get(&to).and_then(|node| node.life()) else {
+            return;
+        };
+        let Some(unit) = self
+            .nodes
+            .get_mut(&to)
+            .and_then(|node| node.unit(life, shard))
+        else {
+            return;
+        };
         unit.inbox.push_back(event);
         let level = unit.inbox.len() as u64;
-        self.judge.fact(&Fact::QueueLevel { life, what: "inbox", level, bound: INBOX_BOUND });
+        self.judge.fact(&Fact::QueueLevel {
+            life,
+            what: "inbox",
+            level,
+            bound: INBOX_BOUND,
+        });
         self.schedule_turn(life, shard);
     }
 
@@ -47,7 +60,9 @@ impl World {
 
     pub(super) fn turn(&mut self, life: Life, shard: usize) {
         let now = self.heap.now();
-        let Some(node) = self.nodes.get_mut(&life.node) else { return };
+        let Some(node) = self.nodes.get_mut(&life.node) else {
+            return;
+        };
         let hangs = node.unit(life, shard).map_or(now, |unit| unit.paused_until);
         let resumed = node.paused_until.max(hangs);
         if resumed > now {
@@ -55,7 +70,9 @@ impl World {
             return;
         }
         let clocks = node.clocks(now);
-        let Some(unit) = node.unit(life, shard) else { return };
+        let Some(unit) = node.unit(life, shard) else {
+            return;
+        };
         unit.turn_due = false;
         unit.turns += 1;
         let answers = std::mem::take(&mut unit.answers);
@@ -63,22 +80,40 @@ impl World {
         let taken = unit.inbox.len().min(bound);
         let taken: Vec<Event<Payload>> = unit.inbox.drain(..taken).collect();
         let mut events = Vec::new();
-        self.with_port(life, shard, |ShardRunner { shard, executor, .. }, port, _| {
-            events = executor.admit(clocks.monotonic, taken, |produce| shard.may_append(produce), port);
-        });
+        self.with_port(
+            life,
+            shard,
+            |ShardRunner {
+                 shard, executor, ..
+             },
+             port,
+             _| {
+                events = executor.admit(
+                    clocks.monotonic,
+                    taken,
+                    |produce| shard.may_append(produce),
+                    port,
+                );
+            },
+        );
         let mut touched = BTreeSet::new();
         self.before_events(life, shard, &answers, &mut touched);
         self.before_events(life, shard, &events, &mut touched);
         let (mut effects, mut last_words) = (Vec::new(), Vec::new());
-        let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
+        let Some(unit) = self
+            .nodes
+            .get_mut(&life.node)
+            .and_then(|node| node.unit(life, shard))
+        else {
             return;
         };
         // Capture a replica's state just before it is closed, since it may already have announced this turn's commits.
-        unit.shard.watched_turn(clocks, answers, events, &mut effects, |shard, event| {
-            if let Event::Failed { group, .. } = event {
-                last_words.push((*group, shard.describe(*group)));
-            }
-        });
+        unit.shard
+            .watched_turn(clocks, answers, events, &mut effects, |shard, event| {
+                if let Event::Failed { group, .. } = event {
+                    last_words.push((*group, shard.describe(*group)));
+                }
+            });
         for (group, described) in last_words {
             self.report_closed_replica(life, shard, group, described);
         }
@@ -116,8 +151,12 @@ impl World {
             return;
         }
         let now = self.heap.now();
-        let Some(clocks) = self.nodes.get(&life.node).map(|node| node.clocks(now)) else { return };
-        self.with_port(life, shard, |unit, port, answers| unit.executor.end_turn(clocks, port, answers));
+        let Some(clocks) = self.nodes.get(&life.node).map(|node| node.clocks(now)) else {
+            return;
+        };
+        self.with_port(life, shard, |unit, port, answers| {
+            unit.executor.end_turn(clocks, port, answers)
+        });
         self.report_turn(life, shard, touched);
         self.schedule_next(life, shard);
     }
@@ -132,8 +171,16 @@ impl World {
     ) {
         let out = self.with_descriptor_limit(life.node, |world| {
             let now = world.heap.now();
-            let unit = world.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard))?;
-            let mut port = Port { from: life.node, now, network: &mut world.network, out: Vec::new() };
+            let unit = world
+                .nodes
+                .get_mut(&life.node)
+                .and_then(|node| node.unit(life, shard))?;
+            let mut port = Port {
+                from: life.node,
+                now,
+                network: &mut world.network,
+                out: Vec::new(),
+            };
             // Reuse one list across turns, as the shard thread does, because some results are inserted ahead of others.
             let mut answers = std::mem::take(&mut unit.answers);
             act(unit, &mut port, &mut answers);
@@ -152,28 +199,48 @@ impl World {
             Out::Reply(request, reply) => self.replied(life, request, reply),
             Out::Round(round) => self.start_round(life, shard, round),
             Out::Allocate(group, allocation) => {
-                let at = self.heap.now() + self.rng.span(Duration::from_micros(20), Duration::from_millis(3));
+                let at = self.heap.now()
+                    + self
+                        .rng
+                        .span(Duration::from_micros(20), Duration::from_millis(3));
                 let allocation = Box::new(allocation);
-                self.heap.push(at, Step::Allocate { life, shard, group, allocation });
+                self.heap.push(
+                    at,
+                    Step::Allocate {
+                        life,
+                        shard,
+                        group,
+                        allocation,
+                    },
+                );
             }
             Out::Compact(job) => self.start_compaction(life, shard, job),
             Out::Files(work) => {
                 // Unlinking takes time, so the process may die before it completes.
-                let at = self.heap.now() + self.rng.span(Duration::from_millis(1), Duration::from_millis(20));
+                let at = self.heap.now()
+                    + self
+                        .rng
+                        .span(Duration::from_millis(1), Duration::from_millis(20));
                 self.heap.push(at, Step::Files { life, shard, work });
             }
             Out::Free(trash) => {
-                let at =
-                    self.heap.now() + self.rng.span(Duration::from_millis(1), Duration::from_millis(500));
+                let at = self.heap.now()
+                    + self
+                        .rng
+                        .span(Duration::from_millis(1), Duration::from_millis(500));
                 self.heap.push(at, Step::Free(life, trash));
             }
             Out::Read(job) => {
-                let at =
-                    self.heap.now() + self.rng.span(Duration::from_micros(50), Duration::from_millis(20));
+                let at = self.heap.now()
+                    + self
+                        .rng
+                        .span(Duration::from_micros(50), Duration::from_millis(20));
                 self.heap.push(at, Step::Read { life, shard, job });
             }
             Out::Image(image) => {
-                self.trace(Place::on(id), "image", image.applied.0, || format!("applied {}", image.applied));
+                self.trace(Place::on(id), "image", image.applied.0, || {
+                    format!("applied {}", image.applied)
+                });
                 for group in self.users.learn(&image) {
                     self.views.retain(|(_, other), _| *other != group);
                     self.corrupt.retain(|(other, _)| *other != group);
@@ -182,24 +249,40 @@ impl World {
                 for other in (0..self.shards()).filter(|other| *other != shard) {
                     self.deliver(id, other, Event::Image(image.clone()));
                 }
-                if let Some(process) = self.nodes.get_mut(&id).and_then(|node| node.process.as_mut()) {
+                if let Some(process) = self
+                    .nodes
+                    .get_mut(&id)
+                    .and_then(|node| node.process.as_mut())
+                {
                     process.heartbeat.add_peers(image.brokers.keys().copied());
                 }
                 if id.0 > self.plan.founders {
                     self.mark(Mark::Joined);
                 }
-                if image.metadata_voters.as_ref().is_some_and(|voters| voters.wanted > 0) {
+                if image
+                    .metadata_voters
+                    .as_ref()
+                    .is_some_and(|voters| voters.wanted > 0)
+                {
                     self.mark(Mark::VotersCounted);
                 }
-                self.judge.fact(&Fact::Published { life, image: &image });
+                self.judge.fact(&Fact::Published {
+                    life,
+                    image: &image,
+                });
                 self.on_image(life, &image);
                 self.spawn_clients();
             }
-            Out::Leader { group, term, leader, role } => {
+            Out::Leader {
+                group,
+                term,
+                leader,
+                role,
+            } => {
                 let digest = mix(term.0) ^ u64::from(leader.map_or(0, |leader| leader.0));
                 self.trace(Place::at(id, group), "role", digest ^ role as u64, || {
-                    let leader =
-                        leader.map_or_else(|| "nobody".to_owned(), |leader| format!("node {leader}"));
+                    let leader = leader
+                        .map_or_else(|| "nobody".to_owned(), |leader| format!("node {leader}"));
                     format!("{role:?} in term {term}, leader {leader}")
                 });
                 self.note_role(life, group, role);
@@ -207,14 +290,22 @@ impl World {
             }
             Out::Alarm(group, alarm) if self.is_of_torn_tail(life, group, &alarm) => {}
             Out::Alarm(group, alarm) => {
-                self.judge.fact(&Fact::Alarmed { life, group, alarm: &format!("{alarm:?}") });
+                self.judge.fact(&Fact::Alarmed {
+                    life,
+                    group,
+                    alarm: &format!("{alarm:?}"),
+                });
             }
             Out::Report(command) => self.report(command),
             Out::Failed(group, reason) => self.group_failed(life, group, &reason),
             Out::SyncFailed(reason) => {
                 if self.nodes.get(&id).is_none_or(|node| !node.sync_fails) {
                     let reason = format!("no sync failed, and the process ends: {reason}");
-                    self.judge.fact(&Fact::Failed { life, group: GroupId::COORDINATOR, reason: &reason });
+                    self.judge.fact(&Fact::Failed {
+                        life,
+                        group: GroupId::COORDINATOR,
+                        reason: &reason,
+                    });
                 }
                 self.trace(Place::on(id), "sync failed", 0, || reason);
                 self.mark(Mark::SyncFailed);
@@ -240,7 +331,9 @@ impl World {
     }
 
     fn note_role(&mut self, life: Life, group: GroupId, role: Role) {
-        let Some(view) = self.views.get_mut(&(life.node, group)) else { return };
+        let Some(view) = self.views.get_mut(&(life.node, group)) else {
+            return;
+        };
         if view.leads && role != Role::Leader {
             view.leads = false;
             self.mark(Mark::SteppedDown);
@@ -250,31 +343,64 @@ impl World {
     /// Schedules each fsync of a batch to complete at its own time. A simulated fsync makes data durable either when it
     /// starts or when it completes. A real disk may do either, and each case exposes different bugs in which a broker
     /// treats data as durable too early.
-    fn start_round(&mut self, life: Life, shard: usize, round: raftline_executor::SyncRound<SimDisk>) {
+    fn start_round(
+        &mut self,
+        life: Life,
+        shard: usize,
+        round: raftline_executor::SyncRound<SimDisk>,
+    ) {
         if round.journaled() > 1 {
             self.mark(Mark::Journaled);
         }
-        if self.nodes.get(&life.node).is_some_and(|node| node.disk.counters().direct_writes > 0) {
+        if self
+            .nodes
+            .get(&life.node)
+            .is_some_and(|node| node.disk.counters().direct_writes > 0)
+        {
             self.mark(Mark::WrittenDirectly);
         }
         let parts = round.split(self.rng.index_through(4) + 1);
         let left = parts.len();
         let early: Vec<bool> = (0..left).map(|_| self.rng.coin()).collect();
         let now = self.heap.now();
-        let slow = self.nodes.get(&life.node).is_some_and(|node| node.slow_until > now);
-        let hangs = self.nodes.get(&life.node).map_or(now, |node| node.hangs_until);
-        let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
+        let slow = self
+            .nodes
+            .get(&life.node)
+            .is_some_and(|node| node.slow_until > now);
+        let hangs = self
+            .nodes
+            .get(&life.node)
+            .map_or(now, |node| node.hangs_until);
+        let Some(unit) = self
+            .nodes
+            .get_mut(&life.node)
+            .and_then(|node| node.unit(life, shard))
+        else {
             return;
         };
         unit.rounds += 1;
         let number = unit.rounds;
-        unit.round = Some(SyncInFlight { whole: round, parts, left, since: now });
+        unit.round = Some(SyncInFlight {
+            whole: round,
+            parts,
+            left,
+            since: now,
+        });
         if left == 0 {
             self.part_done(life, shard, number, Ok(()));
         }
         for (part, early) in early.into_iter().enumerate() {
             let at = hangs.max(now) + self.sync_span(slow);
-            self.heap.push(at, Step::SyncPart { life, shard, round: number, part, early });
+            self.heap.push(
+                at,
+                Step::SyncPart {
+                    life,
+                    shard,
+                    round: number,
+                    part,
+                    early,
+                },
+            );
             if early {
                 self.run_part(life, shard, number, part, CompletesPart::No);
             }
@@ -284,16 +410,39 @@ impl World {
     fn sync_span(&mut self, slow: bool) -> Duration {
         let disks = self.plan.disks;
         let stalls = self.faults_ended_at.is_none() && (slow || self.rng.hit(disks.stall));
-        self.rng.span(disks.sync_min, if stalls { disks.stall_max } else { disks.sync_max })
+        self.rng.span(
+            disks.sync_min,
+            if stalls {
+                disks.stall_max
+            } else {
+                disks.sync_max
+            },
+        )
     }
 
-    pub(super) fn sync_part(&mut self, life: Life, shard: usize, round: u64, part: usize, early: bool) {
+    pub(super) fn sync_part(
+        &mut self,
+        life: Life,
+        shard: usize,
+        round: u64,
+        part: usize,
+        early: bool,
+    ) {
         let now = self.heap.now();
         if let Some(node) = self.nodes.get(&life.node)
             && node.paused_until > now
         {
             let resumed = node.paused_until;
-            self.heap.push(resumed, Step::SyncPart { life, shard, round, part, early });
+            self.heap.push(
+                resumed,
+                Step::SyncPart {
+                    life,
+                    shard,
+                    round,
+                    part,
+                    early,
+                },
+            );
             return;
         }
         if early {
@@ -303,9 +452,19 @@ impl World {
         }
     }
 
-    fn run_part(&mut self, life: Life, shard: usize, number: u64, part: usize, counts: CompletesPart) {
+    fn run_part(
+        &mut self,
+        life: Life,
+        shard: usize,
+        number: u64,
+        part: usize,
+        counts: CompletesPart,
+    ) {
         let result = self.with_descriptor_limit(life.node, |world| {
-            let unit = world.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard))?;
+            let unit = world
+                .nodes
+                .get_mut(&life.node)
+                .and_then(|node| node.unit(life, shard))?;
             let round = unit.round.as_ref().filter(|_| unit.rounds == number)?;
             Some(round.parts[part].run())
         });
@@ -320,26 +479,40 @@ impl World {
     }
 
     fn part_done(&mut self, life: Life, shard: usize, number: u64, result: std::io::Result<()>) {
-        let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
+        let Some(unit) = self
+            .nodes
+            .get_mut(&life.node)
+            .and_then(|node| node.unit(life, shard))
+        else {
             return;
         };
         if unit.rounds != number {
             return;
         }
-        let Some(mut round) = unit.round.take() else { return };
+        let Some(mut round) = unit.round.take() else {
+            return;
+        };
         if round.left > 1 && result.is_ok() {
             round.left -= 1;
             unit.round = Some(round);
             return;
         }
         self.trace(Place::on(life.node), "synced", number, || {
-            let groups: Vec<String> = round.whole.groups().map(|group| group.to_string()).collect();
+            let groups: Vec<String> = round
+                .whole
+                .groups()
+                .map(|group| group.to_string())
+                .collect();
             format!("shard {shard}, groups [{}]", groups.join(", "))
         });
         let groups: Vec<GroupId> = round.whole.groups().collect();
         let starts = self.starts(life, shard, &groups);
         let now = self.heap.now();
-        if let Some(process) = self.nodes.get_mut(&life.node).and_then(|node| node.process.as_mut()) {
+        if let Some(process) = self
+            .nodes
+            .get_mut(&life.node)
+            .and_then(|node| node.process.as_mut())
+        {
             process.synced = Some(now);
         }
         self.with_port(life, shard, |unit, port, answers| {
@@ -374,21 +547,34 @@ impl World {
         if self.dies_after_removal(life) {
             return;
         }
-        self.with_port(life, shard, |unit, port, answers| unit.executor.files_done(done, port, answers));
+        self.with_port(life, shard, |unit, port, answers| {
+            unit.executor.files_done(done, port, answers)
+        });
         self.schedule_turn(life, shard);
     }
 
     pub(super) fn free(&self, life: Life, trash: Trash<SimDisk>) {
-        if let Some(node) = self.nodes.get(&life.node).filter(|node| node.life() == Some(life)) {
+        if let Some(node) = self
+            .nodes
+            .get(&life.node)
+            .filter(|node| node.life() == Some(life))
+        {
             trash.free(&node.disk);
         }
     }
 
     /// Performs a background read on the files' current contents, and notifies the shard.
     pub(super) fn read_in_background(&mut self, life: Life, shard: usize, job: ReadJob<SimDisk>) {
-        let Some(node) = self.nodes.get(&life.node).filter(|node| node.life() == Some(life)) else { return };
+        let Some(node) = self
+            .nodes
+            .get(&life.node)
+            .filter(|node| node.life() == Some(life))
+        else {
+            return;
+        };
         if node.paused_until > self.heap.now() {
-            self.heap.push(node.paused_until, Step::Read { life, shard, job });
+            self.heap
+                .push(node.paused_until, Step::Read { life, shard, job });
             return;
         }
         let mut has_replicated = false;
@@ -404,7 +590,11 @@ impl World {
     }
 
     pub(super) fn on_wake(&mut self, life: Life, shard: usize, at: Monotonic) {
-        let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
+        let Some(unit) = self
+            .nodes
+            .get_mut(&life.node)
+            .and_then(|node| node.unit(life, shard))
+        else {
             return;
         };
         if unit.wake_at == Some(at) {
@@ -415,8 +605,15 @@ impl World {
 
     /// Schedules the shard to process its events within 80 µs, unless that is already scheduled.
     pub(super) fn schedule_turn(&mut self, life: Life, shard: usize) {
-        let at = self.heap.now() + self.rng.span(Duration::from_micros(1), Duration::from_micros(80));
-        let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
+        let at = self.heap.now()
+            + self
+                .rng
+                .span(Duration::from_micros(1), Duration::from_micros(80));
+        let Some(unit) = self
+            .nodes
+            .get_mut(&life.node)
+            .and_then(|node| node.unit(life, shard))
+        else {
             return;
         };
         if !unit.turn_due {
@@ -427,12 +624,21 @@ impl World {
 
     /// Schedules a wake-up for the shard's next deadline, and more processing if events are waiting.
     fn schedule_next(&mut self, life: Life, shard: usize) {
-        let Some(node) = self.nodes.get_mut(&life.node) else { return };
-        let Some(unit) = node.unit(life, shard) else { return };
+        let Some(node) = self.nodes.get_mut(&life.node) else {
+            return;
+        };
+        let Some(unit) = node.unit(life, shard) else {
+            return;
+        };
         let busy = !unit.answers.is_empty() || !unit.inbox.is_empty();
-        let deadline = [unit.shard.deadline(), unit.executor.deadline()].into_iter().flatten().min();
+        let deadline = [unit.shard.deadline(), unit.executor.deadline()]
+            .into_iter()
+            .flatten()
+            .min();
         let wake_at = deadline.map(|deadline| node.virtual_time(deadline));
-        let Some(unit) = node.unit(life, shard) else { return };
+        let Some(unit) = node.unit(life, shard) else {
+            return;
+        };
         if let Some(at) = wake_at
             && unit.wake_at.is_none_or(|planned| at < planned)
         {
@@ -465,7 +671,10 @@ fn group_of_effect(effect: &Effect<Payload>) -> Option<GroupId> {
         | Effect::Reset { group, .. }
         | Effect::Replicate { group, .. }
         | Effect::Send { group, .. }
-        | Effect::Read(LogRead { fetch: FetchRequest { group, .. }, .. })
+        | Effect::Read(LogRead {
+            fetch: FetchRequest { group, .. },
+            ..
+        })
         | Effect::Trim { group, .. }
         | Effect::LeaderChanged { group, .. } => Some(*group),
         _ => None,

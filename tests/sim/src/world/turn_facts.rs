@@ -62,17 +62,29 @@ impl World {
         // anything.
         let is_older = self.nodes.get(&life.node).is_some_and(Node::is_rolled_back);
         if !is_older {
-            self.judge.fact(&Fact::Reopened { life, group, last, hard_state });
+            self.judge.fact(&Fact::Reopened {
+                life,
+                group,
+                last,
+                hard_state,
+            });
             self.report_log_start(life, shard, group);
         }
-        let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
+        let Some(unit) = self
+            .nodes
+            .get_mut(&life.node)
+            .and_then(|node| node.unit(life, shard))
+        else {
             return;
         };
-        let Some(log) = unit.executor.log(group) else { return };
+        let Some(log) = unit.executor.log(group) else {
+            return;
+        };
         let torn = log.recovery().bytes_cut > 0;
         unit.groups.insert(group, ());
         let start = log.start().0;
-        self.views.insert((life.node, group), View::new(life, start));
+        self.views
+            .insert((life.node, group), View::new(life, start));
         if torn {
             self.mark(Mark::TornTailCut);
         }
@@ -88,8 +100,14 @@ impl World {
     /// Returns whether a replica is a witness. Its votes and acknowledgements are checked, but not its log, because it
     /// stores no records.
     pub(super) fn is_witness(&self, node: NodeId, group: GroupId) -> bool {
-        let mut partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
-        partitions.any(|partition| partition.group == group && partition.witnesses().contains(&node))
+        let mut partitions = self
+            .users
+            .image()
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions);
+        partitions
+            .any(|partition| partition.group == group && partition.witnesses().contains(&node))
     }
 
     /// Reports to the checkers each truncation, discarded log and deleted replica in the shard's I/O requests
@@ -98,34 +116,61 @@ impl World {
         for effect in effects {
             match effect {
                 Effect::Truncate { group, from } => {
-                    let Some(view) = self.views.get_mut(&(life.node, *group)) else { continue };
+                    let Some(view) = self.views.get_mut(&(life.node, *group)) else {
+                        continue;
+                    };
                     let commit = view.commit;
                     let removed = view.range(*from, view.last().index.next());
-                    if removed.iter().any(|entry| matches!(entry.role, BatchRole::Marker(_))) {
+                    if removed
+                        .iter()
+                        .any(|entry| matches!(entry.role, BatchRole::Marker(_)))
+                    {
                         self.judge.marks.hit(Mark::MarkerTruncated);
                     }
                     view.truncate(*from);
-                    self.trace(Place::at(life.node, *group), "truncate", from.0, || format!("from {from}"));
-                    self.judge.fact(&Fact::Truncated { life, group: *group, from: *from, commit });
+                    self.trace(Place::at(life.node, *group), "truncate", from.0, || {
+                        format!("from {from}")
+                    });
+                    self.judge.fact(&Fact::Truncated {
+                        life,
+                        group: *group,
+                        from: *from,
+                        commit,
+                    });
                     self.mark(Mark::FollowerTruncates);
                 }
                 Effect::Reset { group, .. }
                     if self.users.is_deleted(*group) || self.is_witness(life.node, *group) => {}
                 Effect::Delete { group, .. } if !self.users.is_deleted(*group) => {
                     self.views.remove(&(life.node, *group));
-                    self.judge.fact(&Fact::Left { node: life.node, group: *group });
+                    self.judge.fact(&Fact::Left {
+                        node: life.node,
+                        group: *group,
+                    });
                     self.mark(Mark::ReplicaLeft);
                 }
-                Effect::Repair { group, order: RepairOrder::Install { .. } } => {
+                Effect::Repair {
+                    group,
+                    order: RepairOrder::Install { .. },
+                } => {
                     self.views.remove(&(life.node, *group));
                 }
-                Effect::Repair { group, order: RepairOrder::Discard } => {
-                    self.judge.fact(&Fact::Left { node: life.node, group: *group })
-                }
+                Effect::Repair {
+                    group,
+                    order: RepairOrder::Discard,
+                } => self.judge.fact(&Fact::Left {
+                    node: life.node,
+                    group: *group,
+                }),
                 Effect::Reset { group, start, .. } => {
-                    self.views.insert((life.node, *group), View::new(life, start.previous));
+                    self.views
+                        .insert((life.node, *group), View::new(life, start.previous));
                     let start = start.previous;
-                    self.judge.fact(&Fact::Reset { life, group: *group, start });
+                    self.judge.fact(&Fact::Reset {
+                        life,
+                        group: *group,
+                        start,
+                    });
                     self.mark(if *group == GroupId::COORDINATOR {
                         Mark::MetadataBegunAnew
                     } else {
@@ -156,9 +201,18 @@ impl World {
 
     /// Reads a log's new entries, and reports them as appended.
     pub(super) fn refresh(&mut self, life: Life, shard: usize, group: GroupId) {
-        let Some(node) = self.nodes.get_mut(&life.node) else { return };
-        let Some(log) = node.unit(life, shard).and_then(|unit| unit.executor.log(group)) else { return };
-        let Some(view) = self.views.get_mut(&(life.node, group)) else { return };
+        let Some(node) = self.nodes.get_mut(&life.node) else {
+            return;
+        };
+        let Some(log) = node
+            .unit(life, shard)
+            .and_then(|unit| unit.executor.log(group))
+        else {
+            return;
+        };
+        let Some(view) = self.views.get_mut(&(life.node, group)) else {
+            return;
+        };
         let added = match view.refresh(log) {
             Ok(added) => added,
             Err(reason) => {
@@ -167,9 +221,16 @@ impl World {
             }
         };
         let first = view.entries.len() - added;
-        let mut previous = first.checked_sub(1).map_or(view.start, |before| view.entries[before].id());
+        let mut previous = first
+            .checked_sub(1)
+            .map_or(view.start, |before| view.entries[before].id());
         for entry in &view.entries[first..] {
-            self.judge.fact(&Fact::Appended { life, group, previous, entry });
+            self.judge.fact(&Fact::Appended {
+                life,
+                group,
+                previous,
+                entry,
+            });
             previous = entry.id();
         }
     }
@@ -195,49 +256,98 @@ impl World {
         }
     }
 
-    fn report_described(&mut self, life: Life, shard: usize, group: GroupId, described: &ReplicaDescription) {
-        let Some(view) = self.views.get_mut(&(life.node, group)) else { return };
+    fn report_described(
+        &mut self,
+        life: Life,
+        shard: usize,
+        group: GroupId,
+        described: &ReplicaDescription,
+    ) {
+        let Some(view) = self.views.get_mut(&(life.node, group)) else {
+            return;
+        };
         let [now, _] = std::mem::take(&mut view.memberships);
         view.memberships = [described.membership.clone(), now];
         if described.role == Role::Leader && described.term > view.elected {
             self.elected(life, group, described.term);
             self.report_producers(life, shard, group, described.term);
         }
-        self.committed(life, group, (described.role, described.term), described.commit);
+        self.committed(
+            life,
+            group,
+            (described.role, described.term),
+            described.commit,
+        );
         let high_watermark = described.high_watermark;
-        if self.views.get(&(life.node, group)).is_some_and(|view| view.commit == described.commit) {
-            self.judge.fact(&Fact::Watermark { life, group, high_watermark });
+        if self
+            .views
+            .get(&(life.node, group))
+            .is_some_and(|view| view.commit == described.commit)
+        {
+            self.judge.fact(&Fact::Watermark {
+                life,
+                group,
+                high_watermark,
+            });
         }
     }
 
     fn elected(&mut self, life: Life, group: GroupId, term: Term) {
-        let Some(view) = self.views.get_mut(&(life.node, group)) else { return };
+        let Some(view) = self.views.get_mut(&(life.node, group)) else {
+            return;
+        };
         view.elected = term;
         view.leads = true;
         let own = view.entries.partition_point(|entry| entry.id().term < term);
         let log = &view.entries[..own];
         let memberships = &view.memberships;
-        self.judge.fact(&Fact::Elected { life, group, term, log, log_start: view.start, memberships });
+        self.judge.fact(&Fact::Elected {
+            life,
+            group,
+            term,
+            log,
+            log_start: view.start,
+            memberships,
+        });
         let committed = self.judge.checks.ledger().last(group);
         if log.last().is_some_and(|last| last.id().index > committed) {
             self.judge.marks.hit(Mark::OldTermPendingAtElection);
         }
         self.counts.elections += 1;
         self.maybe_fail_leader(life, group);
-        self.trace(Place::at(life.node, group), "elected", term.0, || format!("leads in term {term}"));
+        self.trace(Place::at(life.node, group), "elected", term.0, || {
+            format!("leads in term {term}")
+        });
     }
 
     /// Reports a replica's producer state to the checkers.
-    pub(super) fn report_producers(&mut self, life: Life, shard: usize, group: GroupId, term: Term) {
-        let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
+    pub(super) fn report_producers(
+        &mut self,
+        life: Life,
+        shard: usize,
+        group: GroupId,
+        term: Term,
+    ) {
+        let Some(unit) = self
+            .nodes
+            .get_mut(&life.node)
+            .and_then(|node| node.unit(life, shard))
+        else {
             return;
         };
         let next = unit.shard.producers(group);
-        self.judge.fact(&Fact::Producers { life, group, term, next: &next });
+        self.judge.fact(&Fact::Producers {
+            life,
+            group,
+            term,
+            next: &next,
+        });
     }
 
     fn committed(&mut self, life: Life, group: GroupId, (role, term): (Role, Term), commit: Index) {
-        let Some(view) = self.views.get(&(life.node, group)) else { return };
+        let Some(view) = self.views.get(&(life.node, group)) else {
+            return;
+        };
         let through = commit.min(view.last().index);
         if through <= view.commit {
             return;
@@ -264,11 +374,18 @@ impl World {
                 holders,
             });
         }
-        self.judge.fact(&Fact::Committed { life, group, term, entries: &entries });
+        self.judge.fact(&Fact::Committed {
+            life,
+            group,
+            term,
+            entries: &entries,
+        });
         if let Some(view) = self.views.get_mut(&(life.node, group)) {
             view.commit = through;
         }
-        self.trace(Place::at(life.node, group), "commit", through.0, || format!("through {through}"));
+        self.trace(Place::at(life.node, group), "commit", through.0, || {
+            format!("through {through}")
+        });
     }
 
     /// Returns, for each entry, the voters whose disks would still hold it after a power cut now.
@@ -282,17 +399,27 @@ impl World {
         let rolls = self.durable.rolls();
         let voters: BTreeSet<NodeId> = memberships.iter().flat_map(Membership::electors).collect();
         for voter in voters {
-            let is_witness = memberships.iter().any(|membership| membership.witnesses.contains(&voter));
+            let is_witness = memberships
+                .iter()
+                .any(|membership| membership.witnesses.contains(&voter));
             if is_witness {
                 self.judge.marks.hit(Mark::Witnessed);
             }
-            let Some(node) = self.nodes.get(&voter) else { continue };
+            let Some(node) = self.nodes.get(&voter) else {
+                continue;
+            };
             // If the node has a wrong disk, its acknowledged entries are on the correct one, which it will get back.
-            let right = node.right_image.as_ref().map(|image| DurableLog::of(image, group));
+            let right = node
+                .right_image
+                .as_ref()
+                .map(|image| DurableLog::of(image, group));
             let log = self.durable.log(node, group);
             // Acknowledgements from a lost disk count until the group has removed that replica. No new replica exists
             // before then.
-            let former = node.former_image.as_ref().filter(|_| log.last() == EntryId::ZERO);
+            let former = node
+                .former_image
+                .as_ref()
+                .filter(|_| log.last() == EntryId::ZERO);
             let right = right.or_else(|| former.map(|image| DurableLog::of(image, group)));
             // This entry was durable when acknowledged, and was corrupted before the leader had counted a majority.
             let rotted = self.torn.get(&(voter, group)).copied();
@@ -319,6 +446,10 @@ impl World {
         shard: usize,
         group: GroupId,
     ) -> Option<ReplicaDescription> {
-        self.nodes.get_mut(&life.node)?.unit(life, shard)?.shard.describe(group)
+        self.nodes
+            .get_mut(&life.node)?
+            .unit(life, shard)?
+            .shard
+            .describe(group)
     }
 }

@@ -31,7 +31,10 @@ pub(super) struct UnsafeRecovery {
 impl World {
     /// Kills the other replicas of one of `survivor`'s partitions, and starts the recovery.
     pub(super) fn lose_majority(&mut self, survivor: NodeId) {
-        let Some(mut recovering) = self.recovery_by(survivor).filter(|_| self.recovering.is_none()) else {
+        let Some(mut recovering) = self
+            .recovery_by(survivor)
+            .filter(|_| self.recovering.is_none())
+        else {
             return;
         };
         self.trace(Place::at(survivor, recovering.group), "survives", 0, || {
@@ -59,26 +62,52 @@ impl World {
 
     /// Starts recovering a partition from its second replica. The original replica, on the node `founder`, has lost its
     /// log although its node is still running.
-    pub(super) fn recover_without(&mut self, founder: NodeId, group: GroupId, command: ControllerCommand) {
+    pub(super) fn recover_without(
+        &mut self,
+        founder: NodeId,
+        group: GroupId,
+        command: ControllerCommand,
+    ) {
         self.send_operator_command(command.clone(), Step::Recover);
-        self.recovering = Some(UnsafeRecovery { group, command, epoch: 0, away: [founder; 2] });
+        self.recovering = Some(UnsafeRecovery {
+            group,
+            command,
+            epoch: 0,
+            away: [founder; 2],
+        });
     }
 
     fn recovery_by(&mut self, survivor: NodeId) -> Option<UnsafeRecovery> {
         let topic = self.users.image().topics.named("topic-1")?.clone();
-        let partition = topic.partitions.first().filter(|it| !it.is_moving() && it.replicas.len() == 3)?;
+        let partition = topic
+            .partitions
+            .first()
+            .filter(|it| !it.is_moving() && it.replicas.len() == 3)?;
         let group = partition.group;
-        let others: Vec<NodeId> =
-            partition.replicas.iter().copied().filter(|node| *node != survivor).collect();
+        let others: Vec<NodeId> = partition
+            .replicas
+            .iter()
+            .copied()
+            .filter(|node| *node != survivor)
+            .collect();
         let command = self.recovery_of(&topic, 0, survivor)?;
-        let recovering =
-            UnsafeRecovery { group, command, epoch: epoch_of(partition), away: others.try_into().ok()? };
-        self.holds_all_committed(survivor, group).then_some(recovering)
+        let recovering = UnsafeRecovery {
+            group,
+            command,
+            epoch: epoch_of(partition),
+            away: others.try_into().ok()?,
+        };
+        self.holds_all_committed(survivor, group)
+            .then_some(recovering)
     }
 
     pub(super) fn holds_all_committed(&mut self, node: NodeId, group: GroupId) -> bool {
         let committed = self.judge.checks.ledger().entries(group).last();
-        committed.is_some_and(|last| self.durable.log(&self.nodes[&node], group).has(last.digest.id()))
+        committed.is_some_and(|last| {
+            self.durable
+                .log(&self.nodes[&node], group)
+                .has(last.digest.id())
+        })
     }
 
     /// Builds the command that recovers a partition from the surviving node's replica. Returns `None` if that replica
@@ -102,9 +131,24 @@ impl World {
 
     /// Checks the recovery's progress, and retries or finishes it.
     pub(super) fn recover(&mut self) {
-        let Some(UnsafeRecovery { group, command, epoch, away }) = self.recovering.clone() else { return };
-        let partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
-        let decided = partitions.into_iter().find(|it| it.group == group && epoch_of(it) > epoch);
+        let Some(UnsafeRecovery {
+            group,
+            command,
+            epoch,
+            away,
+        }) = self.recovering.clone()
+        else {
+            return;
+        };
+        let partitions = self
+            .users
+            .image()
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions);
+        let decided = partitions
+            .into_iter()
+            .find(|it| it.group == group && epoch_of(it) > epoch);
         match decided.map(|it| !it.is_moving() && it.replicas.contains(&away[0])) {
             Some(true) => {
                 self.recovering = None;
@@ -113,14 +157,22 @@ impl World {
                 self.mark(Mark::Recovered);
             }
             // The command was rejected, perhaps because the survivor is briefly down, so retry.
-            None if self.users.operator().is_some_and(|it| it.take_answer().is_some()) => {
+            None if self
+                .users
+                .operator()
+                .is_some_and(|it| it.take_answer().is_some()) =>
+            {
                 self.send_operator_command(command, Step::Recover)
             }
-            Some(false) | None => self.heap.push(self.heap.now() + POLL_INTERVAL, Step::Recover),
+            Some(false) | None => self
+                .heap
+                .push(self.heap.now() + POLL_INTERVAL, Step::Recover),
         }
     }
 }
 
 pub(super) fn epoch_of(partition: &PartitionRecord) -> u64 {
-    partition.recovery().map_or(0, |recovery| recovery.epoch.into())
+    partition
+        .recovery()
+        .map_or(0, |recovery| recovery.epoch.into())
 }

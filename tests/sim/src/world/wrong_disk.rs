@@ -21,7 +21,11 @@ impl World {
     /// Prepares the `WrongDisk` fault. The first call only takes snapshots of all disks. Later calls may renew the
     /// snapshots, and kill `victim` so that it restarts with a rolled-back or incomplete disk.
     pub(super) fn swap_disk_soon(&mut self, victim: NodeId) {
-        if self.nodes.values().any(|node| node.wrong.is_some() || node.is_due_a_wrong_disk) {
+        if self
+            .nodes
+            .values()
+            .any(|node| node.wrong.is_some() || node.is_due_a_wrong_disk)
+        {
             return;
         }
         let remembered = self.nodes.values().all(|node| node.snapshot.is_some());
@@ -29,13 +33,20 @@ impl World {
             for node in self.nodes.values_mut() {
                 let disk = node.disk.durable();
                 disk.set_capacity(None);
-                node.snapshot = Some(Snapshot { disk, identity: node.identity.clone() });
+                node.snapshot = Some(Snapshot {
+                    disk,
+                    identity: node.identity.clone(),
+                });
             }
             if !remembered {
                 return;
             }
         }
-        if self.nodes.get(&victim).is_some_and(|node| node.process.is_some()) {
+        if self
+            .nodes
+            .get(&victim)
+            .is_some_and(|node| node.process.is_some())
+        {
             self.with_node(victim, |node| node.is_due_a_wrong_disk = true);
             self.die(victim, CrashKind::Kill);
         }
@@ -43,14 +54,22 @@ impl World {
 
     /// Installs a rolled-back or incomplete disk just before a node starts, if that fault is scheduled.
     pub(super) fn swap_disk(&mut self, id: NodeId) {
-        let Some(node) = self.nodes.get_mut(&id).filter(|node| node.is_due_a_wrong_disk) else { return };
+        let Some(node) = self
+            .nodes
+            .get_mut(&id)
+            .filter(|node| node.is_due_a_wrong_disk)
+        else {
+            return;
+        };
         node.is_due_a_wrong_disk = false;
         let right_image = node.disk.durable();
         let snapshot = node.snapshot.take();
         let older = snapshot.filter(|snapshot| self.all_would_reject(id, snapshot));
         let wrong = match older {
             Some(snapshot) if self.rng.coin() => {
-                let Some(node) = self.nodes.get_mut(&id) else { return };
+                let Some(node) = self.nodes.get_mut(&id) else {
+                    return;
+                };
                 let right = std::mem::replace(&mut node.disk, snapshot.disk);
                 Some(WrongDisk::RolledBack {
                     right,
@@ -83,9 +102,13 @@ impl World {
         let number = snapshot.identity.starts + 1;
         // This duplicates the production rule on purpose, so that a bug there cannot keep the fault from being
         // injected. The node may start a few times before it meets a peer, and each start counts.
-        let is_older = |last: &StartStamp| number + UNSEEN_STARTS <= last.number || recorded < last.recorded;
+        let is_older =
+            |last: &StartStamp| number + UNSEEN_STARTS <= last.number || recorded < last.recorded;
         let knows_better = |node: &Node| node.identity.peers.get(&id).is_some_and(is_older);
-        self.nodes.values().filter(|node| node.id != id).all(knows_better)
+        self.nodes
+            .values()
+            .filter(|node| node.id != id)
+            .all(knows_better)
     }
 
     /// Moves some non-empty directories out of a node's data directory, to simulate their loss. Returns their original
@@ -93,13 +116,18 @@ impl World {
     fn lose_a_part(&mut self, id: NodeId) -> Option<Vec<PathBuf>> {
         let node = self.nodes.get(&id)?;
         let (disk, groups) = (node.disk.clone(), Node::data_dir().join("groups"));
-        let shard_dirs = (0..self.plan.shards).map(|shard| Node::data_dir().join(format!("shard-{shard}")));
+        let shard_dirs =
+            (0..self.plan.shards).map(|shard| Node::data_dir().join(format!("shard-{shard}")));
         let shard_dirs: Vec<PathBuf> = shard_dirs.collect();
         // A group without a durable floor has acknowledged nothing, so it may legitimately start empty.
         let mut vouched = Vec::new();
         for (shard, dir) in (0..).zip(&shard_dirs) {
             let states = StateFile::inspect(&disk, dir, shard).ok()?;
-            vouched.extend(states.into_iter().filter(|(_, state)| state.floor > Position::ZERO));
+            vouched.extend(
+                states
+                    .into_iter()
+                    .filter(|(_, state)| state.floor > Position::ZERO),
+            );
         }
         let mut vouched: Vec<GroupId> = vouched.into_iter().map(|(group, _)| group).collect();
         vouched.retain(|group| *group == GroupId::COORDINATOR || self.can_lose_replica(*group));
@@ -112,10 +140,16 @@ impl World {
             2 => shard_dirs.into_iter().chain([groups]).collect(),
             _ => vec![groups.join(self.rng.pick(&vouched)?.to_string())],
         };
-        let lost: Vec<PathBuf> = lost.into_iter().filter(|path| disk.list(path).is_ok()).collect();
+        let lost: Vec<PathBuf> = lost
+            .into_iter()
+            .filter(|path| disk.list(path).is_ok())
+            .collect();
         for shard in 0..self.plan.shards {
             // Replay the journal first, because a start discards its records for a missing log (docs/failures.md).
-            if lost.iter().any(|path| path.starts_with(Node::data_dir().join("groups"))) {
+            if lost
+                .iter()
+                .any(|path| path.starts_with(Node::data_dir().join("groups")))
+            {
                 open_journal(&disk, &Node::data_dir(), shard, self.nodes[&id].incarnation).ok()?;
             }
         }
@@ -127,26 +161,42 @@ impl World {
 
     /// Gives a node its intact disk or its missing directories back, and schedules a restart.
     pub(super) fn restore_disk(&mut self, id: NodeId) {
-        let Some(wrong) = self.nodes.get_mut(&id).and_then(|node| node.wrong.take()) else { return };
+        let Some(wrong) = self.nodes.get_mut(&id).and_then(|node| node.wrong.take()) else {
+            return;
+        };
         self.die(id, CrashKind::Kill);
         self.trace(Place::on(id), "right disk", 0, String::new);
-        let Some(node) = self.nodes.get_mut(&id) else { return };
+        let Some(node) = self.nodes.get_mut(&id) else {
+            return;
+        };
         match wrong {
-            WrongDisk::RolledBack { right, identity: papers } => {
+            WrongDisk::RolledBack {
+                right,
+                identity: papers,
+            } => {
                 node.disk = right;
                 node.identity = papers;
                 node.disk.set_capacity(None);
                 node.is_full = false;
             }
             WrongDisk::Lost(paths) => {
-                for path in paths.into_iter().filter(|path| !was_given_up(&node.disk, path, self.plan.shards))
+                for path in paths
+                    .into_iter()
+                    .filter(|path| !was_given_up(&node.disk, path, self.plan.shards))
                 {
                     // A directory that was created in its place holds nothing important.
                     drop(node.disk.remove_dir_all(&path));
                     if let Err(error) = move_dir(&node.disk, &aside(&path), &path) {
-                        let life = Life { node: id, start: node.starts };
+                        let life = Life {
+                            node: id,
+                            start: node.starts,
+                        };
                         let reason = format!("{} cannot be put back: {error}", path.display());
-                        self.judge.fact(&Fact::Failed { life, group: GroupId::COORDINATOR, reason: &reason });
+                        self.judge.fact(&Fact::Failed {
+                            life,
+                            group: GroupId::COORDINATOR,
+                            reason: &reason,
+                        });
                         return;
                     }
                 }
@@ -163,7 +213,9 @@ impl World {
     /// Returns whether a rolled-back or incomplete disk explains why a node failed to start. If so, the node stays down
     /// until it has its intact disk back.
     pub(super) fn refuses_wrong_disk(&mut self, id: NodeId, reason: &str) -> bool {
-        let Some(node) = self.nodes.get_mut(&id).filter(|node| node.wrong.is_some()) else { return false };
+        let Some(node) = self.nodes.get_mut(&id).filter(|node| node.wrong.is_some()) else {
+            return false;
+        };
         node.is_barred = true;
         self.trace(Place::on(id), "no start", 0, || reason.to_owned());
         self.mark(Mark::LostPartRefused);
@@ -174,7 +226,9 @@ impl World {
     /// metadata group, the process exits.
     pub(super) fn closed_by_loss(&mut self, life: Life, group: GroupId) -> bool {
         let dir = Node::data_dir().join("groups").join(group.to_string());
-        let Some(node) = self.nodes.get_mut(&life.node) else { return false };
+        let Some(node) = self.nodes.get_mut(&life.node) else {
+            return false;
+        };
         match &node.wrong {
             Some(WrongDisk::Lost(paths)) if paths.iter().any(|path| dir.starts_with(path)) => {}
             Some(WrongDisk::Lost(_) | WrongDisk::RolledBack { .. }) | None => return false,
@@ -200,8 +254,13 @@ impl World {
             self.with_node(from, |node| node.identity.recorded_at_start = None);
             // In production, a node that does not know a caller asks its peers for the current brokers.
             for (node, other) in [(from, to), (to, from)] {
-                let process = self.nodes.get_mut(&node).and_then(|node| node.process.as_mut());
-                process.into_iter().for_each(|process| process.heartbeat.add_peers([other]));
+                let process = self
+                    .nodes
+                    .get_mut(&node)
+                    .and_then(|node| node.process.as_mut());
+                process
+                    .into_iter()
+                    .for_each(|process| process.heartbeat.add_peers([other]));
             }
         }
         stands
@@ -210,23 +269,40 @@ impl World {
     /// Makes the node `judge` check whether `other` started on a rolled-back disk. If not, `judge` saves `other`'s
     /// start count for later checks.
     fn check_peer(&mut self, judge: NodeId, other: NodeId) -> Result<(), Rollback> {
-        let start = self.nodes.get(&other).and_then(Node::start_record).expect("it runs");
+        let start = self
+            .nodes
+            .get(&other)
+            .and_then(Node::start_record)
+            .expect("it runs");
         let node = self.nodes.get_mut(&judge).expect("one of the nodes");
         node.save_peer_record(other);
         let last = node.identity.peers.entry(other).or_insert(start);
         start.follows(last)?;
-        *last = StartStamp { recorded: start.recorded.max(last.recorded), ..start };
+        *last = StartStamp {
+            recorded: start.recorded.max(last.recorded),
+            ..start
+        };
         Ok(())
     }
 
     /// Kills a node whose disk a peer rejected as rolled back, and keeps it from restarting. If the disk was not rolled
     /// back, the run fails.
     fn on_disk_rejected(&mut self, id: NodeId, outdated: Rollback) {
-        let Some(node) = self.nodes.get_mut(&id) else { return };
-        let life = Life { node: id, start: node.starts - 1 };
+        let Some(node) = self.nodes.get_mut(&id) else {
+            return;
+        };
+        let life = Life {
+            node: id,
+            start: node.starts - 1,
+        };
         if !node.is_rolled_back() {
-            let reason = format!("its disk is the right one, and was refused as an old copy: {outdated:?}");
-            self.judge.fact(&Fact::Failed { life, group: GroupId::COORDINATOR, reason: &reason });
+            let reason =
+                format!("its disk is the right one, and was refused as an old copy: {outdated:?}");
+            self.judge.fact(&Fact::Failed {
+                life,
+                group: GroupId::COORDINATOR,
+                reason: &reason,
+            });
             return;
         }
         node.is_barred = true;
@@ -244,12 +320,23 @@ const ASIDE: &str = "/aside";
 /// Returns whether a log directory that the simulator removed is obsolete, because its replica has since been copied
 /// again from the leader, or is about to be.
 fn was_given_up(disk: &SimDisk, path: &Path, shards: u32) -> bool {
-    let group = path.file_name().and_then(|name| name.to_str()?.parse::<u32>().ok());
-    let Some(group) = group.filter(|group| *group > 0) else { return false };
+    let group = path
+        .file_name()
+        .and_then(|name| name.to_str()?.parse::<u32>().ok());
+    let Some(group) = group.filter(|group| *group > 0) else {
+        return false;
+    };
     let shard = group % shards;
-    let states = StateFile::inspect(disk, &Node::data_dir().join(format!("shard-{shard}")), shard);
-    let floor = states.ok().and_then(|states| Some(states.get(&GroupId(group.into()))?.floor));
-    floor.is_none_or(|floor| floor == Position::ZERO) || disk.list(path).is_ok_and(|names| !names.is_empty())
+    let states = StateFile::inspect(
+        disk,
+        &Node::data_dir().join(format!("shard-{shard}")),
+        shard,
+    );
+    let floor = states
+        .ok()
+        .and_then(|states| Some(states.get(&GroupId(group.into()))?.floor));
+    floor.is_none_or(|floor| floor == Position::ZERO)
+        || disk.list(path).is_ok_and(|names| !names.is_empty())
 }
 
 /// Returns the path at which the simulator keeps a directory that it removed from a data directory.

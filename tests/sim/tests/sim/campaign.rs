@@ -25,8 +25,14 @@ fn a_short_campaign_upholds_every_property() {
 #[test]
 fn the_same_seed_produces_the_same_trace() {
     for seed in 0..12 {
-        let (first, second) = (run::run(seed, TraceDetail::Hash), run::run(seed, TraceDetail::Lines(10)));
-        assert_eq!(first.hash, second.hash, "seed {seed}: keeping lines, or a second run, changes the trace");
+        let (first, second) = (
+            run::run(seed, TraceDetail::Hash),
+            run::run(seed, TraceDetail::Lines(10)),
+        );
+        assert_eq!(
+            first.hash, second.hash,
+            "seed {seed}: keeping lines, or a second run, changes the trace"
+        );
         assert_eq!(first.events, second.events, "seed {seed}");
         assert_eq!(first.verdict, second.verdict, "seed {seed}");
     }

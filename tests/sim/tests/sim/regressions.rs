@@ -8,10 +8,20 @@ use raftline_proto::ids::{EntryId, GroupId, Index, Offset, Position, Term};
 use raftline_storage::{Log, LogOptions, SimDisk};
 
 const GROUP: GroupId = GroupId(1);
-const OPTIONS: LogOptions = LogOptions { segment_bytes: 4096, segment_ms: i64::MAX };
+const OPTIONS: LogOptions = LogOptions {
+    segment_bytes: 4096,
+    segment_ms: i64::MAX,
+};
 
 fn open(disk: &SimDisk) -> Log<SimDisk> {
-    Log::open(disk.clone(), Path::new("/log"), GROUP, OPTIONS, Position::ZERO).expect("the log opens")
+    Log::open(
+        disk.clone(),
+        Path::new("/log"),
+        GROUP,
+        OPTIONS,
+        Position::ZERO,
+    )
+    .expect("the log opens")
 }
 
 /// Appends an entry at `index` with a filler payload of size `bytes`.
@@ -59,7 +69,11 @@ fn an_orphaned_segment_does_not_reappear_after_the_next_power_cut() {
         assert_eq!(sync(&mut log).index, Index(3));
         for second in 0..20 {
             let found = open(&disk.crash(second)).last().index;
-            assert_eq!(found, Index(3), "seeds {seed} and {second}: durable entries were lost");
+            assert_eq!(
+                found,
+                Index(3),
+                "seeds {seed} and {second}: durable entries were lost"
+            );
         }
         assert_eq!(open(&disk.durable()).last().index, Index(3), "seed {seed}");
     }

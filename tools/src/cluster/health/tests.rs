@@ -13,9 +13,13 @@ fn healthy() -> ClusterSnapshot {
             .replicas(vec![1, 2, 3])
             .in_sync(vec![1, 2, 3])
     };
-    let topic = TopicInfo::default().name("t".into()).partitions((0..3).map(partition).collect());
-    let metadata =
-        ClusterMetadata::default().cluster_id("1".into()).coordinator_node(Some(1)).topics(vec![topic]);
+    let topic = TopicInfo::default()
+        .name("t".into())
+        .partitions((0..3).map(partition).collect());
+    let metadata = ClusterMetadata::default()
+        .cluster_id("1".into())
+        .coordinator_node(Some(1))
+        .topics(vec![topic]);
     let status = |node: u32| {
         NodeStatus::default()
             .node(node)
@@ -30,7 +34,11 @@ fn healthy() -> ClusterSnapshot {
                             .group(group.into())
                             .topic("t".into())
                             .partition(group - 1)
-                            .role(if group == node { "leader".into() } else { "follower".into() })
+                            .role(if group == node {
+                                "leader".into()
+                            } else {
+                                "follower".into()
+                            })
                             .term(1)
                             .commit_index(5000)
                             .last_index(5000)
@@ -39,7 +47,10 @@ fn healthy() -> ClusterSnapshot {
                     .collect(),
             )
     };
-    ClusterSnapshot { metadata, nodes: (1..=3).map(|node| (node, Ok(status(node)))).collect() }
+    ClusterSnapshot {
+        metadata,
+        nodes: (1..=3).map(|node| (node, Ok(status(node)))).collect(),
+    }
 }
 
 fn of(change: impl FnOnce(&mut ClusterSnapshot, &mut NodeStatus)) -> Health {
@@ -54,7 +65,10 @@ fn of(change: impl FnOnce(&mut ClusterSnapshot, &mut NodeStatus)) -> Health {
 
 fn check(change: impl FnOnce(&mut ClusterSnapshot, &mut NodeStatus), named: &str) {
     let problems = of(change).problems;
-    assert!(problems.len() == 1 && problems[0].contains(named), "{problems:?} should name `{named}`");
+    assert!(
+        problems.len() == 1 && problems[0].contains(named),
+        "{problems:?} should name `{named}`"
+    );
 }
 
 #[test]
@@ -64,11 +78,21 @@ fn metadata_voters_count_once_the_change_is_committed() {
         move |sight: &mut ClusterSnapshot, status: &mut NodeStatus| {
             let wanted = |node| BrokerInfo::default().node(node).voter(true);
             sight.metadata.brokers = (1..=3).map(wanted).collect();
-            status.replicas.push(ReplicaStatus::default().voters(voters).voters_before(voters_before));
+            status.replicas.push(
+                ReplicaStatus::default()
+                    .voters(voters)
+                    .voters_before(voters_before),
+            );
         }
     };
-    check(change(&[1], &[]), "voters are changing from brokers 1 to brokers 1,2,3");
-    check(change(&[1, 2, 3], &[1]), "voters are changing from brokers 1 to brokers 1,2,3");
+    check(
+        change(&[1], &[]),
+        "voters are changing from brokers 1 to brokers 1,2,3",
+    );
+    check(
+        change(&[1, 2, 3], &[1]),
+        "voters are changing from brokers 1 to brokers 1,2,3",
+    );
     assert_eq!(of(change(&[1, 2, 3], &[])), Health::default());
 }
 
@@ -80,24 +104,45 @@ fn one_voter_among_three_brokers_is_a_warning() {
         health.problems.is_empty() && health.warnings[0].contains("only broker 3 can vote"),
         "{health:?}"
     );
-    assert_eq!(of(|sight, _| sight.metadata.brokers = (2..=3).map(broker).collect()), Health::default());
+    assert_eq!(
+        of(|sight, _| sight.metadata.brokers = (2..=3).map(broker).collect()),
+        Health::default()
+    );
 }
 
 #[test]
 fn every_kind_of_problem_is_reported() {
     assert_eq!(Health::of(&healthy()), Health::default());
     check(|sight, _| sight.metadata.cluster_id.clear(), "not formed");
-    check(|sight, _| sight.metadata.coordinator_node = None, "the metadata group has no leader");
-    check(|sight, _| sight.metadata.topics[0].partitions[0].leader_node = None, "t/0 has no leader");
+    check(
+        |sight, _| sight.metadata.coordinator_node = None,
+        "the metadata group has no leader",
+    );
+    check(
+        |sight, _| sight.metadata.topics[0].partitions[0].leader_node = None,
+        "t/0 has no leader",
+    );
     let leaderless = |sight: &mut ClusterSnapshot, _: &mut NodeStatus| {
         for partition in &mut sight.metadata.topics[0].partitions {
             partition.leader_node = None;
         }
     };
-    check(leaderless, "t/0, t/1, t/2 have no leader: a majority of brokers 1,2,3");
-    check(|_, status| status.disk_free_bytes = 99, "it rejects produce requests");
-    check(|_, status| status.disk_free_bytes = 149, "it will reject produce requests");
-    check(|_, status| status.replicas[0].failure = "bad sector".into(), "replica of t/0 offline: bad sector");
+    check(
+        leaderless,
+        "t/0, t/1, t/2 have no leader: a majority of brokers 1,2,3",
+    );
+    check(
+        |_, status| status.disk_free_bytes = 99,
+        "it rejects produce requests",
+    );
+    check(
+        |_, status| status.disk_free_bytes = 149,
+        "it will reject produce requests",
+    );
+    check(
+        |_, status| status.replicas[0].failure = "bad sector".into(),
+        "replica of t/0 offline: bad sector",
+    );
     check(
         |_, status| status.replicas[1].role = "joining".into(),
         "broker 1 cannot vote in leader elections for t/1 until",
@@ -108,17 +153,32 @@ fn every_kind_of_problem_is_reported() {
         "broker 1 has not loaded its replica of Raft \
         group 2 yet",
     );
-    check(|_, status| status.descriptors_open = 91, "91 of 100 file descriptors");
+    check(
+        |_, status| status.descriptors_open = 91,
+        "91 of 100 file descriptors",
+    );
     let slow = Some(Condition::default().disk_slow(true));
-    check(|_, status| (status.slow_sync_ms, status.condition) = (3200, slow), "took 3 s");
+    check(
+        |_, status| (status.slow_sync_ms, status.condition) = (3200, slow),
+        "took 3 s",
+    );
     let once = of(|_, status| status.slow_sync_ms = 3200);
-    assert!(once.problems.is_empty() && once.warnings[0].contains("took 3 s"), "{once:?}");
-    check(|_, status| status.descriptors_short = true, "had to wait for a free file descriptor");
+    assert!(
+        once.problems.is_empty() && once.warnings[0].contains("took 3 s"),
+        "{once:?}"
+    );
+    check(
+        |_, status| status.descriptors_short = true,
+        "had to wait for a free file descriptor",
+    );
     check(
         |_, status| (status.files_free, status.files_max) = (8, 90),
         "its disk has only 8 of 90 inodes free",
     );
-    check(|_, status| status.connections_refused = true, "rejected connections");
+    check(
+        |_, status| status.connections_refused = true,
+        "rejected connections",
+    );
     let clock = Condition::default().clock_off(true);
     check(|_, status| status.condition = Some(clock), "wall clock");
     let stuck = Condition::default().stuck_shards(vec![2]);
@@ -126,7 +186,11 @@ fn every_kind_of_problem_is_reported() {
         |_, status| (status.condition, status.replicas[1]) = (Some(stuck), untold("stuck")),
         "shard 2 is stalled",
     );
-    let alarm = AlarmStatus::default().group(2).topic("t".into()).partition(1).text("Odd".into());
+    let alarm = AlarmStatus::default()
+        .group(2)
+        .topic("t".into())
+        .partition(1)
+        .text("Odd".into());
     check(
         |_, status| (status.alarm_count, status.alarms) = (4, vec![alarm]),
         "4 alarms (failed internal consistency checks) since it started. This indicates a bug or corrupt \
@@ -138,9 +202,15 @@ fn every_kind_of_problem_is_reported() {
         "since it started. The latest alarm, in the metadata log, says: Odd",
     );
     let peer = PeerStatus::default().node(2).address("b:9".into());
-    check(|_, status| status.peers = vec![peer.clone()], "cannot reach broker 2 at b:9");
+    check(
+        |_, status| status.peers = vec![peer.clone()],
+        "cannot reach broker 2 at b:9",
+    );
     // A broker that nobody can reach yields one line, as long as no replica is out of sync.
-    let down = AdminError::NodeSilent { node: 2, reason: "refused".into() };
+    let down = AdminError::NodeSilent {
+        node: 2,
+        reason: "refused".into(),
+    };
     check(
         |sight, status| {
             sight.nodes.insert(2, Err(down));
@@ -156,7 +226,10 @@ fn lag_is_measured_from_each_replicas_own_status() {
         |_, status| status.replicas[1].last_index = 3999,
         "broker 1 is 1001 log entries behind the leader of t/1",
     );
-    assert_eq!(of(|_, status| status.replicas[1].last_index = 4000).problems, Vec::<String>::new());
+    assert_eq!(
+        of(|_, status| status.replicas[1].last_index = 4000).problems,
+        Vec::<String>::new()
+    );
     // A small but lasting lag: the leader no longer counts the replica as in sync.
     check(
         |sight, _| {
@@ -170,7 +243,11 @@ fn lag_is_measured_from_each_replicas_own_status() {
         sight.metadata.topics[0].partitions[0].in_sync = vec![2, 3];
         status.replicas[0].failure = "bad sector".into();
     });
-    assert_eq!(closed.problems, ["broker 1 took its replica of t/0 offline: bad sector"], "said once");
+    assert_eq!(
+        closed.problems,
+        ["broker 1 took its replica of t/0 offline: bad sector"],
+        "said once"
+    );
 }
 
 #[test]
@@ -178,23 +255,43 @@ fn leaders_on_one_node_are_a_warning() {
     let mut sight = healthy();
     for (node, status) in &mut sight.nodes {
         for replica in &mut status.as_mut().expect("up").replicas {
-            replica.role = if *node == 1 { "leader".into() } else { "follower".into() };
+            replica.role = if *node == 1 {
+                "leader".into()
+            } else {
+                "follower".into()
+            };
         }
     }
     let health = Health::of(&sight);
     assert_eq!(health.problems, Vec::<String>::new());
-    assert!(health.warnings.len() == 1 && health.warnings[0].contains("broker 1 leads all 3"), "{health:?}");
+    assert!(
+        health.warnings.len() == 1 && health.warnings[0].contains("broker 1 leads all 3"),
+        "{health:?}"
+    );
 }
 
 #[test]
 fn brokers_without_a_kafka_listener_are_named_if_others_have_one() {
     let warning = |listening: &[u32]| {
         let mut cluster = healthy();
-        let address = |node| listening.contains(&node).then(|| "localhost:9092".to_owned());
-        let broker = |node| BrokerInfo::default().node(node).kafka_address(address(node));
+        let address = |node| {
+            listening
+                .contains(&node)
+                .then(|| "localhost:9092".to_owned())
+        };
+        let broker = |node| {
+            BrokerInfo::default()
+                .node(node)
+                .kafka_address(address(node))
+        };
         cluster.metadata.brokers = (1..=3).map(broker).collect();
-        Health::of(&cluster).warnings.into_iter().find(|warning| warning.contains("--kafka"))
+        Health::of(&cluster)
+            .warnings
+            .into_iter()
+            .find(|warning| warning.contains("--kafka"))
     };
     assert_eq!((warning(&[]), warning(&[1, 2, 3])), (None, None));
-    assert!(warning(&[1, 2]).is_some_and(|warning| warning.contains("no Kafka listener on broker 3,")));
+    assert!(
+        warning(&[1, 2]).is_some_and(|warning| warning.contains("no Kafka listener on broker 3,"))
+    );
 }

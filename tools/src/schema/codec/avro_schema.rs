@@ -2,9 +2,9 @@
 //! works around the checks that would reject a registered schema.
 
 use apache_avro::validator::{
-    EnumSymbolNameValidator, RecordFieldNameValidator, SchemaNameValidator, SchemaNamespaceValidator,
-    set_enum_symbol_name_validator, set_record_field_name_validator, set_schema_name_validator,
-    set_schema_namespace_validator,
+    EnumSymbolNameValidator, RecordFieldNameValidator, SchemaNameValidator,
+    SchemaNamespaceValidator, set_enum_symbol_name_validator, set_record_field_name_validator,
+    set_schema_name_validator, set_schema_namespace_validator,
 };
 use apache_avro::{AvroResult, Schema};
 use raftline_schemas::Reference;
@@ -12,13 +12,18 @@ use raftline_schemas::avro::inline_references;
 use serde_json::Value;
 
 /// Returns the schema and the schemas that it refers to.
-pub(super) fn parse(text: &str, references: &[Reference<'_>]) -> anyhow::Result<(Schema, Vec<Schema>)> {
+pub(super) fn parse(
+    text: &str,
+    references: &[Reference<'_>],
+) -> anyhow::Result<(Schema, Vec<Schema>)> {
     // Each of these fails only if it was called before.
     drop(set_schema_name_validator(Box::new(AnyName)));
     drop(set_schema_namespace_validator(Box::new(AnyName)));
     drop(set_enum_symbol_name_validator(Box::new(AnyName)));
     drop(set_record_field_name_validator(Box::new(AnyName)));
-    if let Ok(parsed) = Schema::parse_str_with_list(text, references.iter().map(|reference| reference.text)) {
+    if let Ok(parsed) =
+        Schema::parse_str_with_list(text, references.iter().map(|reference| reference.text))
+    {
         return Ok(parsed);
     }
     let plain: Value = serde_json::from_str(&inline_references(text, references)?)?;
@@ -35,7 +40,8 @@ fn without_defaults(schema: Value) -> Value {
             let kept = attributes
                 .into_iter()
                 .filter(|(name, _)| !["default", "order", "aliases"].contains(&name.as_str()));
-            kept.map(|(name, value)| (name, without_defaults(value))).collect()
+            kept.map(|(name, value)| (name, without_defaults(value)))
+                .collect()
         }
         other => other,
     }
@@ -76,13 +82,30 @@ mod tests {
     fn round_trips_records_of_schemas_that_the_avro_library_rejects() {
         let fixed = r#"{"type":"fixed","name":"F","namespace":"","size":1}"#;
         for (fields, record) in [
-            (r#"{"name":"note","type":"string","default":null}"#.to_owned(), r#"{"note":"x"}"#),
-            (r#"{"name":"first name","type":"int","order":"ASCENDING"}"#.to_owned(), r#"{"first name":1}"#),
-            (format!(r#"{{"name":"a","type":{fixed}}},{{"name":"b","type":"F"}}"#), r#"{"a":"x","b":"y"}"#),
+            (
+                r#"{"name":"note","type":"string","default":null}"#.to_owned(),
+                r#"{"note":"x"}"#,
+            ),
+            (
+                r#"{"name":"first name","type":"int","order":"ASCENDING"}"#.to_owned(),
+                r#"{"first name":1}"#,
+            ),
+            (
+                format!(r#"{{"name":"a","type":{fixed}}},{{"name":"b","type":"F"}}"#),
+                r#"{"a":"x","b":"y"}"#,
+            ),
         ] {
-            let text = format!(r#"{{"type":"record","name":"R","namespace":"my-db","fields":[{fields}]}}"#);
+            let text = format!(
+                r#"{{"type":"record","name":"R","namespace":"my-db","fields":[{fields}]}}"#
+            );
             let (schema, others) = super::parse(&text, &[]).unwrap();
-            let codec = Codec { id: 1, kind: Kind::Avro { schema: Box::new(schema), others } };
+            let codec = Codec {
+                id: 1,
+                kind: Kind::Avro {
+                    schema: Box::new(schema),
+                    others,
+                },
+            };
             let written = codec.encode(record.as_bytes()).unwrap();
             assert_eq!(codec.decode(&written[5..]).unwrap(), record.as_bytes());
         }

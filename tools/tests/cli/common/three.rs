@@ -45,7 +45,15 @@ impl ThreeBrokers {
         }
         three.until_healthy();
         let partitions = partitions.to_string();
-        three.run(&["topic", "create", "t", "--partitions", &partitions, "--replication", "3"]);
+        three.run(&[
+            "topic",
+            "create",
+            "t",
+            "--partitions",
+            &partitions,
+            "--replication",
+            "3",
+        ]);
         three.until_healthy();
         three
     }
@@ -53,13 +61,20 @@ impl ThreeBrokers {
     /// Creates a temporary directory and reserves three addresses, without starting any broker.
     pub fn unstarted() -> Self {
         let folder = tempfile::tempdir().expect("a folder");
-        Self { folder, addresses: free_addresses(3).expect("free ports"), brokers: vec![None, None, None] }
+        Self {
+            folder,
+            addresses: free_addresses(3).expect("free ports"),
+            brokers: vec![None, None, None],
+        }
     }
 
     /// Starts one of the cluster's three initial brokers.
     pub fn start_one(&mut self, node: usize, more: &[&str]) {
-        let peers =
-            self.addresses.iter().zip(1..=3).map(|(address, peer)| format!("--peer={peer}={address}"));
+        let peers = self
+            .addresses
+            .iter()
+            .zip(1..=3)
+            .map(|(address, peer)| format!("--peer={peer}={address}"));
         let peers: Vec<String> = peers.collect();
         self.start_with(node, &peers, more);
     }
@@ -67,23 +82,40 @@ impl ThreeBrokers {
     /// Starts a new or stopped broker, which joins the cluster by contacting the broker with id `by`.
     pub fn join(&mut self, node: usize, by: usize) {
         if node > self.brokers.len() {
-            self.addresses.extend(free_addresses(1).expect("a free port"));
+            self.addresses
+                .extend(free_addresses(1).expect("a free port"));
             self.brokers.push(None);
         }
-        let place =
-            [format!("--grpc={}", self.addresses[node - 1]), format!("--join={}", self.addresses[by - 1])];
+        let place = [
+            format!("--grpc={}", self.addresses[node - 1]),
+            format!("--join={}", self.addresses[by - 1]),
+        ];
         self.start_with(node, &place, &[]);
     }
 
     /// Starts a broker. `place` holds the flags with which it finds its peers.
     pub fn start_with(&mut self, node: usize, place: &[String], more: &[&str]) {
-        let log =
-            std::fs::File::options().create(true).append(true).open(self.log_file(node)).expect("a log");
+        let log = std::fs::File::options()
+            .create(true)
+            .append(true)
+            .open(self.log_file(node))
+            .expect("a log");
         let mut command = Command::new(env!("CARGO_BIN_EXE_raftline"));
-        command.args(["broker", "--node-id", &node.to_string(), "--cluster", "health"]);
+        command.args([
+            "broker",
+            "--node-id",
+            &node.to_string(),
+            "--cluster",
+            "health",
+        ]);
         command.arg("--data-dir").arg(self.data_dir(node));
-        let child =
-            command.args(place).args(more).stdin(Stdio::null()).stderr(log).spawn().expect("the binary runs");
+        let child = command
+            .args(place)
+            .args(more)
+            .stdin(Stdio::null())
+            .stderr(log)
+            .spawn()
+            .expect("the binary runs");
         self.brokers[node - 1] = Some(child);
     }
 
@@ -112,7 +144,10 @@ impl ThreeBrokers {
             .args(args)
             .output()
             .expect("the binary runs");
-        (output.status.code(), serde_json::from_slice(&output.stdout).unwrap_or(Value::Null))
+        (
+            output.status.code(),
+            serde_json::from_slice(&output.stdout).unwrap_or(Value::Null),
+        )
     }
 
     /// Runs a command with text output, and returns its stdout and stderr.
@@ -122,14 +157,23 @@ impl ThreeBrokers {
             .args(args)
             .output()
             .expect("the binary runs");
-        format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
+        format!(
+            "{}{}",
+            String::from_utf8_lossy(&output.stdout),
+            String::from_utf8_lossy(&output.stderr)
+        )
     }
 
     /// Starts a command with piped stdin, stdout and stderr.
     pub fn spawn(&self, arguments: &[&str]) -> Child {
         let mut command = Command::new(env!("CARGO_BIN_EXE_raftline"));
-        command.args(["--brokers", &self.addresses.join(",")]).args(arguments);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+            .args(["--brokers", &self.addresses.join(",")])
+            .args(arguments);
+        command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
         command.spawn().expect("the binary runs")
     }
 
@@ -153,7 +197,12 @@ impl ThreeBrokers {
     /// Writes lines to a topic.
     pub fn write(&self, topic: &str, lines: &str) {
         let mut child = self.spawn(&["produce", topic]);
-        child.stdin.take().expect("piped").write_all(lines.as_bytes()).expect("it reads them");
+        child
+            .stdin
+            .take()
+            .expect("piped")
+            .write_all(lines.as_bytes())
+            .expect("it reads them");
         assert!(child.wait().expect("ended").success());
     }
 
@@ -166,14 +215,21 @@ impl ThreeBrokers {
             let problems: Vec<String> =
                 serde_json::from_value(health["problems"].clone()).unwrap_or_default();
             let is_named = |what: &&str| problems.iter().any(|problem| problem.contains(what));
-            let is_expected =
-                |problem: &&String| named.iter().chain(beside).any(|what| problem.contains(what));
+            let is_expected = |problem: &&String| {
+                named
+                    .iter()
+                    .chain(beside)
+                    .any(|what| problem.contains(what))
+            };
             if named.iter().all(is_named) && problems.iter().all(|problem| is_expected(&problem)) {
                 assert_eq!(code, Some(if named.is_empty() { 0 } else { 10 }));
                 assert_eq!(health["healthy"], named.is_empty());
                 return problems;
             }
-            assert!(began.elapsed() < WAIT_MAX, "{named:?} is not what is wrong: {problems:#?}");
+            assert!(
+                began.elapsed() < WAIT_MAX,
+                "{named:?} is not what is wrong: {problems:#?}"
+            );
         }
     }
 
@@ -185,7 +241,9 @@ impl ThreeBrokers {
     pub fn under_replicated(&self) -> usize {
         let (_, listed) = self.run(&["partition", "list", "--topic", "t"]);
         let all = listed.as_array().expect("a list");
-        all.iter().filter(|partition| partition["under_replicated"] == true).count()
+        all.iter()
+            .filter(|partition| partition["under_replicated"] == true)
+            .count()
     }
 }
 

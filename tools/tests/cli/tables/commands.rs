@@ -10,26 +10,65 @@ fn words(line: &str) -> Vec<&str> {
 #[test]
 fn tables_are_created_listed_and_described() {
     let broker = Broker::start();
-    assert_eq!(broker.text(&words("table create kv --quota 64MiB"), b""), "Created table kv\n");
-    assert!(broker.refused(&words("table create kv"), b"").contains("exists"));
-    assert_eq!(broker.json(&words("table create kv --if-not-exists"), b"")["created"], false);
+    assert_eq!(
+        broker.text(&words("table create kv --quota 64MiB"), b""),
+        "Created table kv\n"
+    );
+    assert!(
+        broker
+            .refused(&words("table create kv"), b"")
+            .contains("exists")
+    );
+    assert_eq!(
+        broker.json(&words("table create kv --if-not-exists"), b"")["created"],
+        false
+    );
     broker.ok(&words("topic create plain"), b"");
-    assert!(broker.refused(&words("table create plain --if-not-exists"), b"").contains("an ordinary topic"));
+    assert!(
+        broker
+            .refused(&words("table create plain --if-not-exists"), b"")
+            .contains("an ordinary topic")
+    );
 
     broker.ok(&words("table put kv a 1"), b"");
     let listed = broker.text(&words("table list"), b"");
-    assert!(listed.contains("\nkv ") && !listed.contains("plain"), "{listed}");
     assert!(
-        broker.json(&words("table list"), b"").as_array().unwrap().iter().any(|table| table["table"] == "kv")
+        listed.contains("\nkv ") && !listed.contains("plain"),
+        "{listed}"
+    );
+    assert!(
+        broker
+            .json(&words("table list"), b"")
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|table| table["table"] == "kv")
     );
     let described = broker.json(&words("table describe kv"), b"");
-    assert_eq!(["revision", "keys", "quota_bytes"].map(|field| &described[field]), [2, 1, 64 << 20]);
-    assert!(broker.text(&words("table describe kv"), b"").contains("of 64.0 MiB"));
+    assert_eq!(
+        ["revision", "keys", "quota_bytes"].map(|field| &described[field]),
+        [2, 1, 64 << 20]
+    );
+    assert!(
+        broker
+            .text(&words("table describe kv"), b"")
+            .contains("of 64.0 MiB")
+    );
 
     broker.ok(&words("topic delete kv"), b"");
-    for line in ["describe kv", "get kv a", "put kv a 1", "delete kv a", "scan kv", "watch kv --revision 1"] {
+    for line in [
+        "describe kv",
+        "get kv a",
+        "put kv a 1",
+        "delete kv a",
+        "scan kv",
+        "watch kv --revision 1",
+    ] {
         let error = broker.refused(&words(&format!("table {line}")), b"");
-        assert!(error.contains("raftline table create kv"), "{line}: {error}");
+        assert!(
+            error.contains("raftline table create kv"),
+            "{line}: {error}"
+        );
     }
 }
 
@@ -48,26 +87,45 @@ fn keys_are_written_read_scanned_and_watched() {
         broker.json(&words("table put kv b"), b"\xff\x1b\n"),
         json!({ "table": "kv", "key": "b", "revision": 5 })
     );
-    assert!(broker.refused(&words("table put kv b"), &vec![0; 2 << 20]).contains("1.5 MiB"));
+    assert!(
+        broker
+            .refused(&words("table put kv b"), &vec![0; 2 << 20])
+            .contains("1.5 MiB")
+    );
 
     assert_eq!(broker.ok(&words("table get kv b"), b""), b"\xff\x1b\n");
-    assert_eq!(broker.json(&words("table get kv b --serializable"), b"")["value_base64"], "/xsK");
+    assert_eq!(
+        broker.json(&words("table get kv b --serializable"), b"")["value_base64"],
+        "/xsK"
+    );
     let expected = json!({ "key": "a/2", "value": "2", "revision": 4, "create_revision": 3, "version": 2, "lease": null });
     assert_eq!(broker.json(&words("table get kv a/2"), b""), expected);
     assert!(refused("get kv c").contains("has no key `c`"));
 
     assert_eq!(run("scan kv --prefix a/"), "a/1\t-1\na/2\t2\n");
     assert_eq!(run("scan kv --keys-only --reverse -n 2"), "b\na/2\n");
-    assert_eq!(run("scan kv --from a/2 --until b --revision 3"), "a/2\ttwo\n");
+    assert_eq!(
+        run("scan kv --from a/2 --until b --revision 3"),
+        "a/2\ttwo\n"
+    );
     assert_eq!(broker.json(&words("table scan kv a/2"), b""), expected);
     assert!(refused("scan kv --from b --until a").contains("--from must be below"));
 
     assert_eq!(run("delete kv --prefix a/"), "Deleted 2 keys\n");
     assert_eq!(run("delete kv a/1"), "Deleted 0 keys\n");
-    assert_eq!(broker.json(&words("table delete kv --all"), b"")["deleted"], 1);
-    assert_eq!(run("watch kv a/1 --revision 1 -n 2"), "2\tput\ta/1\t-1\n6\tdelete\ta/1\n");
+    assert_eq!(
+        broker.json(&words("table delete kv --all"), b"")["deleted"],
+        1
+    );
+    assert_eq!(
+        run("watch kv a/1 --revision 1 -n 2"),
+        "2\tput\ta/1\t-1\n6\tdelete\ta/1\n"
+    );
     let event = broker.json(&words("table watch kv --revision 7 -n 1"), b"");
-    assert_eq!(event, json!({ "type": "delete", "key": "b", "revision": 7 }));
+    assert_eq!(
+        event,
+        json!({ "type": "delete", "key": "b", "revision": 7 })
+    );
 }
 
 #[test]
@@ -82,8 +140,10 @@ fn invalid_arguments_exit_with_code_2() {
         "lock job",
         "lock job --ttl 1 -- true",
     ] {
-        let output =
-            std::process::Command::new(env!("CARGO_BIN_EXE_raftline")).args(words(line)).output().unwrap();
+        let output = std::process::Command::new(env!("CARGO_BIN_EXE_raftline"))
+            .args(words(line))
+            .output()
+            .unwrap();
         assert_eq!(output.status.code(), Some(2), "{line}");
     }
 }
@@ -111,13 +171,30 @@ fn the_topic_is_a_change_feed_that_rejects_producers() {
     let feed = broker.text(&words("consume kv --until-end -o json"), b"");
     let records = feed.lines().map(|line| line.parse::<Value>().unwrap());
     let changes: Vec<Value> = records
-        .filter(|record| record["key"].as_str().is_some_and(|key| !key.starts_with("__raftline/")))
+        .filter(|record| {
+            record["key"]
+                .as_str()
+                .is_some_and(|key| !key.starts_with("__raftline/"))
+        })
         .collect();
-    let values: Vec<Value> = changes.iter().map(|record| json!([record["key"], record["value"]])).collect();
-    assert_eq!(values, [json!(["a", "1"]), json!(["a", "2"]), json!(["a", null])]);
+    let values: Vec<Value> = changes
+        .iter()
+        .map(|record| json!([record["key"], record["value"]]))
+        .collect();
+    assert_eq!(
+        values,
+        [json!(["a", "1"]), json!(["a", "2"]), json!(["a", null])]
+    );
     let headers = changes[1]["headers"].as_array().unwrap();
-    for (name, value) in [("revision", "3"), ("create_revision", "2"), ("version", "2")] {
-        assert!(headers.contains(&json!({ "name": name, "value": value })), "{headers:?}");
+    for (name, value) in [
+        ("revision", "3"),
+        ("create_revision", "2"),
+        ("version", "2"),
+    ] {
+        assert!(
+            headers.contains(&json!({ "name": name, "value": value })),
+            "{headers:?}"
+        );
     }
 }
 
@@ -130,7 +207,11 @@ fn a_lock_in_a_misspelt_table_is_an_error() {
 #[test]
 fn health_warns_while_a_table_is_nearly_full() {
     let broker = Broker::start();
-    let warns = || broker.text(&words("cluster health"), b"").contains("the table `kv` has used over 90 %");
+    let warns = || {
+        broker
+            .text(&words("cluster health"), b"")
+            .contains("the table `kv` has used over 90 %")
+    };
     broker.ok(&words("table create kv --quota 2KiB"), b"");
     broker.ok(&words("table put kv a"), &[b'x'; 1800]);
     assert!(warns());

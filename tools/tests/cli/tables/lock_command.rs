@@ -15,8 +15,21 @@ struct Contender {
 
 impl Contender {
     fn start(broker: &Broker, ttl: &str, script: &str) -> Self {
-        let mut child = broker.spawn(&["lock", "job", "--table=kv", "--ttl", ttl, "--", "sh", "-c", script]);
-        Self { stdout: BufReader::new(child.stdout.take().unwrap()), child }
+        let mut child = broker.spawn(&[
+            "lock",
+            "job",
+            "--table=kv",
+            "--ttl",
+            ttl,
+            "--",
+            "sh",
+            "-c",
+            script,
+        ]);
+        Self {
+            stdout: BufReader::new(child.stdout.take().unwrap()),
+            child,
+        }
     }
 
     fn line(&mut self) -> String {
@@ -50,7 +63,11 @@ impl Drop for Contender {
 fn the_command_gets_the_token_and_sets_the_exit_code() {
     let broker = Broker::start();
     let run = |command: &[&str]| broker.run(&[&["lock", "job", "--"], command].concat(), b"input");
-    let output = run(&["sh", "-c", "echo $LOCK_TABLE $LOCK_FENCING_TOKEN ${LOCK_KEY%/*} $(cat); exit 7"]);
+    let output = run(&[
+        "sh",
+        "-c",
+        "echo $LOCK_TABLE $LOCK_FENCING_TOKEN ${LOCK_KEY%/*} $(cat); exit 7",
+    ]);
     assert_eq!(
         (output.status.code(), &output.stdout[..]),
         (Some(7), &b"etcd 2 job input\n"[..]),
@@ -69,7 +86,18 @@ async fn waiters_leave_on_a_signal_and_holders_forward_it() {
     let script = "trap 'echo reload' USR1; trap 'exit 3' TERM; sleep 60 & echo ready; wait; wait";
     let mut holder = Contender::start(&broker, "600", script);
     assert_eq!(holder.line(), "ready");
-    let taken = broker.run(&["lock", "job", "--table=kv", "--no-wait", "--", "echo", "ran"], b"");
+    let taken = broker.run(
+        &[
+            "lock",
+            "job",
+            "--table=kv",
+            "--no-wait",
+            "--",
+            "echo",
+            "ran",
+        ],
+        b"",
+    );
     assert_eq!((taken.status.code(), taken.stdout.len()), (Some(10), 0));
     let [leaving, staying] =
         ["echo left", "echo stayed"].map(|script| Contender::start(&broker, "600", script));
@@ -95,12 +123,22 @@ async fn a_paused_holder_is_fenced_and_its_command_is_stopped() {
                   sleep 60 & echo $LOCK_KEY=$LOCK_FENCING_TOKEN; wait";
     let mut holder = Contender::start(&broker, "4", script);
     let fence = holder.line();
-    broker.ok(&["table", "put", "kv", "data", "in time", "--fence", &fence], b"");
+    broker.ok(
+        &["table", "put", "kv", "data", "in time", "--fence", &fence],
+        b"",
+    );
 
     holder.signal(Signal::STOP);
     let _successor = in_time(table.lock("job", LONG_TTL)).await.unwrap();
-    for write in [&["table", "put", "kv", "data", "too late"][..], &["table", "delete", "kv", "data"]] {
-        assert!(broker.refused(&[write, &["--fence", &fence]].concat(), b"").contains("is not held"));
+    for write in [
+        &["table", "put", "kv", "data", "too late"][..],
+        &["table", "delete", "kv", "data"],
+    ] {
+        assert!(
+            broker
+                .refused(&[write, &["--fence", &fence]].concat(), b"")
+                .contains("is not held")
+        );
     }
     assert_eq!(table.get("data").await.unwrap().unwrap().value, "in time");
     holder.signal(Signal::CONT);
@@ -116,7 +154,9 @@ async fn a_waiter_whose_lease_ends_never_runs_its_command() {
     next_put(&mut queue).await;
     let waiting = next_put(&mut queue).await;
     waiter.signal(Signal::STOP);
-    assert!(matches!(in_time(queue.next()).await, Ok(WatchEvent::Delete { key, .. }) if key == waiting.key));
+    assert!(
+        matches!(in_time(queue.next()).await, Ok(WatchEvent::Delete { key, .. }) if key == waiting.key)
+    );
     holder.release().await.unwrap();
     waiter.signal(Signal::CONT);
     assert_eq!(waiter.finish(), (Some(1), String::new()));

@@ -21,13 +21,30 @@ async fn a_lease_is_renewed_until_it_is_revoked_or_dropped() {
 
     // A longer lease whose holder dies serves as the clock: its end shows that the first one has been renewed.
     let mut queue = queue_of(&table, "clock");
-    let mut holder =
-        broker.spawn(&["lock", "clock", "--table=kv", "--ttl=5", "--", "sh", "-c", "kill -9 $PPID"]);
+    let mut holder = broker.spawn(&[
+        "lock",
+        "clock",
+        "--table=kv",
+        "--ttl=5",
+        "--",
+        "sh",
+        "-c",
+        "kill -9 $PPID",
+    ]);
     next_put(&mut queue).await;
-    assert!(matches!(in_time(queue.next()).await, Ok(WatchEvent::Delete { .. })));
+    assert!(matches!(
+        in_time(queue.next()).await,
+        Ok(WatchEvent::Delete { .. })
+    ));
     assert_eq!(holder.wait().unwrap().code(), None);
     assert!(!lease.is_lost());
-    assert!(table.commit(Txn::new().when(Compare::lease("a", lease.id()))).await.unwrap().succeeded);
+    assert!(
+        table
+            .commit(Txn::new().when(Compare::lease("a", lease.id())))
+            .await
+            .unwrap()
+            .succeeded
+    );
 
     let lost = lease.lost();
     lease.revoke().await.unwrap();
@@ -38,7 +55,10 @@ async fn a_lease_is_renewed_until_it_is_revoked_or_dropped() {
     table.put_with_lease("b", "1", lease.id()).await.unwrap();
     let mut watch = table.watch(KeyRange::key("b")).await.unwrap();
     drop(lease);
-    assert!(matches!(in_time(watch.next()).await, Ok(WatchEvent::Delete { .. })));
+    assert!(matches!(
+        in_time(watch.next()).await,
+        Ok(WatchEvent::Delete { .. })
+    ));
 }
 
 #[tokio::test]
@@ -51,10 +71,18 @@ async fn holders_and_waiters_lose_their_leases_when_no_broker_answers() {
     next_put(&mut queue).await;
     broker.pause();
     // The margin is for a busy machine, and is below the time after which the connection would be closed.
-    tokio::time::timeout(ttl + Duration::from_secs(2), holder.lost()).await.unwrap();
+    tokio::time::timeout(ttl + Duration::from_secs(2), holder.lost())
+        .await
+        .unwrap();
     assert!(holder.lease().is_lost());
     let result = in_time(waiter).await.unwrap();
-    assert!(matches!(result, Err(TableError::LockLost { .. } | TableError::TimedOut { .. })), "{result:?}");
+    assert!(
+        matches!(
+            result,
+            Err(TableError::LockLost { .. } | TableError::TimedOut { .. })
+        ),
+        "{result:?}"
+    );
 }
 
 #[tokio::test]
@@ -65,7 +93,10 @@ async fn a_lock_passes_to_waiters_in_order_and_fences_former_holders() {
     let entry = next_put(&mut queue).await;
     assert_eq!(
         (first.key(), first.token()),
-        (&*format!("job/{:x}", first.lease().id().0), entry.create_revision)
+        (
+            &*format!("job/{:x}", first.lease().id().0),
+            entry.create_revision
+        )
     );
     let mut waiters = Vec::new();
     for _ in 0..3 {
@@ -74,12 +105,20 @@ async fn a_lock_passes_to_waiters_in_order_and_fences_former_holders() {
     }
     let [cancelled, second, third] = waiters.try_into().unwrap();
     cancelled.abort();
-    assert!(matches!(in_time(queue.next()).await, Ok(WatchEvent::Delete { .. })));
+    assert!(matches!(
+        in_time(queue.next()).await,
+        Ok(WatchEvent::Delete { .. })
+    ));
     assert!(table.try_lock("job", LONG_TTL).await.unwrap().is_none());
     assert_eq!(table.count(KeyRange::prefix("job/")).await, Ok(3));
     assert!(!second.is_finished(), "its predecessor was only a waiter");
 
-    let (write, token) = (Txn::new().when(first.fence()).then(Operation::put("data", "1")), first.token());
+    let (write, token) = (
+        Txn::new()
+            .when(first.fence())
+            .then(Operation::put("data", "1")),
+        first.token(),
+    );
     assert!(table.commit(write.clone()).await.unwrap().succeeded);
     first.release().await.unwrap();
     let second = in_time(second).await.unwrap().unwrap();
@@ -103,7 +142,13 @@ async fn a_waiter_that_vanishes_together_with_the_holder_does_not_get_the_lock()
     next_put(&mut queue).await;
     assert_eq!(table.delete_range(KeyRange::prefix("job/")).await, Ok(2));
     let error = in_time(waiter).await.unwrap().unwrap_err();
-    assert_eq!(error, TableError::LockLost { table: "kv".into(), name: "job".into() });
+    assert_eq!(
+        error,
+        TableError::LockLost {
+            table: "kv".into(),
+            name: "job".into()
+        }
+    );
 }
 
 #[tokio::test]
@@ -111,7 +156,13 @@ async fn observers_follow_an_election() {
     let (_broker, _, table) = start().await;
     let (election, mut queue) = (table.election("chief"), queue_of(&table, "chief"));
     let mut leaders = Box::pin(election.observe().into_stream());
-    let mut next_value = async || in_time(leaders.next()).await.unwrap().unwrap().map(|leader| leader.value);
+    let mut next_value = async || {
+        in_time(leaders.next())
+            .await
+            .unwrap()
+            .unwrap()
+            .map(|leader| leader.value)
+    };
     assert_eq!(next_value().await, None);
 
     let ann = election.campaign("ann", LONG_TTL).await.unwrap();
@@ -122,13 +173,25 @@ async fn observers_follow_an_election() {
     next_put(&mut queue).await;
     ann.proclaim("ann again").await.unwrap();
     assert_eq!(next_value().await.unwrap(), "ann again");
-    assert_eq!(election.leader().await.unwrap().unwrap().create_revision, ann.token());
+    assert_eq!(
+        election.leader().await.unwrap().unwrap().create_revision,
+        ann.token()
+    );
 
     ann.resign().await.unwrap();
     let bob = in_time(bob).await.unwrap().unwrap();
     assert_eq!(next_value().await.unwrap(), "bob");
-    table.delete_range(KeyRange::prefix("chief/")).await.unwrap();
+    table
+        .delete_range(KeyRange::prefix("chief/"))
+        .await
+        .unwrap();
     in_time(bob.lost()).await;
-    assert!(matches!(bob.proclaim("too late").await, Err(TableError::LockLost { .. })));
-    assert_eq!((next_value().await, election.leader().await), (None, Ok(None)));
+    assert!(matches!(
+        bob.proclaim("too late").await,
+        Err(TableError::LockLost { .. })
+    ));
+    assert_eq!(
+        (next_value().await, election.leader().await),
+        (None, Ok(None))
+    );
 }

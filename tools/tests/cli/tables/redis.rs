@@ -15,7 +15,10 @@ fn data_dir(broker: &Broker) -> PathBuf {
 }
 
 fn address(data_dir: &Path) -> String {
-    std::fs::read_to_string(data_dir.join("redis.addr")).unwrap().trim().to_owned()
+    std::fs::read_to_string(data_dir.join("redis.addr"))
+        .unwrap()
+        .trim()
+        .to_owned()
 }
 
 /// Sends all of `input` before it reads anything, and returns the replies with spaces for line ends.
@@ -26,7 +29,10 @@ fn exchange(data_dir: &Path, input: impl AsRef<[u8]>) -> String {
     socket.write_all(input.as_ref()).unwrap();
     socket.shutdown(Shutdown::Write).unwrap();
     socket.read_to_end(&mut replies).unwrap();
-    String::from_utf8_lossy(&replies).replace("\r\n", " ").trim_end().to_owned()
+    String::from_utf8_lossy(&replies)
+        .replace("\r\n", " ")
+        .trim_end()
+        .to_owned()
 }
 
 fn start() -> Broker {
@@ -58,7 +64,11 @@ fn a_pipeline_is_answered_in_order_and_survives_a_kill() {
             .count(),
         1
     );
-    assert!(broker.refused(&words("produce redis"), b"record\n").contains("is a table"));
+    assert!(
+        broker
+            .refused(&words("produce redis"), b"record\n")
+            .contains("is a table")
+    );
 }
 
 #[test]
@@ -66,19 +76,45 @@ fn bad_input_gets_an_error_after_the_earlier_replies() {
     let broker = start();
     let replies = exchange(
         &data_dir(&broker),
-        format!("SET a 1\n*2\r\n$3\r\nGET\r\n$9000000\r\n{}\r\n", "x".repeat(9_000_000)),
+        format!(
+            "SET a 1\n*2\r\n$3\r\nGET\r\n$9000000\r\n{}\r\n",
+            "x".repeat(9_000_000)
+        ),
     );
-    assert_eq!(replies, "+OK -ERR Protocol error: invalid bulk length (a command may have at most 8 MiB)");
-    assert_eq!(exchange(&data_dir(&broker), "POST / HTTP/1.1\r\nHost: x\r\n\r\nDEL a\r\n"), "");
-    let large = format!("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$5000000\r\n{}\r\n", "x".repeat(5_000_000));
-    let replies = exchange(&data_dir(&broker), format!("MULTI\n{large}{large}EXEC\nGET a\n"));
-    assert!(replies.contains("at most 8 MiB") && replies.ends_with("previous errors. $1 1"), "{replies}");
+    assert_eq!(
+        replies,
+        "+OK -ERR Protocol error: invalid bulk length (a command may have at most 8 MiB)"
+    );
+    assert_eq!(
+        exchange(
+            &data_dir(&broker),
+            "POST / HTTP/1.1\r\nHost: x\r\n\r\nDEL a\r\n"
+        ),
+        ""
+    );
+    let large = format!(
+        "*3\r\n$3\r\nSET\r\n$1\r\na\r\n$5000000\r\n{}\r\n",
+        "x".repeat(5_000_000)
+    );
+    let replies = exchange(
+        &data_dir(&broker),
+        format!("MULTI\n{large}{large}EXEC\nGET a\n"),
+    );
+    assert!(
+        replies.contains("at most 8 MiB") && replies.ends_with("previous errors. $1 1"),
+        "{replies}"
+    );
 }
 
 #[test]
 fn a_client_may_send_a_long_pipeline_before_it_reads() {
     let (broker, line) = (start(), format!("SET a {} GET\n", "x".repeat(20_000)));
-    assert_eq!(exchange(&data_dir(&broker), line.repeat(1000)).matches("$20000").count(), 999);
+    assert_eq!(
+        exchange(&data_dir(&broker), line.repeat(1000))
+            .matches("$20000")
+            .count(),
+        999
+    );
 }
 
 #[test]
@@ -97,7 +133,11 @@ fn the_table_commands_work_for_both_kinds_of_redis_table() {
         assert!(refused("put @ b new --if-value other").contains("--if-value"));
         run("put @ b new --if-value old");
         assert_eq!(
-            [run("get @ b"), run("scan @"), run("scan @ --keys-only --reverse -n 1")],
+            [
+                run("get @ b"),
+                run("scan @"),
+                run("scan @ --keys-only --reverse -n 1")
+            ],
             ["new", "a/1\told\na/2\told\nb\tnew\n", "b\n"]
         );
         assert!(
@@ -110,7 +150,11 @@ fn the_table_commands_work_for_both_kinds_of_redis_table() {
         let large = vec![b'x'; 2 << 20];
         broker.ok(&words(&line("put @ b")), &large);
         assert!(broker.ok(&words(&line("get @ b")), b"") == large);
-        assert!(broker.refused(&words(&line("put @ b")), &vec![0; 9 << 20]).contains("8 MiB"));
+        assert!(
+            broker
+                .refused(&words(&line("put @ b")), &vec![0; 9 << 20])
+                .contains("8 MiB")
+        );
         assert_eq!(broker.json(&words(&line("describe @")), b"")["keys"], 3);
         assert_eq!(
             [run("delete @ --prefix a/"), run("delete @ --all")],
@@ -118,15 +162,29 @@ fn the_table_commands_work_for_both_kinds_of_redis_table() {
         );
 
         let mut watch = broker.spawn(&words(&line("watch @ b -n 1")));
-        until_said("true", || (run("put @ b seen"), watch_has_ended(&watch)).1.to_string());
+        until_said("true", || {
+            (run("put @ b seen"), watch_has_ended(&watch)).1.to_string()
+        });
         let mut row = String::new();
-        BufReader::new(watch.stdout.take().unwrap()).read_line(&mut row).unwrap();
-        assert!(watch.wait().unwrap().success() && row.ends_with("\tput\tb\tseen\n"), "{row}");
+        BufReader::new(watch.stdout.take().unwrap())
+            .read_line(&mut row)
+            .unwrap();
+        assert!(
+            watch.wait().unwrap().success() && row.ends_with("\tput\tb\tseen\n"),
+            "{row}"
+        );
     }
-    assert!(broker.refused(&words("table split single"), b"").contains("not a sharded table"));
     assert!(
         broker
-            .refused(&words("topic alter sharded --config raftline.table.regions=0"), b"")
+            .refused(&words("table split single"), b"")
+            .contains("not a sharded table")
+    );
+    assert!(
+        broker
+            .refused(
+                &words("topic alter sharded --config raftline.table.regions=0"),
+                b""
+            )
             .contains("controller maintains")
     );
     assert!(
@@ -136,7 +194,9 @@ fn the_table_commands_work_for_both_kinds_of_redis_table() {
     );
     for table in ["single", "sharded", "etcd-kind"] {
         let report = broker.json(
-            &words(&format!("bench table --table {table} --keys 50 --clients 2 --pipeline 5 --duration 0.2")),
+            &words(&format!(
+                "bench table --table {table} --keys 50 --clients 2 --pipeline 5 --duration 0.2"
+            )),
             b"",
         );
         assert!(report["records"].as_u64().unwrap() > 0, "{report}");
@@ -145,7 +205,9 @@ fn the_table_commands_work_for_both_kinds_of_redis_table() {
 
 /// Returns whether a child has exited, without reaping it.
 fn watch_has_ended(child: &std::process::Child) -> bool {
-    std::fs::read_to_string(format!("/proc/{}/stat", child.id())).unwrap().contains(") Z ")
+    std::fs::read_to_string(format!("/proc/{}/stat", child.id()))
+        .unwrap()
+        .contains(") Z ")
 }
 
 #[test]
@@ -154,7 +216,12 @@ fn regions_split_by_size_and_clients_are_redirected_to_their_leaders() {
     three.text(&words("table create redis --sharded --region-size 100KiB"));
     three.text(&words("bench table --table redis --keys 700 --duration 0"));
     until_said("2 regions", || three.text(&words("table list")));
-    until_said("false", || three.text(&words("table describe redis")).contains("splitting").to_string());
+    until_said("false", || {
+        three
+            .text(&words("table describe redis"))
+            .contains("splitting")
+            .to_string()
+    });
     assert!(
         three
             .text(&words("table split redis --at 100"))
@@ -164,16 +231,30 @@ fn regions_split_by_size_and_clients_are_redirected_to_their_leaders() {
 
     until_said("one owner", || {
         let replies = [1, 2, 3].map(|node| exchange(&three.data_dir(node), "SET a 1\n"));
-        let owner =
-            replies.iter().position(|reply| reply == "+OK").map(|index| address(&three.data_dir(index + 1)));
-        let redirected = replies
+        let owner = replies
             .iter()
-            .filter(|reply| Some(*reply) == owner.as_ref().map(|it| format!("-MOVED 15495 {it}")).as_ref());
-        if redirected.count() == 2 { "one owner".into() } else { format!("{replies:?}") }
+            .position(|reply| reply == "+OK")
+            .map(|index| address(&three.data_dir(index + 1)));
+        let redirected = replies.iter().filter(|reply| {
+            Some(*reply)
+                == owner
+                    .as_ref()
+                    .map(|it| format!("-MOVED 15495 {it}"))
+                    .as_ref()
+        });
+        if redirected.count() == 2 {
+            "one owner".into()
+        } else {
+            format!("{replies:?}")
+        }
     });
-    let replies = exchange(&three.data_dir(1), "MGET a b\nREADONLY\nGET a\nCLUSTER SLOTS\n");
+    let replies = exchange(
+        &three.data_dir(1),
+        "MGET a b\nREADONLY\nGET a\nCLUSTER SLOTS\n",
+    );
     assert!(
-        replies.starts_with("-CROSSSLOT") && replies.contains("+OK $1 1 *3 *3 :0 :99 *4 $9 127.0.0.1"),
+        replies.starts_with("-CROSSSLOT")
+            && replies.contains("+OK $1 1 *3 *3 :0 :99 *4 $9 127.0.0.1"),
         "{replies}"
     );
 }

@@ -14,8 +14,16 @@ fn words(line: &str) -> Vec<&str> {
 
 fn console(broker: &Broker, view: &str) -> Value {
     let address = std::fs::read_to_string(broker.data().join("data/http.addr")).unwrap();
-    let (mut stream, mut answer) = (std::net::TcpStream::connect(address.trim()).unwrap(), String::new());
-    write!(stream, "GET /console/api/{view} HTTP/1.0\r\nHost: {}\r\n\r\n", address.trim()).unwrap();
+    let (mut stream, mut answer) = (
+        std::net::TcpStream::connect(address.trim()).unwrap(),
+        String::new(),
+    );
+    write!(
+        stream,
+        "GET /console/api/{view} HTTP/1.0\r\nHost: {}\r\n\r\n",
+        address.trim()
+    )
+    .unwrap();
     stream.read_to_string(&mut answer).unwrap();
     serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).expect(&answer)
 }
@@ -35,42 +43,88 @@ async fn commit_and_abort(client: &Client, producer: &mut TransactionalProducer)
 async fn readers_pass_markers_and_stop_at_an_open_transaction() {
     in_time(async {
         let (broker, client) = start(1).await;
-        let (mut producer, run) = (producer(&client, "x").await, |line| broker.text(&words(line), b""));
+        let (mut producer, run) = (producer(&client, "x").await, |line| {
+            broker.text(&words(line), b"")
+        });
         commit_and_abort(&client, &mut producer).await;
         assert_eq!(run("consume t --until-end"), "committed\naborted\n");
         let open = producer.begin().await.unwrap();
         write(&open, 0, "open").await;
         assert_eq!(run("consume t --until-end"), "committed\naborted\nopen\n");
-        assert_eq!(run("consume t --until-end --isolation read-committed"), "committed\n");
-        assert_eq!(run("consume t --until-end --isolation read-committed --from 5"), "");
-        assert_eq!(run("consume t --until-end --isolation read-committed --group g"), "committed\n");
-        assert_eq!(run("group export g"), "t,0,4\n", "the group has passed the markers");
+        assert_eq!(
+            run("consume t --until-end --isolation read-committed"),
+            "committed\n"
+        );
+        assert_eq!(
+            run("consume t --until-end --isolation read-committed --from 5"),
+            ""
+        );
+        assert_eq!(
+            run("consume t --until-end --isolation read-committed --group g"),
+            "committed\n"
+        );
+        assert_eq!(
+            run("group export g"),
+            "t,0,4\n",
+            "the group has passed the markers"
+        );
         let explained = |line| broker.json(&words(line), b"")["sentence"].to_string();
         assert!(explained("explain lag g").contains(
             "no members, so start its consumers. In addition, the \
             open transaction of"
         ));
 
-        for (transactions, offsets, next) in [("all", vec![0, 2, 4], ":5"), ("committed", vec![0], ":4")] {
-            let page = console(&broker, &format!("records?name=t&from=start&transactions={transactions}"));
-            assert!(page["rows"].as_array().unwrap().iter().map(|row| &row["offset"]).eq(&offsets), "{page}");
-            assert!(page["is_at_end"] == true && page["cursor"].as_str().unwrap().ends_with(next), "{page}");
+        for (transactions, offsets, next) in
+            [("all", vec![0, 2, 4], ":5"), ("committed", vec![0], ":4")]
+        {
+            let page = console(
+                &broker,
+                &format!("records?name=t&from=start&transactions={transactions}"),
+            );
+            assert!(
+                page["rows"]
+                    .as_array()
+                    .unwrap()
+                    .iter()
+                    .map(|row| &row["offset"])
+                    .eq(&offsets),
+                "{page}"
+            );
+            assert!(
+                page["is_at_end"] == true && page["cursor"].as_str().unwrap().ends_with(next),
+                "{page}"
+            );
         }
         let row = &console(&broker, "partitions?name=t")["rows"][0];
         assert_eq!((&row["stable"], &row["end"]), (&json!(4), &json!(5)));
 
         let mut member = broker.spawn(&words("consume t --group g --isolation read-committed"));
-        let said = until_said("open-transaction", || run("explain lag g --window 1 -o json"));
+        let said = until_said("open-transaction", || {
+            run("explain lag g --window 1 -o json")
+        });
         member.kill().unwrap();
         member.wait().unwrap();
         let explained: Value = serde_json::from_str(&said).unwrap();
         let sentence = explained["sentence"].as_str().unwrap();
-        assert!(explained["cause"] == "open-transaction" && sentence.contains(r#"of "x""#), "{said}");
+        assert!(
+            explained["cause"] == "open-transaction" && sentence.contains(r#"of "x""#),
+            "{said}"
+        );
 
-        let dump =
-            broker.text(&["log", "dump", broker.data().join("data").to_str().unwrap(), "--records"], b"");
-        for line in ["offset 1, commit marker of producer", "offset 3, abort marker", "transactional, epoch"]
-        {
+        let dump = broker.text(
+            &[
+                "log",
+                "dump",
+                broker.data().join("data").to_str().unwrap(),
+                "--records",
+            ],
+            b"",
+        );
+        for line in [
+            "offset 1, commit marker of producer",
+            "offset 3, abort marker",
+            "transactional, epoch",
+        ] {
             assert!(dump.contains(line), "no `{line}` in {dump}");
         }
     })
@@ -85,7 +139,10 @@ async fn lag_that_consists_of_markers_is_no_problem() {
         assert_eq!(committed(&client, ("t", 0)).await, ["committed"]);
         broker.text(&words("consume t --until-end --group g"), b"");
         for (offset, cause) in [(0, "no-members"), (1, "none")] {
-            broker.text(&words(&format!("group reset g --all-topics --to-offset {offset}")), b"");
+            broker.text(
+                &words(&format!("group reset g --all-topics --to-offset {offset}")),
+                b"",
+            );
             assert_eq!(broker.json(&words("explain lag g"), b"")["cause"], cause);
         }
     })
@@ -99,22 +156,43 @@ async fn operator_lists_describes_and_aborts_a_transaction() {
         let (broker, client) = start(1).await;
         let json = |line: &str| broker.json(&words(line), b"");
         assert_eq!(json("transaction list"), json!([]));
-        assert!(broker.refused(&words("transaction describe none"), b"").contains("does not exist"));
+        assert!(
+            broker
+                .refused(&words("transaction describe none"), b"")
+                .contains("does not exist")
+        );
         let (mut producer, _idle) = (producer(&client, ID).await, producer(&client, "idle").await);
         let transaction = producer.begin().await.unwrap();
         write(&transaction, 0, "open").await;
 
         assert_eq!(json("transaction list").as_array().unwrap().len(), 2);
         let listed = json("transaction list --state ongoing");
-        assert_eq!((listed.as_array().unwrap().len(), &listed[0]["transactional_id"]), (1, &json!(ID)));
+        assert_eq!(
+            (
+                listed.as_array().unwrap().len(),
+                &listed[0]["transactional_id"]
+            ),
+            (1, &json!(ID))
+        );
         let described = json(&format!("transaction describe {ID}"));
-        assert_eq!(described["partitions"], json!([{ "topic": "t", "partition": 0 }]));
-        assert_eq!((&described["state"], &described["timeout_ms"]), (&json!("Ongoing"), &json!(900_000)));
+        assert_eq!(
+            described["partitions"],
+            json!([{ "topic": "t", "partition": 0 }])
+        );
+        assert_eq!(
+            (&described["state"], &described["timeout_ms"]),
+            (&json!("Ongoing"), &json!(900_000))
+        );
         assert_eq!(json("transaction find-hanging"), json!([]));
-        let in_partition =
-            format!("transaction abort --topic t --partition 0 --producer-id {}", listed[0]["producer_id"]);
+        let in_partition = format!(
+            "transaction abort --topic t --partition 0 --producer-id {}",
+            listed[0]["producer_id"]
+        );
         let refusal = broker.refused(&words(&in_partition), b"");
-        assert!(refusal.contains("still has an active transaction"), "{refusal}");
+        assert!(
+            refusal.contains("still has an active transaction"),
+            "{refusal}"
+        );
         for line in [
             "transaction list".to_owned(),
             format!("transaction describe {ID}"),
@@ -123,15 +201,25 @@ async fn operator_lists_describes_and_aborts_a_transaction() {
             let text = broker.text(&words(&line), b"");
             assert!(text.contains("bill?[2J?ing"), "{text}");
         }
-        assert!(matches!(transaction.commit().await, Err(TransactionError::TimedOut { .. })));
+        assert!(matches!(
+            transaction.commit().await,
+            Err(TransactionError::TimedOut { .. })
+        ));
         let refusal = broker.refused(&["transaction", "abort", ID], b"");
-        assert!(refusal.contains("no ongoing transaction") && refusal.lines().count() == 1, "{refusal}");
+        assert!(
+            refusal.contains("no ongoing transaction") && refusal.lines().count() == 1,
+            "{refusal}"
+        );
 
         let transaction = producer.begin().await.unwrap();
         write(&transaction, 0, "forced out").await;
         assert_eq!(json(&format!("{in_partition} --force"))["aborted"], true);
         assert_eq!(committed(&client, ("t", 0)).await, [""; 0]);
-        assert!(broker.refused(&words(&in_partition), b"").contains("no open transaction"));
+        assert!(
+            broker
+                .refused(&words(&in_partition), b"")
+                .contains("no open transaction")
+        );
     })
     .await;
 }
@@ -140,35 +228,71 @@ async fn operator_lists_describes_and_aborts_a_transaction() {
 async fn transaction_that_an_unsafe_recovery_lost_is_found_and_aborted() {
     let mut three = ThreeBrokers::start(1);
     in_time(async {
-        let client = Client::connect(&three.addresses, ClientConfig::default()).await.unwrap();
-        let (mut producer, place) =
-            (producer(&client, "x").await, [TopicPartition::new("t", PartitionIndex(0))]);
+        let client = Client::connect(&three.addresses, ClientConfig::default())
+            .await
+            .unwrap();
+        let (mut producer, place) = (
+            producer(&client, "x").await,
+            [TopicPartition::new("t", PartitionIndex(0))],
+        );
         let transaction = producer.begin().await.unwrap();
         write(&transaction, 0, "hanging").await;
-        transaction.send_offsets("g", &BTreeMap::from([(place[0].clone(), Offset(1))])).await.unwrap();
+        transaction
+            .send_offsets("g", &BTreeMap::from([(place[0].clone(), Offset(1))]))
+            .await
+            .unwrap();
         three.write("t", "behind\n");
-        assert_eq!(three.run(&words("transaction find-hanging")), (Some(0), json!([])));
+        assert_eq!(
+            three.run(&words("transaction find-hanging")),
+            (Some(0), json!([]))
+        );
 
         let (_, state) = three.run(&words("topic describe __transaction_state"));
-        let used = state["partitions"].as_array().unwrap().iter().position(|it| it["high_watermark"] != 0);
+        let used = state["partitions"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .position(|it| it["high_watermark"] != 0);
         let used = format!("__transaction_state/{}", used.unwrap());
-        assert_eq!(three.run(&["partition", "move", &used, "--replicas", "3"]).0, Some(0));
+        assert_eq!(
+            three
+                .run(&["partition", "move", &used, "--replicas", "3"])
+                .0,
+            Some(0)
+        );
         three.kill(3);
         until_said("recovered: 1 of 1", || {
-            three.typing(&["partition", "recover", &used, "--empty"], "accept data loss")
+            three.typing(
+                &["partition", "recover", &used, "--empty"],
+                "accept data loss",
+            )
         });
 
-        let found = until_said("To abort", || three.text(&words("transaction find-hanging")));
-        let commands: Vec<_> = found.lines().filter_map(|line| line.strip_prefix("  raftline ")).collect();
-        assert!(commands.len() == 2 && found.contains("--topic __consumer_offsets"), "{found}");
+        let found = until_said("To abort", || {
+            three.text(&words("transaction find-hanging"))
+        });
+        let commands: Vec<_> = found
+            .lines()
+            .filter_map(|line| line.strip_prefix("  raftline "))
+            .collect();
+        assert!(
+            commands.len() == 2 && found.contains("--topic __consumer_offsets"),
+            "{found}"
+        );
         for command in commands {
             let said = three.text(&words(command));
             assert!(said.starts_with("Aborted"), "{said}");
         }
-        assert_eq!(three.run(&words("transaction find-hanging")), (Some(0), json!([])));
+        assert_eq!(
+            three.run(&words("transaction find-hanging")),
+            (Some(0), json!([]))
+        );
         assert_eq!(committed(&client, ("t", 0)).await, ["behind"]);
         let stable = client.admin().with_isolation(Isolation::ReadCommitted);
-        assert_eq!(stable.committed_offsets("g", &place).await.unwrap()[0].offset, None);
+        assert_eq!(
+            stable.committed_offsets("g", &place).await.unwrap()[0].offset,
+            None
+        );
     })
     .await;
 }

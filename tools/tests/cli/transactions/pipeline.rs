@@ -11,7 +11,11 @@ async fn copy(batch: &PipelineBatch<'_>) -> Result<(), TransactionError> {
     for input in batch.records() {
         drop(
             batch
-                .send(Record::to("out").partition(input.partition).value(input.value.clone().unwrap()))
+                .send(
+                    Record::to("out")
+                        .partition(input.partition)
+                        .value(input.value.clone().unwrap()),
+                )
                 .await?,
         );
     }
@@ -21,14 +25,22 @@ async fn copy(batch: &PipelineBatch<'_>) -> Result<(), TransactionError> {
 /// Copies `t` to `out` until told to stop, and drops every third batch.
 async fn run_member(client: Client, id: &str, stop: Arc<AtomicBool>) {
     let producer = producer(&client, id).await;
-    let (mut pipeline, mut batches) =
-        (client.pipeline(producer, "g", ["t"], GroupConsumerConfig::default()), 0);
+    let (mut pipeline, mut batches) = (
+        client.pipeline(producer, "g", ["t"], GroupConsumerConfig::default()),
+        0,
+    );
     while !stop.load(Ordering::Relaxed) {
         let step = async {
-            let Some(batch) = pipeline.next_batch_within(7, POLL).await? else { return Ok(()) };
+            let Some(batch) = pipeline.next_batch_within(7, POLL).await? else {
+                return Ok(());
+            };
             copy(&batch).await?;
             batches += 1;
-            if batches % 3 == 0 { Ok(()) } else { batch.commit().await }
+            if batches % 3 == 0 {
+                Ok(())
+            } else {
+                batch.commit().await
+            }
         };
         if let Err(error) = step.await {
             assert!(!matches!(error, TransactionError::Fenced { .. }), "{error}");
@@ -57,7 +69,12 @@ async fn until_committed(client: &Client, sum: u64) {
 
 /// Returns the state of the group, its transactions and the brokers, which shows why a test stalled.
 fn diagnosis(three: &ThreeBrokers) -> String {
-    let commands = ["group describe g", "transaction list", "transaction find-hanging", "partition list"];
+    let commands = [
+        "group describe g",
+        "transaction list",
+        "transaction find-hanging",
+        "partition list",
+    ];
     let outputs = commands.map(|command| three.text(&command.split(' ').collect::<Vec<_>>()));
     [outputs.join("\n"), three.log(1), three.log(2), three.log(3)].join("\n")
 }
@@ -67,10 +84,18 @@ async fn copy_is_exact_despite_aborts_a_crash_a_rebalance_and_a_killed_broker() 
     const EACH: u64 = 150;
     let mut three = ThreeBrokers::start(3);
     let scenario = Box::pin(async {
-        let client = Client::connect(&three.addresses, ClientConfig::default()).await.unwrap();
-        client.admin().create_topic(&NewTopic::new("out").partitions(3)).await.unwrap();
-        let (plain, values) =
-            (client.producer(ProducerConfig::default()), (0..EACH).map(|it| it.to_string()));
+        let client = Client::connect(&three.addresses, ClientConfig::default())
+            .await
+            .unwrap();
+        client
+            .admin()
+            .create_topic(&NewTopic::new("out").partitions(3))
+            .await
+            .unwrap();
+        let (plain, values) = (
+            client.producer(ProducerConfig::default()),
+            (0..EACH).map(|it| it.to_string()),
+        );
         let (values, stop): (Vec<_>, Arc<AtomicBool>) = (values.collect(), Arc::default());
         for (partition, value) in
             (0..3).flat_map(|partition| values.iter().map(move |value| (partition, value)))
@@ -84,7 +109,14 @@ async fn copy_is_exact_despite_aborts_a_crash_a_rebalance_and_a_killed_broker() 
         until_committed(&client, EACH / 3).await;
         let second = spawn("b");
         until_committed(&client, EACH).await;
-        let coordinator = client.admin().group_members("g").await.unwrap().group.unwrap().coordinator_node;
+        let coordinator = client
+            .admin()
+            .group_members("g")
+            .await
+            .unwrap()
+            .group
+            .unwrap()
+            .coordinator_node;
         three.kill(coordinator as usize);
         until_committed(&client, 2 * EACH).await;
         first.abort();
@@ -118,8 +150,12 @@ async fn member_that_lost_its_partitions_cannot_commit() {
         let stale = zombie.next_batch(1).await.unwrap();
         copy(&stale).await.unwrap();
         // The first member does not release a partition in time, so the group removes it.
-        let mut successor =
-            client.pipeline(producer(&client, "b").await, "g", ["t"], GroupConsumerConfig::default());
+        let mut successor = client.pipeline(
+            producer(&client, "b").await,
+            "g",
+            ["t"],
+            GroupConsumerConfig::default(),
+        );
         for _ in 0..2 {
             let batch = successor.next_batch(1).await.unwrap();
             copy(&batch).await.unwrap();
@@ -127,7 +163,10 @@ async fn member_that_lost_its_partitions_cannot_commit() {
         }
         let error = stale.commit().await.unwrap_err();
         assert!(
-            matches!(error, TransactionError::Aborted(AbortCause::Offsets(CommitError::NotAMember { .. }))),
+            matches!(
+                error,
+                TransactionError::Aborted(AbortCause::Offsets(CommitError::NotAMember { .. }))
+            ),
             "{error}"
         );
         assert_eq!(committed(&client, ("out", 0)).await, ["zero"]);

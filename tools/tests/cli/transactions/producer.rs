@@ -17,7 +17,11 @@ async fn only_committed_transactions_are_read() {
             let transaction = producer.begin().await.unwrap();
             write(&transaction, 0, value).await;
             write(&transaction, 1, value).await;
-            assert!(!read(&client, ("t", 0), ReadCommitted).await.contains(&value.to_owned()));
+            assert!(
+                !read(&client, ("t", 0), ReadCommitted)
+                    .await
+                    .contains(&value.to_owned())
+            );
             match value {
                 "aborted" => transaction.abort().await.unwrap(),
                 "dropped" => {
@@ -47,7 +51,8 @@ async fn only_committed_transactions_are_read() {
 async fn unacknowledged_records_stay_in_their_own_transaction() {
     in_time(async {
         let (_broker, client) = start(3).await;
-        let config = TransactionConfig::default().producer(ProducerConfig::default().batch_bytes(200));
+        let config =
+            TransactionConfig::default().producer(ProducerConfig::default().batch_bytes(200));
         let mut producer = client.transactional_producer("x", config).await.unwrap();
         let mut expected = [Vec::new(), Vec::new(), Vec::new()];
         for round in 0..20 {
@@ -76,23 +81,42 @@ async fn unacknowledged_records_stay_in_their_own_transaction() {
 async fn failed_record_aborts_the_commit() {
     in_time(async {
         let (_broker, client) = start(1).await;
-        let compacted = NewTopic::new("keyed").partitions(1).config("cleanup.policy", "compact");
+        let compacted = NewTopic::new("keyed")
+            .partitions(1)
+            .config("cleanup.policy", "compact");
         client.admin().create_topic(&compacted).await.unwrap();
         let mut producer = producer(&client, "x").await;
 
         let transaction = producer.begin().await.unwrap();
         write(&transaction, 0, "beside a rejected record").await;
-        drop(transaction.send(Record::to("keyed").value("no key")).await.unwrap());
+        drop(
+            transaction
+                .send(Record::to("keyed").value("no key"))
+                .await
+                .unwrap(),
+        );
         let error = transaction.commit().await.unwrap_err();
-        assert!(matches!(error, TransactionError::Aborted(AbortCause::Delivery(_))), "{error}");
+        assert!(
+            matches!(error, TransactionError::Aborted(AbortCause::Delivery(_))),
+            "{error}"
+        );
 
         let transaction = producer.begin().await.unwrap();
         write(&transaction, 0, "beside an unsent record").await;
         for partition in [9, 0] {
-            let error = transaction.send(record(partition, "unsent")).await.unwrap_err();
-            assert!(matches!(error, TransactionError::MustAbort(AbortCause::Send(_))), "{error}");
+            let error = transaction
+                .send(record(partition, "unsent"))
+                .await
+                .unwrap_err();
+            assert!(
+                matches!(error, TransactionError::MustAbort(AbortCause::Send(_))),
+                "{error}"
+            );
         }
-        assert!(matches!(transaction.commit().await, Err(TransactionError::Aborted(_))));
+        assert!(matches!(
+            transaction.commit().await,
+            Err(TransactionError::Aborted(_))
+        ));
 
         let transaction = producer.begin().await.unwrap();
         write(&transaction, 0, "good").await;
@@ -106,14 +130,21 @@ async fn failed_record_aborts_the_commit() {
 async fn new_producer_fences_the_old_one() {
     in_time(async {
         let (_broker, client) = start(1).await;
-        let fenced = TransactionError::Fenced { transactional_id: "x".into() };
+        let fenced = TransactionError::Fenced {
+            transactional_id: "x".into(),
+        };
         for writes_again in [false, true] {
             let mut old = producer(&client, "x").await;
             let zombie = old.begin().await.unwrap();
             write(&zombie, 0, "old").await;
             let mut new = producer(&client, "x").await;
             if writes_again {
-                zombie.send(record(0, "late")).await.unwrap().await.unwrap_err();
+                zombie
+                    .send(record(0, "late"))
+                    .await
+                    .unwrap()
+                    .await
+                    .unwrap_err();
             }
             assert_eq!(zombie.commit().await.unwrap_err(), fenced);
             assert_eq!(old.begin().await.unwrap_err(), fenced);
@@ -131,8 +162,10 @@ async fn producer_continues_after_a_timeout() {
     in_time(async {
         let (_broker, client) = start(1).await;
         let timeout = Duration::from_secs(3);
-        let mut producer =
-            client.transactional_producer("x", TransactionConfig::default().timeout(timeout)).await.unwrap();
+        let mut producer = client
+            .transactional_producer("x", TransactionConfig::default().timeout(timeout))
+            .await
+            .unwrap();
         for writes_again in [false, true] {
             let transaction = producer.begin().await.unwrap();
             write(&transaction, 0, "slow").await;
@@ -140,7 +173,10 @@ async fn producer_continues_after_a_timeout() {
             if writes_again {
                 drop(transaction.send(record(0, "late")).await.unwrap());
             }
-            assert_eq!(transaction.commit().await, Err(TransactionError::TimedOut { timeout }));
+            assert_eq!(
+                transaction.commit().await,
+                Err(TransactionError::TimedOut { timeout })
+            );
         }
         let transaction = producer.begin().await.unwrap();
         write(&transaction, 0, "fast").await;
@@ -148,8 +184,14 @@ async fn producer_continues_after_a_timeout() {
         assert_eq!(committed(&client, ("t", 0)).await, ["fast"]);
 
         let too_long = TransactionConfig::default().timeout(Duration::from_secs(901));
-        let error = client.transactional_producer("y", too_long).await.unwrap_err();
-        assert!(error.to_string().contains("--transaction-timeout-max-ms"), "{error}");
+        let error = client
+            .transactional_producer("y", too_long)
+            .await
+            .unwrap_err();
+        assert!(
+            error.to_string().contains("--transaction-timeout-max-ms"),
+            "{error}"
+        );
     })
     .await;
 }
@@ -158,8 +200,10 @@ async fn producer_continues_after_a_timeout() {
 async fn offsets_take_effect_with_their_transaction() {
     in_time(async {
         let (broker, client) = start(1).await;
-        let (mut producer, place) =
-            (producer(&client, "x").await, [TopicPartition::new("t", PartitionIndex(0))]);
+        let (mut producer, place) = (
+            producer(&client, "x").await,
+            [TopicPartition::new("t", PartitionIndex(0))],
+        );
         let stable = client.admin().with_isolation(ReadCommitted);
         let impatient = ClientConfig::default().request_timeout(Duration::from_secs(1));
         let impatient = Client::connect([&broker.address], impatient)
@@ -173,13 +217,24 @@ async fn offsets_take_effect_with_their_transaction() {
                 .send_offsets("g", &BTreeMap::from([(place[0].clone(), Offset(offset))]))
                 .await
                 .unwrap();
-            assert_eq!(client.admin().committed_offsets("g", &place).await.unwrap()[0].offset, before);
+            assert_eq!(
+                client.admin().committed_offsets("g", &place).await.unwrap()[0].offset,
+                before
+            );
             assert!(matches!(
                 impatient.committed_offsets("g", &place).await,
                 Err(AdminError::TimedOut { .. })
             ));
-            if offset == 5 { transaction.commit().await } else { transaction.abort().await }.unwrap();
-            assert_eq!(stable.committed_offsets("g", &place).await.unwrap()[0].offset, after);
+            if offset == 5 {
+                transaction.commit().await
+            } else {
+                transaction.abort().await
+            }
+            .unwrap();
+            assert_eq!(
+                stable.committed_offsets("g", &place).await.unwrap()[0].offset,
+                after
+            );
         }
     })
     .await;
@@ -196,7 +251,10 @@ async fn commit_without_an_answer_has_an_unknown_outcome() {
         write(&transaction, 0, "maybe").await;
         broker.pause();
         let error = transaction.commit().await.unwrap_err();
-        assert!(matches!(error, TransactionError::OutcomeUnknown { .. }), "{error}");
+        assert!(
+            matches!(error, TransactionError::OutcomeUnknown { .. }),
+            "{error}"
+        );
     })
     .await;
 }
@@ -205,7 +263,9 @@ async fn commit_without_an_answer_has_an_unknown_outcome() {
 async fn transaction_survives_the_loss_of_its_leader_and_its_coordinator() {
     let mut three = ThreeBrokers::start(3);
     in_time(async {
-        let client = Client::connect(&three.addresses, ClientConfig::default()).await.unwrap();
+        let client = Client::connect(&three.addresses, ClientConfig::default())
+            .await
+            .unwrap();
         let (mut producer, admin) = (producer(&client, "x").await, client.admin());
         for kills_coordinator in [false, true] {
             let transaction = producer.begin().await.unwrap();
@@ -213,8 +273,17 @@ async fn transaction_survives_the_loss_of_its_leader_and_its_coordinator() {
                 write(&transaction, partition, "before").await;
             }
             let victim = match kills_coordinator {
-                true => admin.describe_transaction("x").await.unwrap().coordinator_node,
-                false => admin.overview(vec!["t".into()]).await.unwrap().topics[0].partitions[0].leader_node,
+                true => {
+                    admin
+                        .describe_transaction("x")
+                        .await
+                        .unwrap()
+                        .coordinator_node
+                }
+                false => {
+                    admin.overview(vec!["t".into()]).await.unwrap().topics[0].partitions[0]
+                        .leader_node
+                }
             };
             let victim = victim.unwrap() as usize;
             three.kill(victim);
@@ -226,7 +295,10 @@ async fn transaction_survives_the_loss_of_its_leader_and_its_coordinator() {
             three.until_healthy();
         }
         for partition in 0..3 {
-            assert_eq!(committed(&client, ("t", partition)).await, ["before", "after", "before", "after"]);
+            assert_eq!(
+                committed(&client, ("t", partition)).await,
+                ["before", "after", "before", "after"]
+            );
         }
     })
     .await;

@@ -11,7 +11,14 @@ use raftline_proto::time::Timestamp;
 
 fn request(id: &str, producer: Option<ProducerIdentity>, base_sequence: u32) -> ProduceRequest {
     let mut builder = Builder::new(Codec::None);
-    builder.push(Timestamp(1), None, Some(base_sequence.to_string().as_bytes()), &[]).unwrap();
+    builder
+        .push(
+            Timestamp(1),
+            None,
+            Some(base_sequence.to_string().as_bytes()),
+            &[],
+        )
+        .unwrap();
     if let Some(ProducerIdentity { id, epoch }) = producer {
         builder.set_producer(ProducerBatch {
             id: ProducerId(id),
@@ -32,12 +39,21 @@ fn request(id: &str, producer: Option<ProducerIdentity>, base_sequence: u32) -> 
 async fn batches_keep_their_order_and_markers_are_hidden() {
     in_time(async {
         let (broker, client) = start(1).await;
-        let channel = tonic::transport::Endpoint::from_shared(format!("http://{}", broker.address)).unwrap();
+        let channel =
+            tonic::transport::Endpoint::from_shared(format!("http://{}", broker.address)).unwrap();
         let mut stub = BrokerClient::new(channel.connect().await.unwrap());
-        let init =
-            InitTransactionsRequest { transactional_id: "x".into(), timeout_ms: 900_000, resumes: None };
+        let init = InitTransactionsRequest {
+            transactional_id: "x".into(),
+            timeout_ms: 900_000,
+            resumes: None,
+        };
         let producer = loop {
-            if let Some(producer) = stub.init_transactions(init.clone()).await.unwrap().into_inner().producer
+            if let Some(producer) = stub
+                .init_transactions(init.clone())
+                .await
+                .unwrap()
+                .into_inner()
+                .producer
             {
                 break Some(producer);
             }
@@ -45,18 +61,44 @@ async fn batches_keep_their_order_and_markers_are_hidden() {
         for (invalid, code) in [
             (request("", producer, 0), ErrorCode::InvalidBatch),
             (request("x", None, 0), ErrorCode::InvalidBatch),
-            (request(&"x".repeat(1025), None, 0), ErrorCode::InvalidRequest),
+            (
+                request(&"x".repeat(1025), None, 0),
+                ErrorCode::InvalidRequest,
+            ),
             (request("other", producer, 0), ErrorCode::UnknownProducerId),
         ] {
-            assert_eq!(stub.trace_produce(invalid).await.unwrap().into_inner().error.unwrap().code(), code);
+            assert_eq!(
+                stub.trace_produce(invalid)
+                    .await
+                    .unwrap()
+                    .into_inner()
+                    .error
+                    .unwrap()
+                    .code(),
+                code
+            );
         }
 
-        let requests = (0..5).map(|sequence| request("x", producer, sequence)).chain([request("", None, 5)]);
-        let requests: Vec<_> =
-            requests.zip(0..).map(|(it, correlation_id)| ProduceRequest { correlation_id, ..it }).collect();
-        let mut replies = stub.produce(futures_util::stream::iter(requests)).await.unwrap().into_inner();
+        let requests = (0..5)
+            .map(|sequence| request("x", producer, sequence))
+            .chain([request("", None, 5)]);
+        let requests: Vec<_> = requests
+            .zip(0..)
+            .map(|(it, correlation_id)| ProduceRequest {
+                correlation_id,
+                ..it
+            })
+            .collect();
+        let mut replies = stub
+            .produce(futures_util::stream::iter(requests))
+            .await
+            .unwrap()
+            .into_inner();
         for _ in 0..6 {
-            let ProduceReply { correlation_id, result } = replies.message().await.unwrap().unwrap();
+            let ProduceReply {
+                correlation_id,
+                result,
+            } = replies.message().await.unwrap().unwrap();
             assert!(
                 matches!(&result, Some(Reply::Produced(it)) if it.base_offset == correlation_id),
                 "{result:?}"
@@ -68,25 +110,62 @@ async fn batches_keep_their_order_and_markers_are_hidden() {
             isolation: isolation.into(),
             ..<_>::default()
         };
-        let held = stub.fetch(fetch(Isolation::ReadCommitted)).await.unwrap().into_inner();
-        assert_eq!((held.batches.len(), held.last_stable_offset, held.high_watermark), (0, Some(0), 6));
+        let held = stub
+            .fetch(fetch(Isolation::ReadCommitted))
+            .await
+            .unwrap()
+            .into_inner();
+        assert_eq!(
+            (
+                held.batches.len(),
+                held.last_stable_offset,
+                held.high_watermark
+            ),
+            (0, Some(0), 6)
+        );
 
-        let end = EndTransactionRequest { transactional_id: "x".into(), producer, commit: false };
-        assert_eq!(stub.end_transaction(end).await.unwrap().into_inner().error, None);
+        let end = EndTransactionRequest {
+            transactional_id: "x".into(),
+            producer,
+            commit: false,
+        };
+        assert_eq!(
+            stub.end_transaction(end).await.unwrap().into_inner().error,
+            None
+        );
         assert_eq!(committed(&client, ("t", 0)).await, ["5"]);
-        for (isolation, records) in [(Isolation::ReadUncommitted, 6), (Isolation::ReadCommitted, 1)] {
-            let (mut rest, mut headers) =
-                (stub.fetch(fetch(isolation)).await.unwrap().into_inner().batches, Vec::new());
+        for (isolation, records) in [
+            (Isolation::ReadUncommitted, 6),
+            (Isolation::ReadCommitted, 1),
+        ] {
+            let (mut rest, mut headers) = (
+                stub.fetch(fetch(isolation))
+                    .await
+                    .unwrap()
+                    .into_inner()
+                    .batches,
+                Vec::new(),
+            );
             while let Some(found) = batch::next(&rest) {
                 let found = found.unwrap();
                 headers.push(BatchHeader::decode(&found).unwrap());
                 rest = rest.slice(found.len()..);
             }
             assert!(headers.iter().all(|header| !header.attributes.is_control()));
-            assert_eq!(headers.iter().map(|header| header.record_count).sum::<u32>(), records);
+            assert_eq!(
+                headers
+                    .iter()
+                    .map(|header| header.record_count)
+                    .sum::<u32>(),
+                records
+            );
             assert_eq!(headers.last().unwrap().next_offset().0, 7);
         }
-        let late = stub.trace_produce(request("x", producer, 5)).await.unwrap().into_inner();
+        let late = stub
+            .trace_produce(request("x", producer, 5))
+            .await
+            .unwrap()
+            .into_inner();
         assert_eq!(late.error.unwrap().code(), ErrorCode::ProducerFenced);
     })
     .await;

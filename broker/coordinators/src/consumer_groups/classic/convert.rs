@@ -26,13 +26,19 @@ impl ClassicGroup {
         if self.protocol_type() != super::view::CONSUMER {
             return None;
         }
-        let bytes: usize =
-            self.members.values().map(|member| member.bytes() + 2 * member.assignment.len()).sum();
+        let bytes: usize = self
+            .members
+            .values()
+            .map(|member| member.bytes() + 2 * member.assignment.len())
+            .sum();
         // The conversion must be written as one batch.
         if bytes > GROUP_BYTES_MAX {
             return None;
         }
-        self.members.iter().map(|(id, member)| member.to_migrated(id)).collect()
+        self.members
+            .iter()
+            .map(|(id, member)| member.to_migrated(id))
+            .collect()
     }
 
     pub const fn generation(&self) -> i32 {
@@ -93,6 +99,10 @@ impl Member {
                 protocols: self.protocols.clone(),
             }),
         };
-        Some(MigratedMember { member_id: String::from(id), value, assigned })
+        Some(MigratedMember {
+            member_id: String::from(id),
+            value,
+            assigned,
+        })
     }
 }

@@ -2,7 +2,8 @@
 
 use super::{ClassicGroup, ClassicState, JoinPhase, Member, member_bytes};
 use crate::consumer_groups::limits::{
-    GROUP_BYTES_MAX, MEMBERS_MAX, NEW_MEMBER_JOIN_TIMEOUT, PENDING_MEMBERS_MAX, REBALANCE_TIMEOUT_MAX,
+    GROUP_BYTES_MAX, MEMBERS_MAX, NEW_MEMBER_JOIN_TIMEOUT, PENDING_MEMBERS_MAX,
+    REBALANCE_TIMEOUT_MAX,
 };
 use crate::consumer_groups::names::member_id;
 use crate::consumer_groups::pending_log::{CallContext, CommitAction};
@@ -46,9 +47,14 @@ impl ClassicGroup {
         };
         let replaced = replaced.and_then(|id| self.members.get(id));
         let members_max = turn.config.members_max.min(MEMBERS_MAX);
-        let names = [Some(&join.client_id), Some(&join.client_host), join.instance_id.as_ref()];
+        let names = [
+            Some(&join.client_id),
+            Some(&join.client_host),
+            join.instance_id.as_ref(),
+        ];
         let bytes: usize = self.members.values().map(Member::bytes).sum();
-        let bytes = bytes - replaced.map_or(0, Member::bytes) + member_bytes(names, &join.protocols);
+        let bytes =
+            bytes - replaced.map_or(0, Member::bytes) + member_bytes(names, &join.protocols);
         if replaced.is_none() && self.members.len() >= members_max {
             return Err(GroupError::too_many_members(members_max));
         }
@@ -71,11 +77,15 @@ impl ClassicGroup {
             },
             None if join.member_id_rule == MemberIdRule::Required => {
                 if self.pending.len() >= PENDING_MEMBERS_MAX {
-                    let reason = "too many consumers are joining the group at once. Try again later";
+                    let reason =
+                        "too many consumers are joining the group at once. Try again later";
                     turn.refuse(request, GroupError::GroupMaxSizeReached(reason.into()));
                     return;
                 }
-                self.pending.insert(id.clone(), turn.now.monotonic + span(join.session_timeout_ms));
+                self.pending.insert(
+                    id.clone(),
+                    turn.now.monotonic + span(join.session_timeout_ms),
+                );
                 turn.refuse(request, GroupError::MemberIdRequired { member_id: id });
             }
             None => self.add_member(id, join, request, turn),
@@ -100,7 +110,10 @@ impl ClassicGroup {
             }
             // An unchanged follower needs no rebalance. The leader rejoins to request a new assignment.
             ClassicState::Stable if same && !is_leader => {
-                let joined = Joined { members: Vec::new(), ..self.join_response(&id) };
+                let joined = Joined {
+                    members: Vec::new(),
+                    ..self.join_response(&id)
+                };
                 self.renew_session(&id, turn);
                 turn.respond(request, Ok(GroupResponse::Joined(joined)));
             }
@@ -115,7 +128,13 @@ impl ClassicGroup {
         }
     }
 
-    fn add_member(&mut self, id: String, join: JoinGroup, request: RequestId, turn: &mut CallContext<'_>) {
+    fn add_member(
+        &mut self,
+        id: String,
+        join: JoinGroup,
+        request: RequestId,
+        turn: &mut CallContext<'_>,
+    ) {
         if self.members.is_empty() {
             self.protocol_type = Some(join.protocol_type.clone());
         }
@@ -140,7 +159,11 @@ impl ClassicGroup {
         member.update(join);
         member.wait_for_join(request, turn);
         self.members.insert(id, member);
-        if let ClassicState::PreparingRebalance(JoinPhase { initial: Some(initial), .. }) = &mut self.state {
+        if let ClassicState::PreparingRebalance(JoinPhase {
+            initial: Some(initial),
+            ..
+        }) = &mut self.state
+        {
             initial.member_added = true;
         }
         self.rebalance(turn);
@@ -156,8 +179,13 @@ impl ClassicGroup {
         request: RequestId,
         turn: &mut CallContext<'_>,
     ) {
-        let Some(mut member) = self.members.remove(old_id) else { return };
-        for waiting in [member.joining.take(), member.syncing.take()].into_iter().flatten() {
+        let Some(mut member) = self.members.remove(old_id) else {
+            return;
+        };
+        for waiting in [member.joining.take(), member.syncing.take()]
+            .into_iter()
+            .flatten()
+        {
             turn.refuse(waiting, GroupError::FencedInstanceId);
         }
         let old_leader = self.leader.clone();
@@ -206,7 +234,11 @@ impl ClassicGroup {
             leader: self.leader.clone().unwrap_or_default(),
             member_id: id.to_owned(),
             skip_assignment: false,
-            members: if leads { self.joined_members() } else { Vec::new() },
+            members: if leads {
+                self.joined_members()
+            } else {
+                Vec::new()
+            },
         }
     }
 
@@ -215,13 +247,15 @@ impl ClassicGroup {
         if self.members.is_empty() {
             return !join.protocol_type.is_empty() && !join.protocols.is_empty();
         }
-        let offers =
-            |name: &str, member: &Member| member.protocols.iter().any(|offered| offered.name == name);
+        let offers = |name: &str, member: &Member| {
+            member.protocols.iter().any(|offered| offered.name == name)
+        };
         self.protocol_type.as_ref() == Some(&join.protocol_type)
-            && join
-                .protocols
-                .iter()
-                .any(|protocol| self.members.values().all(|member| offers(&protocol.name, member)))
+            && join.protocols.iter().any(|protocol| {
+                self.members
+                    .values()
+                    .all(|member| offers(&protocol.name, member))
+            })
     }
 
     fn renew_session(&mut self, id: &str, turn: &CallContext<'_>) {
@@ -246,7 +280,9 @@ impl Member {
         for earlier in superseded.into_iter().flatten() {
             turn.refuse(earlier, GroupError::RebalanceInProgress);
         }
-        self.session = self.is_new.then(|| turn.now.monotonic + NEW_MEMBER_JOIN_TIMEOUT);
+        self.session = self
+            .is_new
+            .then(|| turn.now.monotonic + NEW_MEMBER_JOIN_TIMEOUT);
     }
 }
 

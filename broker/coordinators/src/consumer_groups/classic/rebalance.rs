@@ -42,15 +42,26 @@ impl ClassicGroup {
             ClassicState::CompletingRebalance(_) | ClassicState::Stable => {
                 self.refuse_syncs(&GroupError::RebalanceInProgress, turn);
                 let deadline = turn.now.monotonic + self.rebalance_timeout();
-                self.state = ClassicState::PreparingRebalance(JoinPhase { deadline, initial: None });
+                self.state = ClassicState::PreparingRebalance(JoinPhase {
+                    deadline,
+                    initial: None,
+                });
                 self.maybe_complete_join(turn);
             }
         }
     }
 
     /// Removes the matching members, and rebalances if there were any.
-    pub(super) fn remove_where(&mut self, remove: impl Fn(&Member) -> bool, turn: &mut CallContext<'_>) {
-        let gone = self.members.iter().filter(|(_, member)| remove(member)).map(|(id, _)| id.clone());
+    pub(super) fn remove_where(
+        &mut self,
+        remove: impl Fn(&Member) -> bool,
+        turn: &mut CallContext<'_>,
+    ) {
+        let gone = self
+            .members
+            .iter()
+            .filter(|(_, member)| remove(member))
+            .map(|(id, _)| id.clone());
         let gone: Vec<String> = gone.collect();
         for id in &gone {
             self.remove(id, turn);
@@ -62,8 +73,13 @@ impl ClassicGroup {
 
     /// Removes a member and fails its waiting requests, without starting a rebalance.
     pub(super) fn remove(&mut self, id: &str, turn: &mut CallContext<'_>) {
-        let Some(mut member) = self.members.remove(id) else { return };
-        for waiting in [member.joining.take(), member.syncing.take()].into_iter().flatten() {
+        let Some(mut member) = self.members.remove(id) else {
+            return;
+        };
+        for waiting in [member.joining.take(), member.syncing.take()]
+            .into_iter()
+            .flatten()
+        {
             turn.refuse(waiting, GroupError::UnknownMemberId);
         }
         if let Some(instance_id) = &member.instance_id {
@@ -76,7 +92,9 @@ impl ClassicGroup {
 
     /// Starts the next generation if all members have rejoined and no initial delay is running.
     pub(super) fn maybe_complete_join(&mut self, turn: &mut CallContext<'_>) {
-        let ClassicState::PreparingRebalance(JoinPhase { initial: None, .. }) = self.state else { return };
+        let ClassicState::PreparingRebalance(JoinPhase { initial: None, .. }) = self.state else {
+            return;
+        };
         if self.pending.is_empty() && self.members.values().all(|member| member.joining.is_some()) {
             self.complete_join(turn);
         }
@@ -97,17 +115,25 @@ impl ClassicGroup {
     /// Returns the protocol that most members prefer, among those that all members offer. A tie goes to the name that
     /// sorts first. Returns `None` if there are no members.
     pub(super) fn select_protocol(&self) -> Option<String> {
-        let offers =
-            |member: &Member, name: &str| member.protocols.iter().any(|offered| offered.name == name);
+        let offers = |member: &Member, name: &str| {
+            member.protocols.iter().any(|offered| offered.name == name)
+        };
         let shared = |name: &str| self.members.values().all(|member| offers(member, name));
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.members.values() {
-            if let Some(vote) = member.protocols.iter().find(|protocol| shared(&protocol.name)) {
+            if let Some(vote) = member
+                .protocols
+                .iter()
+                .find(|protocol| shared(&protocol.name))
+            {
                 *votes.entry(&vote.name).or_default() += 1;
             }
         }
         let most = votes.values().copied().max()?;
-        votes.iter().find(|(_, count)| **count == most).map(|(name, _)| (*name).to_owned())
+        votes
+            .iter()
+            .find(|(_, count)| **count == most)
+            .map(|(name, _)| (*name).to_owned())
     }
 
     /// Builds the member list for the leader's JoinGroup response.
@@ -126,12 +152,18 @@ impl ClassicGroup {
         let delay = turn.config.initial_rebalance_delay;
         if delay.is_zero() {
             let deadline = turn.now.monotonic;
-            self.state = ClassicState::PreparingRebalance(JoinPhase { deadline, initial: None });
+            self.state = ClassicState::PreparingRebalance(JoinPhase {
+                deadline,
+                initial: None,
+            });
             self.complete_join(turn);
             return;
         }
         let remaining = self.rebalance_timeout().saturating_sub(delay);
-        let initial = Some(InitialDelay { remaining, member_added: false });
+        let initial = Some(InitialDelay {
+            remaining,
+            member_added: false,
+        });
         let deadline = turn.now.monotonic + delay;
         self.state = ClassicState::PreparingRebalance(JoinPhase { deadline, initial });
     }
@@ -139,10 +171,16 @@ impl ClassicGroup {
     /// Ends the join phase, or extends the initial delay if members are still arriving.
     fn join_deadline(&mut self, joining: JoinPhase, turn: &mut CallContext<'_>) {
         match joining.initial {
-            Some(InitialDelay { remaining, member_added: true }) if !remaining.is_zero() => {
+            Some(InitialDelay {
+                remaining,
+                member_added: true,
+            }) if !remaining.is_zero() => {
                 let delay = turn.config.initial_rebalance_delay.min(remaining);
                 let remaining = remaining.saturating_sub(delay);
-                let initial = Some(InitialDelay { remaining, member_added: false });
+                let initial = Some(InitialDelay {
+                    remaining,
+                    member_added: false,
+                });
                 let deadline = turn.now.monotonic + delay;
                 self.state = ClassicState::PreparingRebalance(JoinPhase { deadline, initial });
             }
@@ -153,15 +191,22 @@ impl ClassicGroup {
     /// Starts the next generation. It consists of the members that rejoined and all static members.
     fn complete_join(&mut self, turn: &mut CallContext<'_>) {
         let gone = |member: &Member| member.joining.is_none() && member.instance_id.is_none();
-        let gone: Vec<String> =
-            self.members.iter().filter(|(_, member)| gone(member)).map(|(id, _)| id.clone()).collect();
+        let gone: Vec<String> = self
+            .members
+            .iter()
+            .filter(|(_, member)| gone(member))
+            .map(|(id, _)| id.clone())
+            .collect();
         for id in &gone {
             self.remove(id, turn);
         }
         if !self.members.is_empty() && !self.elect_leader() {
             // Only static members remain, and none has rejoined. Wait until one does or their sessions expire.
             let deadline = turn.now.monotonic + self.rebalance_timeout().max(SILENT_WAIT_MIN);
-            self.state = ClassicState::PreparingRebalance(JoinPhase { deadline, initial: None });
+            self.state = ClassicState::PreparingRebalance(JoinPhase {
+                deadline,
+                initial: None,
+            });
             return;
         }
         // The generation wraps around to 1. No member from the previous cycle can remain.
@@ -185,7 +230,9 @@ impl ClassicGroup {
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in ids {
             let joined = self.join_response(&id);
-            let Some(member) = self.members.get_mut(&id) else { continue };
+            let Some(member) = self.members.get_mut(&id) else {
+                continue;
+            };
             member.is_new = false;
             member.owes_sync = true;
             // The previous generation's assignment does not carry over.
@@ -200,9 +247,15 @@ impl ClassicGroup {
     /// Chooses the group's leader: the current leader if it has rejoined, and otherwise any member that has rejoined.
     /// Returns false if no member has rejoined.
     fn elect_leader(&mut self) -> bool {
-        let joined = |id: &String| self.members.get(id).is_some_and(|member| member.joining.is_some());
+        let joined = |id: &String| {
+            self.members
+                .get(id)
+                .is_some_and(|member| member.joining.is_some())
+        };
         if !self.leader.as_ref().is_some_and(joined) {
-            let Some(id) = self.members.keys().find(|id| joined(id)) else { return false };
+            let Some(id) = self.members.keys().find(|id| joined(id)) else {
+                return false;
+            };
             self.leader = Some(id.clone());
         }
         true
@@ -210,7 +263,11 @@ impl ClassicGroup {
 
     /// Returns the longest rebalance timeout of any member.
     fn rebalance_timeout(&self) -> Duration {
-        self.members.values().map(|member| member.rebalance_timeout).max().unwrap_or_default()
+        self.members
+            .values()
+            .map(|member| member.rebalance_timeout)
+            .max()
+            .unwrap_or_default()
     }
 }
 

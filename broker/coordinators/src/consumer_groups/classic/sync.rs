@@ -25,14 +25,18 @@ impl ClassicGroup {
         };
         match self.state {
             ClassicState::Empty => turn.refuse(request, GroupError::UnknownMemberId),
-            ClassicState::PreparingRebalance(_) => turn.refuse(request, GroupError::RebalanceInProgress),
+            ClassicState::PreparingRebalance(_) => {
+                turn.refuse(request, GroupError::RebalanceInProgress)
+            }
             ClassicState::CompletingRebalance(assigning) => {
                 member.owes_sync = false;
                 member.session = None;
                 if let Some(earlier) = member.syncing.replace(request) {
                     turn.refuse(earlier, GroupError::RebalanceInProgress);
                 }
-                if assigning == AssignmentProgress::Awaited && self.leader.as_ref() == Some(&sync.member_id) {
+                if assigning == AssignmentProgress::Awaited
+                    && self.leader.as_ref() == Some(&sync.member_id)
+                {
                     self.assign(sync.assignments, turn);
                 }
             }
@@ -57,8 +61,12 @@ impl ClassicGroup {
         self.state = ClassicState::Stable;
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in ids {
-            let Some(member) = self.members.get_mut(&id) else { continue };
-            let Some(request) = member.syncing.take() else { continue };
+            let Some(member) = self.members.get_mut(&id) else {
+                continue;
+            };
+            let Some(request) = member.syncing.take() else {
+                continue;
+            };
             member.renew_session(turn.now.monotonic);
             let assignment = member.assignment.clone();
             let synced = self.sync_response(assignment);
@@ -82,7 +90,11 @@ impl ClassicGroup {
     ///
     /// # Errors
     /// Fails if the member is unknown or fenced, has another generation, or must rejoin.
-    pub fn heartbeat(&mut self, heartbeat: &Heartbeat, turn: &CallContext<'_>) -> Result<(), GroupError> {
+    pub fn heartbeat(
+        &mut self,
+        heartbeat: &Heartbeat,
+        turn: &CallContext<'_>,
+    ) -> Result<(), GroupError> {
         self.check_member(&heartbeat.member_id, heartbeat.instance_id.as_ref())?;
         if heartbeat.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
@@ -103,8 +115,15 @@ impl ClassicGroup {
         let members = self.members.len();
         for leaving in leave.members {
             let error = self.leave_one(&leaving, turn).err();
-            let LeavingMember { member_id, instance_id } = leaving;
-            left.push(LeftMember { member_id, instance_id, error });
+            let LeavingMember {
+                member_id,
+                instance_id,
+            } = leaving;
+            left.push(LeftMember {
+                member_id,
+                instance_id,
+                error,
+            });
         }
         if self.members.len() < members {
             self.rebalance(turn);
@@ -119,14 +138,20 @@ impl ClassicGroup {
         }
     }
 
-    fn leave_one(&mut self, leaving: &LeavingMember, turn: &mut CallContext<'_>) -> Result<(), GroupError> {
+    fn leave_one(
+        &mut self,
+        leaving: &LeavingMember,
+        turn: &mut CallContext<'_>,
+    ) -> Result<(), GroupError> {
         if leaving.instance_id.is_none() && self.pending.remove(&leaving.member_id).is_some() {
             return Ok(());
         }
         let id = match &leaving.instance_id {
-            Some(instance_id) if leaving.member_id.is_empty() => {
-                self.instances.get(instance_id).cloned().ok_or(GroupError::UnknownMemberId)?
-            }
+            Some(instance_id) if leaving.member_id.is_empty() => self
+                .instances
+                .get(instance_id)
+                .cloned()
+                .ok_or(GroupError::UnknownMemberId)?,
             Some(_) | None => {
                 self.check_member(&leaving.member_id, leaving.instance_id.as_ref())?;
                 leaving.member_id.clone()
@@ -141,8 +166,11 @@ impl ClassicGroup {
         if sync.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
         }
-        let differs = |asked: &Option<String>, ours: &Option<String>| asked.is_some() && asked != ours;
-        if differs(&sync.protocol_type, &self.protocol_type) || differs(&sync.protocol, &self.protocol) {
+        let differs =
+            |asked: &Option<String>, ours: &Option<String>| asked.is_some() && asked != ours;
+        if differs(&sync.protocol_type, &self.protocol_type)
+            || differs(&sync.protocol, &self.protocol)
+        {
             return Err(GroupError::InconsistentGroupProtocol);
         }
         Ok(())
@@ -164,7 +192,10 @@ impl ClassicGroup {
         self.state_timestamp = turn.now.wall;
         self.recorded = true;
         turn.append(vec![self.record()]);
-        turn.after_commit(CommitAction::Synced { group: self.id.clone(), generation: self.generation });
+        turn.after_commit(CommitAction::Synced {
+            group: self.id.clone(),
+            generation: self.generation,
+        });
     }
 
     fn sync_response(&self, assignment: Vec<u8>) -> GroupResponse {

@@ -3,7 +3,9 @@
 use super::{ClassicGroup, ClassicState, Member};
 use crate::consumer_groups::pending_log::CallContext;
 use crate::consumer_groups::subscription::topics_of;
-use crate::consumer_groups::types::{ClassicDescription, ClassicMemberDescription, GroupError, OffsetCommit};
+use crate::consumer_groups::types::{
+    ClassicDescription, ClassicMemberDescription, GroupError, OffsetCommit,
+};
 use alloc::borrow::ToOwned;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -27,25 +29,46 @@ impl ClassicGroup {
     /// Builds the DescribeGroups response. Protocol, metadata and assignments are empty unless the group is stable.
     pub fn describe(&self) -> ClassicDescription {
         let stable = self.state == ClassicState::Stable;
-        let protocol = if stable { self.protocol.clone().unwrap_or_default() } else { String::new() };
+        let protocol = if stable {
+            self.protocol.clone().unwrap_or_default()
+        } else {
+            String::new()
+        };
         let member = |(member_id, member): (&String, &Member)| ClassicMemberDescription {
             member_id: member_id.clone(),
             instance_id: member.instance_id.clone(),
             client_id: member.client_id.clone(),
             client_host: member.client_host.clone(),
-            metadata: if stable { member.subscription(&protocol).to_owned() } else { Vec::new() },
-            assignment: if stable { member.assignment.clone() } else { Vec::new() },
+            metadata: if stable {
+                member.subscription(&protocol).to_owned()
+            } else {
+                Vec::new()
+            },
+            assignment: if stable {
+                member.assignment.clone()
+            } else {
+                Vec::new()
+            },
         };
         let members = self.members.iter().map(member).collect();
         let protocol_type = self.protocol_type().to_owned();
-        ClassicDescription { state: self.state_name().to_owned(), protocol_type, protocol, members }
+        ClassicDescription {
+            state: self.state_name().to_owned(),
+            protocol_type,
+            protocol,
+            members,
+        }
     }
 
     /// Checks that the sender may commit offsets now. A valid commit also counts as a heartbeat.
     ///
     /// # Errors
     /// Fails if the member is unknown or fenced, has another generation, or is waiting for its assignment.
-    pub fn check_commit(&mut self, commit: &OffsetCommit, turn: &CallContext<'_>) -> Result<(), GroupError> {
+    pub fn check_commit(
+        &mut self,
+        commit: &OffsetCommit,
+        turn: &CallContext<'_>,
+    ) -> Result<(), GroupError> {
         if commit.generation < 0 && self.state == ClassicState::Empty {
             return Ok(());
         }
@@ -82,12 +105,20 @@ impl ClassicGroup {
         let uses = |member: &Member| {
             topics_of(member.subscription(protocol)).is_none_or(|topics| topics.contains(topic))
         };
-        if self.members.values().any(uses) { Err(GroupError::GroupSubscribedToTopic) } else { Ok(()) }
+        if self.members.values().any(uses) {
+            Err(GroupError::GroupSubscribedToTopic)
+        } else {
+            Ok(())
+        }
     }
 
     /// Checks that `id` is a member. If an instance id is given, also checks that this member still holds that instance
     /// id.
-    pub(super) fn check_member(&self, id: &str, instance_id: Option<&String>) -> Result<(), GroupError> {
+    pub(super) fn check_member(
+        &self,
+        id: &str,
+        instance_id: Option<&String>,
+    ) -> Result<(), GroupError> {
         if let Some(instance_id) = instance_id {
             match self.instances.get(instance_id) {
                 None => return Err(GroupError::UnknownMemberId),
@@ -95,7 +126,11 @@ impl ClassicGroup {
                 Some(_) => {}
             }
         }
-        if self.members.contains_key(id) { Ok(()) } else { Err(GroupError::UnknownMemberId) }
+        if self.members.contains_key(id) {
+            Ok(())
+        } else {
+            Err(GroupError::UnknownMemberId)
+        }
     }
 }
 

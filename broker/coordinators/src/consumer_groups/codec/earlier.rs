@@ -43,7 +43,8 @@ use raftline_proto::cursor::{Reader, Writer};
 /// Returns whether `key` is in the legacy format.
 #[must_use]
 pub fn is_earlier(key: &[u8]) -> bool {
-    key.first().is_some_and(|kind| *kind != 0) && !key.starts_with(&super::kind::PENDING_OFFSET.to_be_bytes())
+    key.first().is_some_and(|kind| *kind != 0)
+        && !key.starts_with(&super::kind::PENDING_OFFSET.to_be_bytes())
 }
 
 /// Decodes a legacy record into current records. A KIP-848 group yields two, because its legacy record included the
@@ -60,7 +61,11 @@ pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Vec<GroupRecord>, Reco
         kind::CONSUMER_MEMBER => vec![read::consumer_member(&mut key, value)?],
         kind::CONSUMER_TARGET => vec![read::consumer_target(&mut key, value)?],
         kind::CONSUMER_CURRENT => vec![read::consumer_current(&mut key, value)?],
-        found => return Err(RecordError::Kind { found: i16::from(found) }),
+        found => {
+            return Err(RecordError::Kind {
+                found: i16::from(found),
+            });
+        }
     };
     key.finish()?;
     Ok(records)
@@ -112,15 +117,15 @@ fn key(record: &GroupRecord) -> Vec<u8> {
         GroupRecord::Consumer { group, .. } | GroupRecord::ConsumerTargetEpoch { group, .. } => {
             (kind::CONSUMER, vec![group])
         }
-        GroupRecord::ConsumerMember { group, member_id, .. } => {
-            (kind::CONSUMER_MEMBER, vec![group, member_id])
-        }
-        GroupRecord::ConsumerTarget { group, member_id, .. } => {
-            (kind::CONSUMER_TARGET, vec![group, member_id])
-        }
-        GroupRecord::ConsumerCurrent { group, member_id, .. } => {
-            (kind::CONSUMER_CURRENT, vec![group, member_id])
-        }
+        GroupRecord::ConsumerMember {
+            group, member_id, ..
+        } => (kind::CONSUMER_MEMBER, vec![group, member_id]),
+        GroupRecord::ConsumerTarget {
+            group, member_id, ..
+        } => (kind::CONSUMER_TARGET, vec![group, member_id]),
+        GroupRecord::ConsumerCurrent {
+            group, member_id, ..
+        } => (kind::CONSUMER_CURRENT, vec![group, member_id]),
     };
     writer.u8(kind);
     for name in of {

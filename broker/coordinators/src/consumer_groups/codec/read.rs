@@ -6,13 +6,15 @@ use crate::consumer_groups::limits::{
     SUBSCRIBED_TOPICS_MAX,
 };
 use crate::consumer_groups::record::{
-    Assignment, ClassicMemberValue, ClassicSupport, ClassicValue, ConsumerMemberValue, ConsumerValue,
-    CurrentValue, GroupRecord, MemberState, OffsetValue, PartitionEpochs, PendingKey, PendingValue,
+    Assignment, ClassicMemberValue, ClassicSupport, ClassicValue, ConsumerMemberValue,
+    ConsumerValue, CurrentValue, GroupRecord, MemberState, OffsetValue, PartitionEpochs,
+    PendingKey, PendingValue,
 };
 use crate::consumer_groups::types::GroupProtocol;
 use crate::fields::{
-    Read, borrowed_text, byte_string, compact_bytes, compact_list, compact_text, int16, int32, int64, list,
-    millis, no_tagged_fields, optional_compact_text, optional_text, tagged_fields, text, uuid,
+    Read, borrowed_text, byte_string, compact_bytes, compact_list, compact_text, int16, int32,
+    int64, list, millis, no_tagged_fields, optional_compact_text, optional_text, tagged_fields,
+    text, uuid,
 };
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -40,7 +42,8 @@ fn offset_fields(reader: &mut Reader<'_>) -> Read<OffsetValue> {
 }
 
 pub(super) fn pending_offset(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Read<GroupRecord> {
-    let ((group, topic, partition), producer) = (offset_key(key)?, ProducerId(int64(key)?.cast_unsigned()));
+    let ((group, topic, partition), producer) =
+        (offset_key(key)?, ProducerId(int64(key)?.cast_unsigned()));
     let value = value(bytes, PLAIN_VERSION, |reader| {
         Ok(PendingValue {
             offset: offset_fields(reader)?,
@@ -49,14 +52,24 @@ pub(super) fn pending_offset(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Read
             order: int64(reader)?.cast_unsigned(),
         })
     })?;
-    let key = PendingKey { group: group.into(), topic: topic.into(), partition, producer };
+    let key = PendingKey {
+        group: group.into(),
+        topic: topic.into(),
+        partition,
+        producer,
+    };
     Ok(GroupRecord::PendingOffset { key, value })
 }
 
 pub(super) fn offset(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Read<GroupRecord> {
     let (group, topic, partition) = offset_key(key)?;
     let (group, topic, value) = (group.into(), topic.into(), offset_value(bytes)?);
-    Ok(GroupRecord::Offset { group, topic, partition, value })
+    Ok(GroupRecord::Offset {
+        group,
+        topic,
+        partition,
+        value,
+    })
 }
 
 pub(super) fn classic(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Read<GroupRecord> {
@@ -68,7 +81,12 @@ pub(super) fn classic(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Read<GroupR
             protocol: optional_text(reader)?,
             leader: optional_text(reader)?,
             state_timestamp: Timestamp(int64(reader)?),
-            members: list(reader, MEMBERS_MAX, CLASSIC_MEMBER_BYTES_MIN, classic_member)?,
+            members: list(
+                reader,
+                MEMBERS_MAX,
+                CLASSIC_MEMBER_BYTES_MIN,
+                classic_member,
+            )?,
         })
     })?;
     Ok(GroupRecord::Classic { group, value })
@@ -78,7 +96,11 @@ pub(super) fn consumer(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Read<Group
     let group = text(key)?;
     let value = value(bytes, FLEXIBLE_VERSION, |reader| {
         let epoch = int32(reader)?;
-        let mut value = ConsumerValue { epoch, topics_digest: 0, epoch_timestamp: Timestamp::default() };
+        let mut value = ConsumerValue {
+            epoch,
+            topics_digest: 0,
+            epoch_timestamp: Timestamp::default(),
+        };
         tagged_fields(reader, |tag, field| {
             match tag {
                 0 => value.topics_digest = int64(field)?.cast_unsigned(),
@@ -92,7 +114,10 @@ pub(super) fn consumer(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Read<Group
     Ok(GroupRecord::Consumer { group, value })
 }
 
-pub(super) fn consumer_target_epoch(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Read<GroupRecord> {
+pub(super) fn consumer_target_epoch(
+    key: &mut Reader<'_>,
+    bytes: Option<&[u8]>,
+) -> Read<GroupRecord> {
     let group = text(key)?;
     let value = value(bytes, FLEXIBLE_VERSION, |reader| {
         let epoch = int32(reader)?;
@@ -126,7 +151,11 @@ pub(super) fn consumer_member(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Rea
         })?;
         Ok(value)
     })?;
-    Ok(GroupRecord::ConsumerMember { group, member_id, value })
+    Ok(GroupRecord::ConsumerMember {
+        group,
+        member_id,
+        value,
+    })
 }
 
 pub(super) fn consumer_target(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Read<GroupRecord> {
@@ -134,9 +163,16 @@ pub(super) fn consumer_target(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Rea
     let value = value(bytes, FLEXIBLE_VERSION, |reader| {
         let topics = topics(reader)?;
         no_tagged_fields(reader)?;
-        Ok(topics.into_iter().map(|topic| (topic.name, topic.partitions.into_iter().collect())).collect())
+        Ok(topics
+            .into_iter()
+            .map(|topic| (topic.name, topic.partitions.into_iter().collect()))
+            .collect())
     })?;
-    Ok(GroupRecord::ConsumerTarget { group, member_id, value })
+    Ok(GroupRecord::ConsumerTarget {
+        group,
+        member_id,
+        value,
+    })
 }
 
 pub(super) fn consumer_current(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Read<GroupRecord> {
@@ -153,9 +189,20 @@ pub(super) fn consumer_current(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Re
         let assigned = owned(topics(reader)?, member_epoch, &mut earlier_epochs);
         let revoking = owned(topics(reader)?, member_epoch, &mut earlier_epochs);
         no_tagged_fields(reader)?;
-        Ok(CurrentValue { member_epoch, previous_epoch, state, assigned, revoking, earlier_epochs })
+        Ok(CurrentValue {
+            member_epoch,
+            previous_epoch,
+            state,
+            assigned,
+            revoking,
+            earlier_epochs,
+        })
     })?;
-    Ok(GroupRecord::ConsumerCurrent { group, member_id, value })
+    Ok(GroupRecord::ConsumerCurrent {
+        group,
+        member_id,
+        value,
+    })
 }
 
 /// Decodes a complete value, which must have `version`. Returns `None` for a tombstone.
@@ -195,13 +242,18 @@ fn classic_support(reader: &mut Reader<'_>) -> Read<Option<ClassicSupport>> {
     }
     let session_timeout_ms = millis(reader)?;
     let protocols = compact_list(reader, PROTOCOLS_MAX, 3, |reader| {
-        let protocol =
-            GroupProtocol { name: compact_text(reader)?, metadata: compact_bytes(reader, GROUP_BYTES_MAX)? };
+        let protocol = GroupProtocol {
+            name: compact_text(reader)?,
+            metadata: compact_bytes(reader, GROUP_BYTES_MAX)?,
+        };
         no_tagged_fields(reader)?;
         Ok(protocol)
     })?;
     no_tagged_fields(reader)?;
-    Ok(Some(ClassicSupport { session_timeout_ms, protocols }))
+    Ok(Some(ClassicSupport {
+        session_timeout_ms,
+        protocols,
+    }))
 }
 
 struct TopicPartitions {
@@ -228,20 +280,33 @@ fn topics(reader: &mut Reader<'_>) -> Read<Vec<TopicPartitions>> {
         let name = name.ok_or(RecordError::NoTopicName { id })?;
         let epochs = epochs.unwrap_or_default();
         if !epochs.is_empty() && epochs.len() != partitions.len() {
-            return Err(RecordError::Number { found: i32::try_from(epochs.len()).unwrap_or(i32::MAX) });
+            return Err(RecordError::Number {
+                found: i32::try_from(epochs.len()).unwrap_or(i32::MAX),
+            });
         }
-        Ok(TopicPartitions { name, partitions, epochs })
+        Ok(TopicPartitions {
+            name,
+            partitions,
+            epochs,
+        })
     })
 }
 
 /// Converts `topics` to an assignment. Partitions that the member received before `member_epoch` are also added to
 /// `earlier`, with their epochs.
-fn owned(topics: Vec<TopicPartitions>, member_epoch: i32, earlier: &mut PartitionEpochs) -> Assignment {
+fn owned(
+    topics: Vec<TopicPartitions>,
+    member_epoch: i32,
+    earlier: &mut PartitionEpochs,
+) -> Assignment {
     let mut assignment = Assignment::new();
     for topic in topics {
         for (partition, epoch) in topic.partitions.iter().zip(topic.epochs) {
             if epoch != member_epoch {
-                earlier.entry(topic.name.clone()).or_default().insert(*partition, epoch);
+                earlier
+                    .entry(topic.name.clone())
+                    .or_default()
+                    .insert(*partition, epoch);
             }
         }
         assignment.insert(topic.name, topic.partitions.into_iter().collect());

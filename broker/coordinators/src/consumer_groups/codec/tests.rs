@@ -1,7 +1,7 @@
 use super::*;
 use crate::consumer_groups::record::{
-    Assignment, ClassicMemberValue, ClassicSupport, ClassicValue, ConsumerMemberValue, ConsumerValue,
-    CurrentValue, MemberState, OffsetValue, PartitionEpochs,
+    Assignment, ClassicMemberValue, ClassicSupport, ClassicValue, ConsumerMemberValue,
+    ConsumerValue, CurrentValue, MemberState, OffsetValue, PartitionEpochs,
 };
 use crate::consumer_groups::testing::Random;
 use crate::consumer_groups::types::GroupProtocol;
@@ -14,7 +14,11 @@ use raftline_proto::time::Timestamp;
 
 fn text(rng: &mut Random) -> String {
     let letters = ["", "a", "orders", "ü", "日本", "x-y_z.9"];
-    format!("{}{}", letters[rng.index(letters.len())], letters[rng.index(letters.len())])
+    format!(
+        "{}{}",
+        letters[rng.index(letters.len())],
+        letters[rng.index(letters.len())]
+    )
 }
 
 fn optional(rng: &mut Random) -> Option<String> {
@@ -30,11 +34,15 @@ fn int64(rng: &mut Random) -> i64 {
 }
 
 fn byte_string(rng: &mut Random) -> Vec<u8> {
-    (0..rng.below(20)).map(|_| u8::try_from(rng.below(256)).expect("a byte")).collect()
+    (0..rng.below(20))
+        .map(|_| u8::try_from(rng.below(256)).expect("a byte"))
+        .collect()
 }
 
 fn assignment(rng: &mut Random) -> Assignment {
-    (0..rng.below(3)).map(|_| (text(rng), (0..rng.below(4)).map(|_| int32(rng)).collect())).collect()
+    (0..rng.below(3))
+        .map(|_| (text(rng), (0..rng.below(4)).map(|_| int32(rng)).collect()))
+        .collect()
 }
 
 /// Gives a random subset of the partitions an assignment epoch below 99.
@@ -46,7 +54,10 @@ fn epochs(rng: &mut Random, own: [&Assignment; 2]) -> PartitionEpochs {
             if epoch >= 99 {
                 continue;
             }
-            epochs.entry(topic.clone()).or_default().insert(*partition, epoch);
+            epochs
+                .entry(topic.clone())
+                .or_default()
+                .insert(*partition, epoch);
         }
     }
     epochs
@@ -70,7 +81,10 @@ fn member(rng: &mut Random) -> ClassicMemberValue {
 }
 
 fn protocol(rng: &mut Random) -> GroupProtocol {
-    GroupProtocol { name: text(rng), metadata: byte_string(rng) }
+    GroupProtocol {
+        name: text(rng),
+        metadata: byte_string(rng),
+    }
 }
 
 pub(super) fn record(rng: &mut Random) -> GroupRecord {
@@ -84,7 +98,12 @@ pub(super) fn record(rng: &mut Random) -> GroupRecord {
                 metadata: text(rng),
                 commit_timestamp: Timestamp(int64(rng)),
             });
-            GroupRecord::Offset { group, topic: text(rng), partition: int32(rng), value }
+            GroupRecord::Offset {
+                group,
+                topic: text(rng),
+                partition: int32(rng),
+                value,
+            }
         }
         1 => {
             let value = live.then(|| ClassicValue {
@@ -121,16 +140,30 @@ pub(super) fn record(rng: &mut Random) -> GroupRecord {
                     protocols: (0..rng.below(4)).map(|_| protocol(rng)).collect(),
                 }),
             });
-            GroupRecord::ConsumerMember { group, member_id: text(rng), value }
+            GroupRecord::ConsumerMember {
+                group,
+                member_id: text(rng),
+                value,
+            }
         }
-        4 => GroupRecord::ConsumerTargetEpoch { group, value: live.then(|| int32(rng)) },
+        4 => GroupRecord::ConsumerTargetEpoch {
+            group,
+            value: live.then(|| int32(rng)),
+        },
         5 => {
             let value = live.then(|| assignment(rng));
-            GroupRecord::ConsumerTarget { group, member_id: text(rng), value }
+            GroupRecord::ConsumerTarget {
+                group,
+                member_id: text(rng),
+                value,
+            }
         }
         _ => {
-            let states =
-                [MemberState::Stable, MemberState::UnrevokedPartitions, MemberState::UnreleasedPartitions];
+            let states = [
+                MemberState::Stable,
+                MemberState::UnrevokedPartitions,
+                MemberState::UnreleasedPartitions,
+            ];
             let value = live.then(|| {
                 let (assigned, revoking) = (assignment(rng), assignment(rng));
                 CurrentValue {
@@ -142,7 +175,11 @@ pub(super) fn record(rng: &mut Random) -> GroupRecord {
                     revoking,
                 }
             });
-            GroupRecord::ConsumerCurrent { group, member_id: text(rng), value }
+            GroupRecord::ConsumerCurrent {
+                group,
+                member_id: text(rng),
+                value,
+            }
         }
     }
 }
@@ -156,7 +193,11 @@ fn records_round_trip() {
     for seed in 0..3_000 {
         let record = record(&mut Random::new(seed));
         let (key, value) = record.encode(&id_of);
-        assert_eq!(GroupRecord::decode(&key, value.as_deref()), Ok(record), "seed {seed}");
+        assert_eq!(
+            GroupRecord::decode(&key, value.as_deref()),
+            Ok(record),
+            "seed {seed}"
+        );
     }
 }
 
@@ -210,10 +251,16 @@ fn truncated_records_are_rejected() {
         let (key, value) = record(&mut Random::new(seed)).encode(&id_of);
         let Some(value) = value else { continue };
         for cut in 0..value.len() {
-            assert!(GroupRecord::decode(&key, Some(&value[..cut])).is_err(), "seed {seed}, cut {cut}");
+            assert!(
+                GroupRecord::decode(&key, Some(&value[..cut])).is_err(),
+                "seed {seed}, cut {cut}"
+            );
         }
         for cut in 0..key.len() {
-            assert!(GroupRecord::decode(&key[..cut], Some(&value)).is_err(), "seed {seed}, key cut {cut}");
+            assert!(
+                GroupRecord::decode(&key[..cut], Some(&value)).is_err(),
+                "seed {seed}, key cut {cut}"
+            );
         }
     }
 }
@@ -225,22 +272,36 @@ fn huge_counts_are_rejected() {
     let head = [&[0, 3, 0, 0, 0, 0, 0, 1, 255, 255, 255, 255][..], &[0; 8]].concat();
     for count in [[127, 255, 255, 255], [255, 255, 255, 255], [0, 0, 15, 0]] {
         let value = [&head[..], &count].concat();
-        assert!(GroupRecord::decode(&key, Some(&value)).is_err(), "{count:?}");
+        assert!(
+            GroupRecord::decode(&key, Some(&value)).is_err(),
+            "{count:?}"
+        );
     }
     let key = [&[0, 7, 0, 1][..], b"g", &[0, 1], b"m"].concat();
     for count in [&[255, 255, 255, 255, 15][..], &[0], &[128, 8]] {
         let value = [&[0, 0], count].concat();
-        assert!(GroupRecord::decode(&key, Some(&value)).is_err(), "{count:?}");
+        assert!(
+            GroupRecord::decode(&key, Some(&value)).is_err(),
+            "{count:?}"
+        );
     }
 }
 
 /// Existing logs and external readers depend on these bytes. Only add to this test; never change it.
 #[test]
 fn offset_and_classic_byte_layout_is_stable() {
-    let committed =
-        OffsetValue { offset: 5, leader_epoch: -1, metadata: "m".into(), commit_timestamp: Timestamp(9) };
-    let offset =
-        GroupRecord::Offset { group: "g".into(), topic: "t".into(), partition: 2, value: Some(committed) };
+    let committed = OffsetValue {
+        offset: 5,
+        leader_epoch: -1,
+        metadata: "m".into(),
+        commit_timestamp: Timestamp(9),
+    };
+    let offset = GroupRecord::Offset {
+        group: "g".into(),
+        topic: "t".into(),
+        partition: 2,
+        value: Some(committed),
+    };
     let (key, value) = offset.encode(&id_of);
     assert_eq!(key, [0, 1, 0, 1, b'g', 0, 1, b't', 0, 0, 0, 2]);
     let expected = [
@@ -268,7 +329,11 @@ fn offset_and_classic_byte_layout_is_stable() {
             assignment: vec![],
         }],
     };
-    let (key, value) = GroupRecord::Classic { group: "g".into(), value: Some(value) }.encode(&id_of);
+    let (key, value) = GroupRecord::Classic {
+        group: "g".into(),
+        value: Some(value),
+    }
+    .encode(&id_of);
     assert_eq!(key, [0, 2, 0, 1, b'g']);
     let expected = [
         &[0, 3, 0, 1, b'c', 0, 0, 0, 7, 0, 1, b'r', 255, 255][..],
@@ -289,8 +354,15 @@ fn kip_848_byte_layout_is_stable() {
         (key, value.expect("a value"))
     };
     let of = || (String::from("g"), String::from("m"));
-    let value = ConsumerValue { epoch: 5, topics_digest: 6, epoch_timestamp: Timestamp(9) };
-    let (key, value) = encoded(GroupRecord::Consumer { group: "g".into(), value: Some(value) });
+    let value = ConsumerValue {
+        epoch: 5,
+        topics_digest: 6,
+        epoch_timestamp: Timestamp(9),
+    };
+    let (key, value) = encoded(GroupRecord::Consumer {
+        group: "g".into(),
+        value: Some(value),
+    });
     assert_eq!(key, [0, 3, 0, 1, b'g']);
     // Two tagged fields: the digest, and the timestamp with tag 10000, which is 16 + 78 * 128.
     let expected = [
@@ -299,22 +371,40 @@ fn kip_848_byte_layout_is_stable() {
         &[0x90, 0x4e, 8, 0, 0, 0, 0, 0, 0, 0, 9],
     ];
     assert_eq!(value, expected.concat());
-    let (key, value) = encoded(GroupRecord::ConsumerTargetEpoch { group: "g".into(), value: Some(5) });
-    assert_eq!((key, value), (vec![0, 6, 0, 1, b'g'], vec![0, 0, 0, 0, 0, 5, 0]));
-    let protocols = vec![GroupProtocol { name: "r".into(), metadata: vec![8, 9] }];
+    let (key, value) = encoded(GroupRecord::ConsumerTargetEpoch {
+        group: "g".into(),
+        value: Some(5),
+    });
+    assert_eq!(
+        (key, value),
+        (vec![0, 6, 0, 1, b'g'], vec![0, 0, 0, 0, 0, 5, 0])
+    );
+    let protocols = vec![GroupProtocol {
+        name: "r".into(),
+        metadata: vec![8, 9],
+    }];
     let value = ConsumerMemberValue {
         client_id: "d".into(),
         rebalance_timeout_ms: 7,
         subscribed_topics: ["t".into()].into(),
         subscribed_regex: Some("a.".into()),
-        classic: Some(ClassicSupport { session_timeout_ms: 6, protocols }),
+        classic: Some(ClassicSupport {
+            session_timeout_ms: 6,
+            protocols,
+        }),
         ..ConsumerMemberValue::default()
     };
     let (group, member_id) = of();
-    let (key, value) = encoded(GroupRecord::ConsumerMember { group, member_id, value: Some(value) });
+    let (key, value) = encoded(GroupRecord::ConsumerMember {
+        group,
+        member_id,
+        value: Some(value),
+    });
     assert_eq!(key, [0, 5, 0, 1, b'g', 0, 1, b'm']);
     let expected = [
-        &[0, 0, 0, 0, 2, b'd', 1, 2, 2, b't', 3, b'a', b'.', 0, 0, 0, 7, 0][..],
+        &[
+            0, 0, 0, 0, 2, b'd', 1, 2, 2, b't', 3, b'a', b'.', 0, 0, 0, 7, 0,
+        ][..],
         &[1, 0, 13, 1, 0, 0, 0, 6, 2, 2, b'r', 3, 8, 9, 0, 0],
     ];
     assert_eq!(value, expected.concat());
@@ -322,8 +412,11 @@ fn kip_848_byte_layout_is_stable() {
     let name = [0x90, 0x4e, 2, 2, b't'];
     let assigned: Assignment = [("t".into(), [3].into())].into();
     let (group, member_id) = of();
-    let (key, value) =
-        encoded(GroupRecord::ConsumerTarget { group, member_id, value: Some(assigned.clone()) });
+    let (key, value) = encoded(GroupRecord::ConsumerTarget {
+        group,
+        member_id,
+        value: Some(assigned.clone()),
+    });
     assert_eq!(key, [0, 7, 0, 1, b'g', 0, 1, b'm']);
     assert_eq!(value, [&[0, 0, 2][..], &topic, &[1], &name, &[0]].concat());
     let value = CurrentValue {
@@ -335,10 +428,21 @@ fn kip_848_byte_layout_is_stable() {
         earlier_epochs: [("t".into(), [(3, 2)].into())].into(),
     };
     let (group, member_id) = of();
-    let (key, value) = encoded(GroupRecord::ConsumerCurrent { group, member_id, value: Some(value) });
+    let (key, value) = encoded(GroupRecord::ConsumerCurrent {
+        group,
+        member_id,
+        value: Some(value),
+    });
     assert_eq!(key, [0, 8, 0, 1, b'g', 0, 1, b'm']);
     let since = [0, 5, 2, 0, 0, 0, 2];
-    let expected = [&[0, 0, 0, 0, 0, 5, 0, 0, 0, 4, 2, 2][..], &topic, &[2], &since, &name, &[1, 0]];
+    let expected = [
+        &[0, 0, 0, 0, 0, 5, 0, 0, 0, 4, 2, 2][..],
+        &topic,
+        &[2],
+        &since,
+        &name,
+        &[1, 0],
+    ];
     assert_eq!(value, expected.concat());
 }
 
@@ -346,9 +450,15 @@ fn kip_848_byte_layout_is_stable() {
 fn unknown_tags_are_skipped_and_unknown_versions_rejected() {
     let key = [0, 6, 0, 1, b'g'];
     let newer = [0, 0, 0, 0, 0, 5, 1, 0, 8, 0, 0, 0, 0, 0, 0, 0, 9];
-    let known = GroupRecord::ConsumerTargetEpoch { group: "g".into(), value: Some(5) };
+    let known = GroupRecord::ConsumerTargetEpoch {
+        group: "g".into(),
+        value: Some(5),
+    };
     assert_eq!(GroupRecord::decode(&key, Some(&newer)), Ok(known));
-    assert_eq!(GroupRecord::decode(&key, Some(&[0, 1])), Err(RecordError::Version { found: 1 }));
+    assert_eq!(
+        GroupRecord::decode(&key, Some(&[0, 1])),
+        Err(RecordError::Version { found: 1 })
+    );
     let kind = RecordError::Kind { found: 16 };
     assert_eq!(GroupRecord::decode(&[0, 16, 0, 1, b'g'], None), Err(kind));
     assert!(format!("{kind}").contains("(unknown kind 16): run a newer Raftline"));
@@ -358,6 +468,14 @@ fn unknown_tags_are_skipped_and_unknown_versions_rejected() {
 #[test]
 fn topic_without_a_name_is_rejected() {
     let key = [0, 7, 0, 1, b'g', 0, 1, b'm'];
-    let value = [&[0, 0, 2][..], &[0; 15], &[5, 2, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0]].concat();
-    assert_eq!(GroupRecord::decode(&key, Some(&value)), Err(RecordError::NoTopicName { id: 5 }));
+    let value = [
+        &[0, 0, 2][..],
+        &[0; 15],
+        &[5, 2, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0],
+    ]
+    .concat();
+    assert_eq!(
+        GroupRecord::decode(&key, Some(&value)),
+        Err(RecordError::NoTopicName { id: 5 })
+    );
 }

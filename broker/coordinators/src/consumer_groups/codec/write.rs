@@ -2,13 +2,13 @@
 
 use super::{FLEXIBLE_VERSION, OWN_TAG, PLAIN_VERSION, TopicIds, kind};
 use crate::consumer_groups::record::{
-    Assignment, ClassicSupport, ClassicValue, ConsumerMemberValue, ConsumerValue, CurrentValue, GroupRecord,
-    MemberState, OffsetValue,
+    Assignment, ClassicSupport, ClassicValue, ConsumerMemberValue, ConsumerValue, CurrentValue,
+    GroupRecord, MemberState, OffsetValue,
 };
 use crate::fields::{
-    put_bytes, put_compact_bytes, put_compact_count, put_compact_text, put_count, put_int16, put_int32,
-    put_int64, put_millis, put_optional_compact_text, put_optional_text, put_tagged_fields, put_text,
-    put_uuid,
+    put_bytes, put_compact_bytes, put_compact_count, put_compact_text, put_count, put_int16,
+    put_int32, put_int64, put_millis, put_optional_compact_text, put_optional_text,
+    put_tagged_fields, put_text, put_uuid,
 };
 use alloc::vec::Vec;
 use raftline_proto::cursor::Writer;
@@ -18,7 +18,9 @@ pub(super) fn key(record: &GroupRecord) -> Vec<u8> {
     put_int16(&mut writer, kind_of(record));
     put_text(&mut writer, record.group());
     match record {
-        GroupRecord::Offset { topic, partition, .. } => {
+        GroupRecord::Offset {
+            topic, partition, ..
+        } => {
             put_text(&mut writer, topic);
             put_int32(&mut writer, *partition);
         }
@@ -67,7 +69,9 @@ pub(super) fn value(record: &GroupRecord, topic_id: TopicIds<'_>) -> Option<Vec<
             consumer_target_epoch(&mut writer, value.as_ref().copied()?)
         }
         GroupRecord::ConsumerMember { value, .. } => consumer_member(&mut writer, value.as_ref()?),
-        GroupRecord::ConsumerTarget { value, .. } => consumer_target(&mut writer, value.as_ref()?, topic_id),
+        GroupRecord::ConsumerTarget { value, .. } => {
+            consumer_target(&mut writer, value.as_ref()?, topic_id)
+        }
         GroupRecord::ConsumerCurrent { value, .. } => {
             consumer_current(&mut writer, value.as_ref()?, topic_id)
         }
@@ -197,7 +201,13 @@ fn topics(
         let mut epochs = Writer::new();
         put_compact_count(&mut epochs, partitions.len());
         for partition in partitions {
-            put_int32(&mut epochs, earlier.get(partition).copied().unwrap_or(member.member_epoch));
+            put_int32(
+                &mut epochs,
+                earlier
+                    .get(partition)
+                    .copied()
+                    .unwrap_or(member.member_epoch),
+            );
         }
         put_tagged_fields(writer, &[(0, epochs), (OWN_TAG, name)]);
     }

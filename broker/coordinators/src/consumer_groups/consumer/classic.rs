@@ -39,14 +39,21 @@ impl ConsumerGroup {
             Err(error) => return turn.refuse(request, error),
         };
         let mut plan = Vec::new();
-        if let Some(old_id) =
-            join.instance_id.as_ref().and_then(|instance_id| self.holder(instance_id)).cloned()
+        if let Some(old_id) = join
+            .instance_id
+            .as_ref()
+            .and_then(|instance_id| self.holder(instance_id))
+            .cloned()
             && old_id != id
         {
             self.replace(&old_id, &id, &mut plan);
         }
         let before = self.state.members.get(&id).cloned();
-        let protocol = join.protocols.first().map(|protocol| protocol.name.clone()).unwrap_or_default();
+        let protocol = join
+            .protocols
+            .first()
+            .map(|protocol| protocol.name.clone())
+            .unwrap_or_default();
         let rebalance_timeout_ms = u32::try_from(join.rebalance_timeout_ms).unwrap_or_default();
         let after = ConsumerMemberValue {
             instance_id: join.instance_id,
@@ -68,7 +75,14 @@ impl ConsumerGroup {
         });
         if before.as_ref() != Some(&after) {
             let (group, member_id) = (self.id.clone(), id.clone());
-            self.plan(GroupRecord::ConsumerMember { group, member_id, value: Some(after) }, &mut plan);
+            self.plan(
+                GroupRecord::ConsumerMember {
+                    group,
+                    member_id,
+                    value: Some(after),
+                },
+                &mut plan,
+            );
         }
         if matters || resolves {
             self.bump_epoch(catalog, turn.now.wall, &mut plan);
@@ -97,7 +111,12 @@ impl ConsumerGroup {
     }
 
     /// Handles SyncGroup, which returns the member's current assignment.
-    pub fn sync_classic(&mut self, sync: &SyncGroup, request: RequestId, turn: &mut CallContext<'_>) {
+    pub fn sync_classic(
+        &mut self,
+        sync: &SyncGroup,
+        request: RequestId,
+        turn: &mut CallContext<'_>,
+    ) {
         let synced = self.synced(sync, turn);
         match synced {
             Ok(synced) => turn.respond_committed(request, &self.id, GroupResponse::Synced(synced)),
@@ -107,8 +126,16 @@ impl ConsumerGroup {
 
     fn synced(&mut self, sync: &SyncGroup, turn: &CallContext<'_>) -> Result<Synced, GroupError> {
         let (classic, current) = self.classic_member(&sync.member_id, sync.instance_id.as_ref())?;
-        let offers = |name: &String| classic.protocols.iter().any(|protocol| protocol.name == *name);
-        let is_other_type = sync.protocol_type.as_ref().is_some_and(|asked| asked != CONSUMER);
+        let offers = |name: &String| {
+            classic
+                .protocols
+                .iter()
+                .any(|protocol| protocol.name == *name)
+        };
+        let is_other_type = sync
+            .protocol_type
+            .as_ref()
+            .is_some_and(|asked| asked != CONSUMER);
         if is_other_type || !sync.protocol.as_ref().is_none_or(offers) {
             return Err(GroupError::InconsistentGroupProtocol);
         }
@@ -125,8 +152,12 @@ impl ConsumerGroup {
         let subscription = first.and_then(|protocol| Subscription::read(&protocol.metadata));
         let synced = Synced {
             protocol_type: CONSUMER.to_owned(),
-            protocol: first.map(|protocol| protocol.name.clone()).unwrap_or_default(),
-            assignment: subscription.map(|read| read.assignment(&current.assigned)).unwrap_or_default(),
+            protocol: first
+                .map(|protocol| protocol.name.clone())
+                .unwrap_or_default(),
+            assignment: subscription
+                .map(|read| read.assignment(&current.assigned))
+                .unwrap_or_default(),
         };
         self.keep_alive(&sync.member_id, turn.now.monotonic);
         if let Some(session) = self.sessions.get_mut(&sync.member_id) {
@@ -144,14 +175,17 @@ impl ConsumerGroup {
         heartbeat: &Heartbeat,
         turn: &CallContext<'_>,
     ) -> Result<(), GroupError> {
-        let (_, current) = self.classic_member(&heartbeat.member_id, heartbeat.instance_id.as_ref())?;
+        let (_, current) =
+            self.classic_member(&heartbeat.member_id, heartbeat.instance_id.as_ref())?;
         if heartbeat.generation != current.member_epoch {
             return Err(GroupError::IllegalGeneration);
         }
         let has_to_rejoin = match current.state {
             _ if current.member_epoch < self.group_value().epoch => true,
             MemberState::UnrevokedPartitions => true,
-            MemberState::UnreleasedPartitions => self.has_released_partitions(&heartbeat.member_id, &current),
+            MemberState::UnreleasedPartitions => {
+                self.has_released_partitions(&heartbeat.member_id, &current)
+            }
             MemberState::Stable => false,
         };
         self.keep_alive(&heartbeat.member_id, turn.now.monotonic);
@@ -173,11 +207,22 @@ impl ConsumerGroup {
     ) {
         let (mut gone, mut left) = (Vec::new(), Vec::with_capacity(leave.members.len()));
         for leaving in leave.members {
-            let found = self
-                .leaving(&leaving)
-                .and_then(|id| if gone.contains(&id) { Err(GroupError::UnknownMemberId) } else { Ok(id) });
-            let LeavingMember { member_id, instance_id } = leaving;
-            left.push(LeftMember { member_id, instance_id, error: found.as_ref().err().cloned() });
+            let found = self.leaving(&leaving).and_then(|id| {
+                if gone.contains(&id) {
+                    Err(GroupError::UnknownMemberId)
+                } else {
+                    Ok(id)
+                }
+            });
+            let LeavingMember {
+                member_id,
+                instance_id,
+            } = leaving;
+            left.push(LeftMember {
+                member_id,
+                instance_id,
+                error: found.as_ref().err().cloned(),
+            });
             gone.extend(found);
         }
         let mut plan = Vec::new();
@@ -190,9 +235,10 @@ impl ConsumerGroup {
 
     fn leaving(&self, leaving: &LeavingMember) -> Result<String, GroupError> {
         match &leaving.instance_id {
-            Some(instance_id) if leaving.member_id.is_empty() => {
-                self.holder(instance_id).cloned().ok_or(GroupError::UnknownMemberId)
-            }
+            Some(instance_id) if leaving.member_id.is_empty() => self
+                .holder(instance_id)
+                .cloned()
+                .ok_or(GroupError::UnknownMemberId),
             Some(_) | None => {
                 self.classic_member(&leaving.member_id, leaving.instance_id.as_ref())?;
                 Ok(leaving.member_id.clone())
@@ -206,7 +252,10 @@ impl ConsumerGroup {
         join: &JoinGroup,
         turn: &CallContext<'_>,
     ) -> Result<(Subscription, String), GroupError> {
-        let subscription = join.protocols.first().and_then(|protocol| Subscription::read(&protocol.metadata));
+        let subscription = join
+            .protocols
+            .first()
+            .and_then(|protocol| Subscription::read(&protocol.metadata));
         let Some(subscription) = subscription.filter(|_| join.protocol_type == CONSUMER) else {
             return Err(GroupError::InconsistentGroupProtocol);
         };
@@ -215,15 +264,33 @@ impl ConsumerGroup {
                 "this consumer subscribes to more than 2000 topics".into(),
             ));
         }
-        let others = self.state.members.iter().filter(|(id, _)| **id != join.member_id);
-        let others: Vec<&ClassicSupport> = others.filter_map(|(_, member)| member.classic.as_ref()).collect();
+        let others = self
+            .state
+            .members
+            .iter()
+            .filter(|(id, _)| **id != join.member_id);
+        let others: Vec<&ClassicSupport> = others
+            .filter_map(|(_, member)| member.classic.as_ref())
+            .collect();
         let is_shared = |name: &String| {
-            others.iter().all(|other| other.protocols.iter().any(|protocol| protocol.name == *name))
+            others.iter().all(|other| {
+                other
+                    .protocols
+                    .iter()
+                    .any(|protocol| protocol.name == *name)
+            })
         };
-        if !join.protocols.iter().any(|protocol| is_shared(&protocol.name)) {
+        if !join
+            .protocols
+            .iter()
+            .any(|protocol| is_shared(&protocol.name))
+        {
             return Err(GroupError::InconsistentGroupProtocol);
         }
-        let holder = join.instance_id.as_ref().and_then(|instance_id| self.holder(instance_id));
+        let holder = join
+            .instance_id
+            .as_ref()
+            .and_then(|instance_id| self.holder(instance_id));
         if !join.member_id.is_empty() && holder.is_some_and(|holder| *holder != join.member_id) {
             return Err(GroupError::FencedInstanceId);
         }
@@ -234,7 +301,10 @@ impl ConsumerGroup {
         if !join.member_id.is_empty() {
             return Ok((subscription, join.member_id.clone()));
         }
-        let id = member_id(join.instance_id.as_ref().unwrap_or(&join.client_id), join.fresh_id);
+        let id = member_id(
+            join.instance_id.as_ref().unwrap_or(&join.client_id),
+            join.fresh_id,
+        );
         if join.instance_id.is_none() && join.member_id_rule == MemberIdRule::Required {
             return Err(GroupError::MemberIdRequired { member_id: id });
         }
@@ -254,32 +324,57 @@ impl ConsumerGroup {
                 Some(_) => {}
             }
         }
-        let classic = self.state.members.get(id).and_then(|member| member.classic.clone());
+        let classic = self
+            .state
+            .members
+            .get(id)
+            .and_then(|member| member.classic.clone());
         let classic = classic.ok_or(GroupError::UnknownMemberId)?;
-        Ok((classic, self.state.currents.get(id).cloned().unwrap_or_default()))
+        Ok((
+            classic,
+            self.state.currents.get(id).cloned().unwrap_or_default(),
+        ))
     }
 
     /// Returns whether other members have released a partition that this member is waiting for.
     fn has_released_partitions(&self, id: &str, current: &CurrentValue) -> bool {
-        let others = self.state.currents.iter().filter(|(other, _)| **other != id);
+        let others = self
+            .state
+            .currents
+            .iter()
+            .filter(|(other, _)| **other != id);
         let others: Vec<&CurrentValue> = others.map(|(_, current)| current).collect();
-        let has = |assignment: &crate::consumer_groups::record::Assignment, topic: &str, partition: i32| {
-            assignment.get(topic).is_some_and(|partitions| partitions.contains(&partition))
+        let has = |assignment: &crate::consumer_groups::record::Assignment,
+                   topic: &str,
+                   partition: i32| {
+            assignment
+                .get(topic)
+                .is_some_and(|partitions| partitions.contains(&partition))
         };
         let is_free = |topic: &str, partition: i32| {
             others.iter().all(|other| {
                 !has(&other.assigned, topic, partition) && !has(&other.revoking, topic, partition)
             })
         };
-        self.state.targets.get(id).into_iter().flatten().any(|(topic, partitions)| {
-            partitions
-                .iter()
-                .any(|partition| !has(&current.assigned, topic, *partition) && is_free(topic, *partition))
-        })
+        self.state
+            .targets
+            .get(id)
+            .into_iter()
+            .flatten()
+            .any(|(topic, partitions)| {
+                partitions.iter().any(|partition| {
+                    !has(&current.assigned, topic, *partition) && is_free(topic, *partition)
+                })
+            })
     }
 
     fn keep_alive(&mut self, id: &str, now: Monotonic) {
-        let Some(classic) = self.state.members.get(id).and_then(|member| member.classic.as_ref()) else {
+        let Some(classic) = self
+            .state
+            .members
+            .get(id)
+            .and_then(|member| member.classic.as_ref())
+        else {
             return;
         };
         let ends = now + Duration::from_millis(u64::from(classic.session_timeout_ms));
@@ -290,7 +385,11 @@ impl ConsumerGroup {
 
     /// Starts the rebalance timeout within which the member must rejoin, unless it is already running.
     fn start_rejoin_timeout(&mut self, id: &str, now: Monotonic) {
-        let span = self.state.members.get(id).map_or(0, |member| member.rebalance_timeout_ms);
+        let span = self
+            .state
+            .members
+            .get(id)
+            .map_or(0, |member| member.rebalance_timeout_ms);
         let by = now + Duration::from_millis(u64::from(span));
         if let Some(Session { rejoin_by, .. }) = self.sessions.get_mut(id) {
             rejoin_by.get_or_insert(by);

@@ -10,8 +10,8 @@ use crate::consumer_groups::expression_cache::Catalog;
 use crate::consumer_groups::limits::GROUP_BYTES_MAX;
 use crate::consumer_groups::pending_log::CallContext;
 use crate::consumer_groups::record::{
-    Assignment, ClassicMemberValue, ClassicSupport, ClassicValue, ConsumerMemberValue, ConsumerValue,
-    CurrentValue, GroupRecord, MemberState,
+    Assignment, ClassicMemberValue, ClassicSupport, ClassicValue, ConsumerMemberValue,
+    ConsumerValue, CurrentValue, GroupRecord, MemberState,
 };
 use crate::consumer_groups::subscription::Subscription;
 use alloc::borrow::ToOwned;
@@ -33,7 +33,12 @@ impl ConsumerGroup {
         let (mut group, mut plan) = (Self::new(id.to_owned()), Vec::new());
         let epoch = generation.max(1);
         let mut taken: BTreeSet<(String, i32)> = BTreeSet::new();
-        for MigratedMember { member_id, value, assigned } in migrating {
+        for MigratedMember {
+            member_id,
+            value,
+            assigned,
+        } in migrating
+        {
             let assigned = claim(&assigned, catalog, &mut taken);
             let current = CurrentValue {
                 member_epoch: epoch,
@@ -42,15 +47,37 @@ impl ConsumerGroup {
                 assigned: assigned.clone(),
                 ..CurrentValue::default()
             };
-            let session_timeout_ms = value.classic.as_ref().map_or(0, |classic| classic.session_timeout_ms);
+            let session_timeout_ms = value
+                .classic
+                .as_ref()
+                .map_or(0, |classic| classic.session_timeout_ms);
             let session = Duration::from_millis(u64::from(session_timeout_ms));
             let ends = turn.now.monotonic + session;
-            group.sessions.insert(member_id.clone(), Session { ends, revoke_by: None, rejoin_by: None });
+            group.sessions.insert(
+                member_id.clone(),
+                Session {
+                    ends,
+                    revoke_by: None,
+                    rejoin_by: None,
+                },
+            );
             let (of, name) = (|| id.to_owned(), || member_id.clone());
             let records = [
-                GroupRecord::ConsumerMember { group: of(), member_id: name(), value: Some(value) },
-                GroupRecord::ConsumerTarget { group: of(), member_id: name(), value: Some(assigned) },
-                GroupRecord::ConsumerCurrent { group: of(), member_id: name(), value: Some(current) },
+                GroupRecord::ConsumerMember {
+                    group: of(),
+                    member_id: name(),
+                    value: Some(value),
+                },
+                GroupRecord::ConsumerTarget {
+                    group: of(),
+                    member_id: name(),
+                    value: Some(assigned),
+                },
+                GroupRecord::ConsumerCurrent {
+                    group: of(),
+                    member_id: name(),
+                    value: Some(current),
+                },
             ];
             for record in records {
                 group.plan(record, &mut plan);
@@ -61,8 +88,17 @@ impl ConsumerGroup {
             topics_digest: group.topics_digest(catalog),
             epoch_timestamp: turn.now.wall,
         };
-        group.plan(GroupRecord::Consumer { group: id.to_owned(), value: Some(value) }, &mut plan);
-        let target_epoch = GroupRecord::ConsumerTargetEpoch { group: id.to_owned(), value: Some(epoch) };
+        group.plan(
+            GroupRecord::Consumer {
+                group: id.to_owned(),
+                value: Some(value),
+            },
+            &mut plan,
+        );
+        let target_epoch = GroupRecord::ConsumerTargetEpoch {
+            group: id.to_owned(),
+            value: Some(epoch),
+        };
         group.plan(target_epoch, &mut plan);
         (group, plan)
     }
@@ -86,13 +122,25 @@ impl ConsumerGroup {
             return None;
         }
         let all_offer = |name: &str| {
-            members.iter().all(|(_, _, classic)| classic.protocols.iter().any(|other| other.name == name))
+            members
+                .iter()
+                .all(|(_, _, classic)| classic.protocols.iter().any(|other| other.name == name))
         };
-        let offered = members.iter().flat_map(|(_, _, classic)| &classic.protocols);
-        let protocol = offered.map(|protocol| &protocol.name).find(|name| all_offer(name))?.clone();
+        let offered = members
+            .iter()
+            .flat_map(|(_, _, classic)| &classic.protocols);
+        let protocol = offered
+            .map(|protocol| &protocol.name)
+            .find(|name| all_offer(name))?
+            .clone();
         let value = |(id, member, classic): &(&String, &ConsumerMemberValue, &ClassicSupport)| {
-            let said = classic.protocols.iter().find(|offered| offered.name == protocol);
-            let subscription = said.map(|offered| offered.metadata.clone()).unwrap_or_default();
+            let said = classic
+                .protocols
+                .iter()
+                .find(|offered| offered.name == protocol);
+            let subscription = said
+                .map(|offered| offered.metadata.clone())
+                .unwrap_or_default();
             let none = Assignment::new();
             let target = self.state.targets.get(*id).unwrap_or(&none);
             ClassicMemberValue {
@@ -116,8 +164,15 @@ impl ConsumerGroup {
             members: members.iter().map(value).collect(),
             protocol: Some(protocol.clone()),
         };
-        let offers = members.iter().map(|(id, _, classic)| ((*id).clone(), classic.protocols.clone()));
-        Some(ClassicGroup::from_consumer(&self.id, &value, offers.collect(), turn.now.monotonic))
+        let offers = members
+            .iter()
+            .map(|(id, _, classic)| ((*id).clone(), classic.protocols.clone()));
+        Some(ClassicGroup::from_consumer(
+            &self.id,
+            &value,
+            offers.collect(),
+            turn.now.monotonic,
+        ))
     }
 
     /// Returns the generation for the classic group that replaces this one: the newest epoch that any member knows.
@@ -125,22 +180,44 @@ impl ConsumerGroup {
     /// epoch would be wrong: it was bumped when the last KIP-848 member left, so every member would get
     /// `ILLEGAL_GENERATION`.
     fn generation(&self) -> i32 {
-        let known = self.state.currents.values().map(|current| current.member_epoch).max();
-        known.filter(|epoch| *epoch > 0).unwrap_or_else(|| self.group_value().epoch)
+        let known = self
+            .state
+            .currents
+            .values()
+            .map(|current| current.member_epoch)
+            .max();
+        known
+            .filter(|epoch| *epoch > 0)
+            .unwrap_or_else(|| self.group_value().epoch)
     }
 
     /// Returns whether the group has members and all of them use the classic protocol.
     pub fn is_all_classic(&self) -> bool {
-        !self.is_empty() && self.state.members.values().all(|member| member.classic.is_some())
+        !self.is_empty()
+            && self
+                .state
+                .members
+                .values()
+                .all(|member| member.classic.is_some())
     }
 }
 
 /// Returns the partitions in `assigned` that exist and are not yet `taken`, and marks them as taken.
-fn claim(assigned: &Assignment, catalog: &Catalog<'_>, taken: &mut BTreeSet<(String, i32)>) -> Assignment {
+fn claim(
+    assigned: &Assignment,
+    catalog: &Catalog<'_>,
+    taken: &mut BTreeSet<(String, i32)>,
+) -> Assignment {
     let mut claimed = Assignment::new();
     for (topic, partitions) in assigned {
-        let count = catalog.topics.get(topic).map_or(0, |topic| topic.partitions);
-        for partition in partitions.iter().filter(|partition| (0..count).contains(*partition)) {
+        let count = catalog
+            .topics
+            .get(topic)
+            .map_or(0, |topic| topic.partitions);
+        for partition in partitions
+            .iter()
+            .filter(|partition| (0..count).contains(*partition))
+        {
             if taken.insert((topic.clone(), *partition)) {
                 claimed.entry(topic.clone()).or_default().insert(*partition);
             }
@@ -156,5 +233,7 @@ pub(super) fn session_ends(
     now: Monotonic,
 ) -> Monotonic {
     let classic = member.and_then(|member| member.classic.as_ref());
-    now + classic.map_or(default, |classic| Duration::from_millis(u64::from(classic.session_timeout_ms)))
+    now + classic.map_or(default, |classic| {
+        Duration::from_millis(u64::from(classic.session_timeout_ms))
+    })
 }

@@ -12,7 +12,9 @@ use crate::consumer_groups::pending_log::CallContext;
 use crate::consumer_groups::record::{
     Assignment, ConsumerMemberValue, CurrentValue, GroupRecord, MemberState,
 };
-use crate::consumer_groups::types::{ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupError, GroupResponse};
+use crate::consumer_groups::types::{
+    ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupError, GroupResponse,
+};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -52,7 +54,8 @@ impl ConsumerGroup {
         }
         let resolves = self.resolve_expressions();
         let resubscribes = self.update_member(&beat, &mut plan);
-        let sees_other_topics = self.update_filter(&beat.member_id, beat.topic_filter.take(), catalog);
+        let sees_other_topics =
+            self.update_filter(&beat.member_id, beat.topic_filter.take(), catalog);
         if resubscribes || sees_other_topics || resolves || matches!(who, Sender::New) {
             self.bump_epoch(catalog, turn.now.wall, &mut plan);
         }
@@ -67,7 +70,11 @@ impl ConsumerGroup {
         // An old epoch means that the response with the current epoch was lost.
         let told = beat.member_epoch == before.member_epoch && before.assigned == after.assigned;
         let usual = turn.config.consumer_heartbeat_interval;
-        let interval = if self.is_reconciled() { usual } else { usual.min(RECONCILING_HEARTBEAT_INTERVAL) };
+        let interval = if self.is_reconciled() {
+            usual
+        } else {
+            usual.min(RECONCILING_HEARTBEAT_INTERVAL)
+        };
         let answer = ConsumerHeartbeatAnswer {
             member_id: beat.member_id,
             member_epoch: after.member_epoch,
@@ -79,7 +86,11 @@ impl ConsumerGroup {
     }
 
     /// Validates the member id, instance id and epoch, without changing the group.
-    fn identify(&self, beat: &ConsumerHeartbeat, turn: &CallContext<'_>) -> Result<Sender, GroupError> {
+    fn identify(
+        &self,
+        beat: &ConsumerHeartbeat,
+        turn: &CallContext<'_>,
+    ) -> Result<Sender, GroupError> {
         let joins = beat.member_epoch == 0;
         if let Some(instance_id) = &beat.instance_id
             && let Some(holder) = self.holder(instance_id)
@@ -88,7 +99,9 @@ impl ConsumerGroup {
             return match self.state.currents.get(holder) {
                 // The holder has left temporarily, or is a classic member that restarted with the KIP-848 protocol.
                 Some(current)
-                    if joins && (current.member_epoch == STATIC_LEAVE_EPOCH || self.is_classic(holder)) =>
+                    if joins
+                        && (current.member_epoch == STATIC_LEAVE_EPOCH
+                            || self.is_classic(holder)) =>
                 {
                     Ok(Sender::Replaces(holder.clone()))
                 }
@@ -114,10 +127,17 @@ impl ConsumerGroup {
     /// Checks the epoch in a heartbeat. The member's current epoch is accepted. Its previous epoch is accepted too,
     /// because a response may have been lost, but only if all partitions that the member owns are still assigned to it.
     fn check_epoch(&self, beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
-        let current = self.state.currents.get(&beat.member_id).ok_or(GroupError::FencedMemberEpoch)?;
+        let current = self
+            .state
+            .currents
+            .get(&beat.member_id)
+            .ok_or(GroupError::FencedMemberEpoch)?;
         let lost = beat.member_epoch < current.member_epoch
             && beat.member_epoch == current.previous_epoch
-            && beat.owned.as_ref().is_some_and(|owned| is_subset(owned, &current.assigned));
+            && beat
+                .owned
+                .as_ref()
+                .is_some_and(|owned| is_subset(owned, &current.assigned));
         if beat.member_epoch == current.member_epoch || lost {
             return Ok(());
         }
@@ -128,17 +148,36 @@ impl ConsumerGroup {
     pub(super) fn replace(&mut self, old_id: &str, id: &str, plan: &mut Vec<GroupRecord>) {
         let member = self.state.members.get(old_id).cloned();
         let target = self.state.targets.get(old_id).cloned();
-        let assigned = self.state.currents.get(old_id).map(|current| current.assigned.clone());
+        let assigned = self
+            .state
+            .currents
+            .get(old_id)
+            .map(|current| current.assigned.clone());
         for tombstone in self.member_tombstones(old_id) {
             self.plan(tombstone, plan);
         }
         self.sessions.remove(old_id);
         let (group, member_id) = (self.id.clone(), String::from(id));
-        let current = CurrentValue { assigned: assigned.unwrap_or_default(), ..CurrentValue::default() };
+        let current = CurrentValue {
+            assigned: assigned.unwrap_or_default(),
+            ..CurrentValue::default()
+        };
         let records = [
-            GroupRecord::ConsumerMember { group: group.clone(), member_id: member_id.clone(), value: member },
-            GroupRecord::ConsumerTarget { group: group.clone(), member_id: member_id.clone(), value: target },
-            GroupRecord::ConsumerCurrent { group, member_id, value: Some(current) },
+            GroupRecord::ConsumerMember {
+                group: group.clone(),
+                member_id: member_id.clone(),
+                value: member,
+            },
+            GroupRecord::ConsumerTarget {
+                group: group.clone(),
+                member_id: member_id.clone(),
+                value: target,
+            },
+            GroupRecord::ConsumerCurrent {
+                group,
+                member_id,
+                value: Some(current),
+            },
         ];
         for record in records {
             self.plan(record, plan);
@@ -179,7 +218,14 @@ impl ConsumerGroup {
             || before.server_assignor != after.server_assignor;
         if known.as_ref() != Some(&after) {
             let (group, member_id) = (self.id.clone(), beat.member_id.clone());
-            self.plan(GroupRecord::ConsumerMember { group, member_id, value: Some(after) }, plan);
+            self.plan(
+                GroupRecord::ConsumerMember {
+                    group,
+                    member_id,
+                    value: Some(after),
+                },
+                plan,
+            );
         }
         matters
     }
@@ -189,15 +235,34 @@ impl ConsumerGroup {
     pub(super) fn make_target(&mut self, catalog: &mut Catalog<'_>, plan: &mut Vec<GroupRecord>) {
         let assignor = preferred(&self.state.members);
         let matches = self.matches(catalog);
-        let targets = assign(assignor, &self.state.members, &matches, &self.state.targets, catalog.topics);
+        let targets = assign(
+            assignor,
+            &self.state.members,
+            &matches,
+            &self.state.targets,
+            catalog.topics,
+        );
         for (member_id, target) in targets {
             if self.state.targets.get(&member_id) != Some(&target) {
                 let group = self.id.clone();
-                self.plan(GroupRecord::ConsumerTarget { group, member_id, value: Some(target) }, plan);
+                self.plan(
+                    GroupRecord::ConsumerTarget {
+                        group,
+                        member_id,
+                        value: Some(target),
+                    },
+                    plan,
+                );
             }
         }
         let (group, epoch) = (self.id.clone(), self.group_value().epoch);
-        self.plan(GroupRecord::ConsumerTargetEpoch { group, value: Some(epoch) }, plan);
+        self.plan(
+            GroupRecord::ConsumerTargetEpoch {
+                group,
+                value: Some(epoch),
+            },
+            plan,
+        );
     }
 
     /// Moves the member one step towards its target assignment. Returns its state before and after.
@@ -211,12 +276,23 @@ impl ConsumerGroup {
         let before = known.cloned().unwrap_or_default();
         let nothing = Assignment::new();
         let target = self.state.targets.get(id).unwrap_or(&nothing);
-        let others = self.state.currents.iter().filter(|(other, _)| **other != id);
+        let others = self
+            .state
+            .currents
+            .iter()
+            .filter(|(other, _)| **other != id);
         let others: Vec<&CurrentValue> = others.map(|(_, current)| current).collect();
         let after = reconcile(&before, self.target_epoch(), target, owned, &others);
         if known != Some(&after) {
             let (group, member_id) = (self.id.clone(), String::from(id));
-            self.plan(GroupRecord::ConsumerCurrent { group, member_id, value: Some(after.clone()) }, plan);
+            self.plan(
+                GroupRecord::ConsumerCurrent {
+                    group,
+                    member_id,
+                    value: Some(after.clone()),
+                },
+                plan,
+            );
         }
         (before, after)
     }
@@ -230,8 +306,13 @@ impl ConsumerGroup {
     ) {
         let now = turn.now.monotonic;
         let member = self.state.members.get(member_id);
-        let span = Duration::from_millis(u64::from(member.map_or(0, |member| member.rebalance_timeout_ms)));
-        let earlier = self.sessions.get(member_id).and_then(|session| session.revoke_by);
+        let span = Duration::from_millis(u64::from(
+            member.map_or(0, |member| member.rebalance_timeout_ms),
+        ));
+        let earlier = self
+            .sessions
+            .get(member_id)
+            .and_then(|session| session.revoke_by);
         let revoke_by = match after.state {
             MemberState::UnrevokedPartitions if before.revoking == after.revoking => {
                 earlier.or(Some(now + span))
@@ -240,7 +321,14 @@ impl ConsumerGroup {
             MemberState::Stable | MemberState::UnreleasedPartitions => None,
         };
         let ends = session_ends(member, turn.config.consumer_session_timeout, now);
-        self.sessions.insert(String::from(member_id), Session { ends, revoke_by, rejoin_by: None });
+        self.sessions.insert(
+            String::from(member_id),
+            Session {
+                ends,
+                revoke_by,
+                rejoin_by: None,
+            },
+        );
     }
 }
 
@@ -249,7 +337,10 @@ pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;
 
 fn is_subset(owned: &Assignment, assigned: &Assignment) -> bool {
     owned.iter().all(|(topic, partitions)| {
-        partitions.is_empty() || assigned.get(topic).is_some_and(|assigned| partitions.is_subset(assigned))
+        partitions.is_empty()
+            || assigned
+                .get(topic)
+                .is_some_and(|assigned| partitions.is_subset(assigned))
     })
 }
 

@@ -5,7 +5,9 @@ use super::{ConsumerGroup, TopicsChange};
 use crate::consumer_groups::expression_cache::Catalog;
 use crate::consumer_groups::pending_log::CallContext;
 use crate::consumer_groups::record::{Assignment, CurrentValue, GroupRecord, MemberState};
-use crate::consumer_groups::types::{ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupError, GroupResponse};
+use crate::consumer_groups::types::{
+    ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupError, GroupResponse,
+};
 use alloc::string::String;
 use alloc::vec::Vec;
 use raftline_shard::types::RequestId;
@@ -27,7 +29,12 @@ impl ConsumerGroup {
         if beat.member_epoch == STATIC_LEAVE_EPOCH {
             self.leave_temporarily(&beat.member_id, &mut plan);
         } else {
-            self.fence(core::slice::from_ref(&beat.member_id), catalog, turn, &mut plan);
+            self.fence(
+                core::slice::from_ref(&beat.member_id),
+                catalog,
+                turn,
+                &mut plan,
+            );
         }
         turn.append_each(plan);
         let answer = ConsumerHeartbeatAnswer {
@@ -54,14 +61,20 @@ impl ConsumerGroup {
             self.fence(&due, catalog, turn, &mut plan);
             turn.append_each(plan);
         }
-        if self.tracker.deadline().is_some_and(|deadline| deadline <= now) {
+        if self
+            .tracker
+            .deadline()
+            .is_some_and(|deadline| deadline <= now)
+        {
             self.topics_changed(TopicsChange::Added, catalog, turn);
         }
     }
 
     fn check_leave(&self, beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
         if let Some(instance_id) = &beat.instance_id {
-            let holder = self.holder(instance_id).ok_or(GroupError::UnknownMemberId)?;
+            let holder = self
+                .holder(instance_id)
+                .ok_or(GroupError::UnknownMemberId)?;
             if *holder != beat.member_id {
                 return Err(GroupError::FencedInstanceId);
             }
@@ -103,7 +116,14 @@ impl ConsumerGroup {
         };
         let value = value.with_epochs_from(&current);
         let (group, member_id) = (self.id.clone(), String::from(id));
-        self.plan(GroupRecord::ConsumerCurrent { group, member_id, value: Some(value) }, plan);
+        self.plan(
+            GroupRecord::ConsumerCurrent {
+                group,
+                member_id,
+                value: Some(value),
+            },
+            plan,
+        );
         if let Some(session) = self.sessions.get_mut(id) {
             session.revoke_by = None;
         }

@@ -15,10 +15,14 @@ pub(super) fn reconcile(
     match current.state {
         MemberState::Stable if current.member_epoch == target_epoch => current.clone(),
         // The member has not confirmed the revocation yet.
-        MemberState::UnrevokedPartitions if owned.is_none_or(|owned| overlap(owned, &current.revoking)) => {
+        MemberState::UnrevokedPartitions
+            if owned.is_none_or(|owned| overlap(owned, &current.revoking)) =>
+        {
             current.clone()
         }
-        MemberState::Stable | MemberState::UnrevokedPartitions | MemberState::UnreleasedPartitions => {
+        MemberState::Stable
+        | MemberState::UnrevokedPartitions
+        | MemberState::UnreleasedPartitions => {
             advance(current, target_epoch, target, owned, others).with_epochs_from(current)
         }
     }
@@ -31,25 +35,42 @@ fn advance(
     owned: Option<&Assignment>,
     others: &[&CurrentValue],
 ) -> CurrentValue {
-    let (kept, revoking) = split(&current.assigned, |topic, partition| contains(target, topic, partition));
+    let (kept, revoking) = split(&current.assigned, |topic, partition| {
+        contains(target, topic, partition)
+    });
     if !revoking.is_empty() && owned.is_none_or(|owned| overlap(owned, &revoking)) {
         // The member keeps its epoch until it has revoked these partitions.
         let state = MemberState::UnrevokedPartitions;
-        return CurrentValue { state, assigned: kept, revoking, ..current.clone() };
+        return CurrentValue {
+            state,
+            assigned: kept,
+            revoking,
+            ..current.clone()
+        };
     }
     let taken = |topic: &str, partition: i32| {
         others.iter().any(|other| {
-            contains(&other.assigned, topic, partition) || contains(&other.revoking, topic, partition)
+            contains(&other.assigned, topic, partition)
+                || contains(&other.revoking, topic, partition)
         })
     };
-    let (unreleased, assigned) =
-        split(target, |topic, partition| !contains(&kept, topic, partition) && taken(topic, partition));
+    let (unreleased, assigned) = split(target, |topic, partition| {
+        !contains(&kept, topic, partition) && taken(topic, partition)
+    });
     let waits = !unreleased.is_empty();
     let moved = current.member_epoch != target_epoch;
     CurrentValue {
         member_epoch: target_epoch,
-        previous_epoch: if moved { current.member_epoch } else { current.previous_epoch },
-        state: if waits { MemberState::UnreleasedPartitions } else { MemberState::Stable },
+        previous_epoch: if moved {
+            current.member_epoch
+        } else {
+            current.previous_epoch
+        },
+        state: if waits {
+            MemberState::UnreleasedPartitions
+        } else {
+            MemberState::Stable
+        },
         assigned,
         ..CurrentValue::default()
     }
@@ -60,7 +81,11 @@ fn split(assignment: &Assignment, chosen: impl Fn(&str, i32) -> bool) -> (Assign
     let (mut yes, mut no) = (Assignment::new(), Assignment::new());
     for (topic, partitions) in assignment {
         for partition in partitions {
-            let into = if chosen(topic, *partition) { &mut yes } else { &mut no };
+            let into = if chosen(topic, *partition) {
+                &mut yes
+            } else {
+                &mut no
+            };
             into.entry(topic.clone()).or_default().insert(*partition);
         }
     }
@@ -68,10 +93,15 @@ fn split(assignment: &Assignment, chosen: impl Fn(&str, i32) -> bool) -> (Assign
 }
 
 fn contains(assignment: &Assignment, topic: &str, partition: i32) -> bool {
-    assignment.get(topic).is_some_and(|partitions| partitions.contains(&partition))
+    assignment
+        .get(topic)
+        .is_some_and(|partitions| partitions.contains(&partition))
 }
 
 fn overlap(one: &Assignment, other: &Assignment) -> bool {
-    one.iter()
-        .any(|(topic, partitions)| partitions.iter().any(|partition| contains(other, topic, *partition)))
+    one.iter().any(|(topic, partitions)| {
+        partitions
+            .iter()
+            .any(|partition| contains(other, topic, *partition))
+    })
 }

@@ -50,9 +50,13 @@ impl TopicTracker {
     /// Creates the tracker for a group loaded from the log. Its members' topic permissions are unknown until their next
     /// heartbeats.
     pub fn awaiting_filters(members: &BTreeMap<String, ConsumerMemberValue>) -> Self {
-        let with_regex = members.iter().filter(|(_, member)| member.subscribed_regex.is_some());
+        let with_regex = members
+            .iter()
+            .filter(|(_, member)| member.subscribed_regex.is_some());
         Self {
-            visibility: with_regex.map(|(id, _)| (id.clone(), Visibility::Unknown)).collect(),
+            visibility: with_regex
+                .map(|(id, _)| (id.clone(), Visibility::Unknown))
+                .collect(),
             ..Self::default()
         }
     }
@@ -89,13 +93,21 @@ impl ConsumerGroup {
         catalog: &mut Catalog<'_>,
         turn: &mut CallContext<'_>,
     ) {
-        let rests = self.tracker.cooldown_until.is_some_and(|until| until > turn.now.monotonic);
+        let rests = self
+            .tracker
+            .cooldown_until
+            .is_some_and(|until| until > turn.now.monotonic);
         self.tracker.is_behind = rests && change == TopicsChange::Added && !self.is_empty();
         if self.tracker.is_behind || self.is_empty() {
             return;
         }
         let digest = self.topics_digest(catalog);
-        if self.state.group.as_ref().is_some_and(|group| group.topics_digest == digest) {
+        if self
+            .state
+            .group
+            .as_ref()
+            .is_some_and(|group| group.topics_digest == digest)
+        {
             return;
         }
         let mut plan = Vec::new();
@@ -115,7 +127,10 @@ impl ConsumerGroup {
 
     /// Returns the members' regular expressions, including duplicates.
     pub fn expressions(&self) -> impl Iterator<Item = &String> {
-        self.state.members.values().filter_map(|member| member.subscribed_regex.as_ref())
+        self.state
+            .members
+            .values()
+            .filter_map(|member| member.subscribed_regex.as_ref())
     }
 
     /// Returns the id and the regular expression of each member whose expression is in effect.
@@ -132,11 +147,17 @@ impl ConsumerGroup {
     pub(super) fn matches(&self, catalog: &mut Catalog<'_>) -> Matches {
         let mut shared = BTreeMap::new();
         let matches = self.resolved_expressions().map(|(id, text)| {
-            let version = self.tracker.visibility.get(id).map(|visibility| match visibility {
-                Visibility::Filtered(filter) => Some(filter.version),
-                Visibility::Unknown => None,
-            });
-            let names = shared.entry((text, version)).or_insert_with(|| self.visible(id, text, catalog));
+            let version = self
+                .tracker
+                .visibility
+                .get(id)
+                .map(|visibility| match visibility {
+                    Visibility::Filtered(filter) => Some(filter.version),
+                    Visibility::Unknown => None,
+                });
+            let names = shared
+                .entry((text, version))
+                .or_insert_with(|| self.visible(id, text, catalog));
             (id.clone(), Arc::clone(names))
         });
         matches.collect()
@@ -147,10 +168,19 @@ impl ConsumerGroup {
             None => catalog.matched(text),
             Some(Visibility::Filtered(filter)) => catalog.filtered(text, filter),
             Some(Visibility::Unknown) => {
-                let assigned: BTreeSet<&String> =
-                    self.state.targets.values().flat_map(BTreeMap::keys).collect();
+                let assigned: BTreeSet<&String> = self
+                    .state
+                    .targets
+                    .values()
+                    .flat_map(BTreeMap::keys)
+                    .collect();
                 Arc::new(
-                    catalog.matched(text).iter().filter(|name| assigned.contains(name)).cloned().collect(),
+                    catalog
+                        .matched(text)
+                        .iter()
+                        .filter(|name| assigned.contains(name))
+                        .cloned()
+                        .collect(),
                 )
             }
         }
@@ -164,8 +194,11 @@ impl ConsumerGroup {
         filter: Option<TopicFilter>,
         catalog: &mut Catalog<'_>,
     ) -> bool {
-        let Some(text) =
-            self.state.members.get(member_id).and_then(|member| member.subscribed_regex.as_ref())
+        let Some(text) = self
+            .state
+            .members
+            .get(member_id)
+            .and_then(|member| member.subscribed_regex.as_ref())
         else {
             return false;
         };
@@ -174,8 +207,12 @@ impl ConsumerGroup {
             return false;
         }
         let before = self.visible(member_id, text, catalog);
-        self.tracker.visibility.retain(|id, _| id != member_id && self.state.members.contains_key(id));
-        self.tracker.visibility.extend(visibility.map(|visibility| (member_id.into(), visibility)));
+        self.tracker
+            .visibility
+            .retain(|id, _| id != member_id && self.state.members.contains_key(id));
+        self.tracker
+            .visibility
+            .extend(visibility.map(|visibility| (member_id.into(), visibility)));
         before != self.visible(member_id, text, catalog)
     }
 
@@ -204,8 +241,12 @@ impl ConsumerGroup {
     ///    `u` only if the digest changes. But the topics are `t` and `u` both before and after.
     pub(super) fn topics_digest(&self, catalog: &mut Catalog<'_>) -> u64 {
         let matches = self.matches(catalog);
-        let mut subscribed: BTreeSet<&String> =
-            self.state.members.values().flat_map(|member| &member.subscribed_topics).collect();
+        let mut subscribed: BTreeSet<&String> = self
+            .state
+            .members
+            .values()
+            .flat_map(|member| &member.subscribed_topics)
+            .collect();
         subscribed.extend(matched_topics(&matches));
         let mut digest: u64 = 0xcbf2_9ce4_8422_2325;
         let mut take = |bytes: &[u8]| {
@@ -221,7 +262,8 @@ impl ConsumerGroup {
                 take(&topic.partitions.to_le_bytes());
             }
         }
-        let expressions: BTreeSet<&String> = self.resolved_expressions().map(|(_, text)| text).collect();
+        let expressions: BTreeSet<&String> =
+            self.resolved_expressions().map(|(_, text)| text).collect();
         for text in expressions {
             take(&[0xfe]);
             take(text.as_bytes());

@@ -6,7 +6,8 @@ use crate::consumer_groups::expression_cache::{Catalog, TopicNames, matched_topi
 use crate::consumer_groups::record::Assignment;
 use crate::consumer_groups::record::{ConsumerMemberValue, CurrentValue, MemberState};
 use crate::consumer_groups::types::{
-    ConsumerDescription, ConsumerMemberDescription, GroupError, OffsetCommit, OffsetFetch, TopicPartition,
+    ConsumerDescription, ConsumerMemberDescription, GroupError, OffsetCommit, OffsetFetch,
+    TopicPartition,
 };
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeSet;
@@ -38,18 +39,31 @@ impl ConsumerGroup {
     /// Returns a predicate that takes a member id and the epoch that the member knows. The predicate is true if the
     /// member's next heartbeat would change its epoch or assignment.
     pub fn change_predicate(&self) -> impl Fn(&str, i32) -> bool {
-        let owned =
-            || self.state.currents.values().flat_map(|current| [&current.assigned, &current.revoking]);
+        let owned = || {
+            self.state
+                .currents
+                .values()
+                .flat_map(|current| [&current.assigned, &current.revoking])
+        };
         let taken = LazyCell::new(move || owned().flat_map(partitions).collect::<BTreeSet<_>>());
         let group_epoch = self.group_value().epoch;
         move |member_id, epoch| {
-            let current = self.state.currents.get(member_id).filter(|current| current.member_epoch == epoch);
+            let current = self
+                .state
+                .currents
+                .get(member_id)
+                .filter(|current| current.member_epoch == epoch);
             current.is_none_or(|current| match current.state {
                 // The coordinator is waiting for this member to revoke partitions.
                 MemberState::UnrevokedPartitions => false,
                 MemberState::Stable => epoch != group_epoch,
                 MemberState::UnreleasedPartitions => {
-                    let mut target = self.state.targets.get(member_id).into_iter().flat_map(partitions);
+                    let mut target = self
+                        .state
+                        .targets
+                        .get(member_id)
+                        .into_iter()
+                        .flat_map(partitions);
                     epoch != group_epoch || target.any(|partition| !taken.contains(&partition))
                 }
             })
@@ -64,7 +78,12 @@ impl ConsumerGroup {
     pub fn describe(&self) -> ConsumerDescription {
         let group = self.group_value();
         let member = |(member_id, member): (&String, &ConsumerMemberValue)| {
-            let current = self.state.currents.get(member_id).cloned().unwrap_or_default();
+            let current = self
+                .state
+                .currents
+                .get(member_id)
+                .cloned()
+                .unwrap_or_default();
             ConsumerMemberDescription {
                 member_id: member_id.clone(),
                 instance_id: member.instance_id.clone(),
@@ -75,7 +94,12 @@ impl ConsumerGroup {
                 subscribed_topics: member.subscribed_topics.iter().cloned().collect(),
                 subscribed_regex: member.subscribed_regex.clone(),
                 assignment: current.assigned,
-                target: self.state.targets.get(member_id).cloned().unwrap_or_default(),
+                target: self
+                    .state
+                    .targets
+                    .get(member_id)
+                    .cloned()
+                    .unwrap_or_default(),
                 is_classic: member.classic.is_some(),
             }
         };
@@ -128,19 +152,32 @@ impl ConsumerGroup {
     /// Returns the topics that any member subscribes to, by name or by regex.
     pub fn subscribed_topics(&self, catalog: &mut Catalog<'_>) -> TopicNames {
         let mut names: TopicNames = matched_topics(&self.matches(catalog)).cloned().collect();
-        names.extend(self.state.members.values().flat_map(|member| member.subscribed_topics.iter().cloned()));
+        names.extend(
+            self.state
+                .members
+                .values()
+                .flat_map(|member| member.subscribed_topics.iter().cloned()),
+        );
         names
     }
 
     /// Returns the id of the member that has this instance id.
     pub(super) fn holder(&self, instance_id: &str) -> Option<&String> {
-        let holds = |member: &ConsumerMemberValue| member.instance_id.as_deref() == Some(instance_id);
-        self.state.members.iter().find(|(_, member)| holds(member)).map(|(id, _)| id)
+        let holds =
+            |member: &ConsumerMemberValue| member.instance_id.as_deref() == Some(instance_id);
+        self.state
+            .members
+            .iter()
+            .find(|(_, member)| holds(member))
+            .map(|(id, _)| id)
     }
 
     /// Returns whether the member uses the classic protocol.
     pub(super) fn is_classic(&self, id: &str) -> bool {
-        self.state.members.get(id).is_some_and(|member| member.classic.is_some())
+        self.state
+            .members
+            .get(id)
+            .is_some_and(|member| member.classic.is_some())
     }
 
     fn check_member(&self, id: &str, epoch: i32) -> Result<(), GroupError> {
@@ -162,7 +199,8 @@ impl CurrentValue {
         let mut partitions = commit.offsets.iter().map(|offset| &offset.topic_partition);
         commit.generation < self.member_epoch
             && partitions.all(|TopicPartition { topic, partition }| {
-                self.owned_since(topic, *partition).is_some_and(|epoch| epoch <= commit.generation)
+                self.owned_since(topic, *partition)
+                    .is_some_and(|epoch| epoch <= commit.generation)
             })
     }
 }

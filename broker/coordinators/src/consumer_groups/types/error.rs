@@ -213,8 +213,12 @@ impl GroupError {
                  partitions, or split the consumers into several groups"
             }
             Self::UnknownTopicOrPartition => "the topic or partition does not exist",
-            Self::OffsetMetadataTooLarge => "the offset's metadata is longer than offset.metadata.max.bytes",
-            Self::CoordinatorLoadInProgress => "the coordinator is temporarily unavailable; try again",
+            Self::OffsetMetadataTooLarge => {
+                "the offset's metadata is longer than offset.metadata.max.bytes"
+            }
+            Self::CoordinatorLoadInProgress => {
+                "the coordinator is temporarily unavailable; try again"
+            }
             Self::CoordinatorNotAvailable => {
                 "the coordinator timed out while saving the change, so the request may or may not take \
                  effect; try again"
@@ -228,9 +232,13 @@ impl GroupError {
             Self::InconsistentGroupProtocol => {
                 "the member's protocol type or protocols do not match those of the group"
             }
-            Self::InvalidGroupId => "the group id must have 1 to 1024 bytes: check the consumer's group.id",
+            Self::InvalidGroupId => {
+                "the group id must have 1 to 1024 bytes: check the consumer's group.id"
+            }
             Self::UnknownMemberId => "the group has no such member; rejoin the group",
-            Self::InvalidSessionTimeout => "the session timeout is outside the range that the broker allows",
+            Self::InvalidSessionTimeout => {
+                "the session timeout is outside the range that the broker allows"
+            }
             Self::RebalanceInProgress => "the group is rebalancing; rejoin the group",
             // A coordinator that runs an older version sends no text.
             Self::InvalidCommitOffsetSize(reason) | Self::GroupMaxSizeReached(reason)
@@ -267,7 +275,9 @@ impl GroupError {
                  own, or wait until the other one has left or its session has timed out"
             }
             Self::UnsupportedAssignor => "the assignor is not supported; use 'uniform' or 'range'",
-            Self::StaleMemberEpoch => "the member's epoch is stale; try again after the next heartbeat",
+            Self::StaleMemberEpoch => {
+                "the member's epoch is stale; try again after the next heartbeat"
+            }
             Self::InvalidRegularExpression { reason } => reason,
         }
     }
@@ -284,7 +294,11 @@ impl fmt::Display for GroupError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{} (", self.message())?;
         for (at, letter) in self.variant_name().char_indices() {
-            let separator = if at > 0 && letter.is_ascii_uppercase() { "_" } else { "" };
+            let separator = if at > 0 && letter.is_ascii_uppercase() {
+                "_"
+            } else {
+                ""
+            };
             write!(formatter, "{separator}{}", letter.to_ascii_uppercase())?;
         }
         formatter.write_str(")")
@@ -306,11 +320,15 @@ mod tests {
 
     #[test]
     fn errors_round_trip_through_code_and_detail() {
-        let known: alloc::vec::Vec<GroupError> =
-            (i16::MIN..=i16::MAX).filter_map(|code| GroupError::of_code(code, "why".to_owned())).collect();
+        let known: alloc::vec::Vec<GroupError> = (i16::MIN..=i16::MAX)
+            .filter_map(|code| GroupError::of_code(code, "why".to_owned()))
+            .collect();
         assert!(known.len() > 20);
         for error in known {
-            assert_eq!(GroupError::of_code(error.code(), error.detail().to_owned()), Some(error));
+            assert_eq!(
+                GroupError::of_code(error.code(), error.detail().to_owned()),
+                Some(error)
+            );
         }
     }
 }

@@ -27,6 +27,10 @@ impl Eq for TopicFilter {}
 
 impl fmt::Debug for TopicFilter {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "TopicFilter({}, version {})", self.principal, self.version)
+        write!(
+            formatter,
+            "TopicFilter({}, version {})",
+            self.principal, self.version
+        )
     }
 }

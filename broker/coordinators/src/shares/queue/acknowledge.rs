@@ -38,7 +38,9 @@ impl Queue {
                 is_held &= is_held_by(slot.status, holder);
                 held.push((*offset, slot.deliveries, *verdict));
             }
-            if !is_held || (*verdict != Verdict::Gap && (held.len() - before) as u64 <= last - first) {
+            if !is_held
+                || (*verdict != Verdict::Gap && (held.len() - before) as u64 <= last - first)
+            {
                 let why = format!(
                     "this consumer has no lock on at least one of the records from offset {first} to {last}. \
                      Locks end when they time out or the partition gets a new leader, and the records are then \
@@ -64,8 +66,13 @@ impl Queue {
                 }
                 Verdict::Renew => self.lock(now, holder, offset, deliveries),
                 Verdict::Return => {
-                    self.records
-                        .set(offset, Some(Slot { deliveries: deliveries - 1, status: Status::Available }));
+                    self.records.set(
+                        offset,
+                        Some(Slot {
+                            deliveries: deliveries - 1,
+                            status: Status::Available,
+                        }),
+                    );
                 }
             }
         }
@@ -87,11 +94,19 @@ impl Queue {
     /// Undoes an acquisition that was never sent to the consumer.
     pub fn give_back(&mut self, holder: Holder, ranges: &[AcquiredRange]) {
         for offset in ranges.iter().flat_map(|range| range.offsets.clone()) {
-            if let Some(slot) =
-                self.records.slots().get(&offset).filter(|slot| is_held_by(slot.status, holder))
+            if let Some(slot) = self
+                .records
+                .slots()
+                .get(&offset)
+                .filter(|slot| is_held_by(slot.status, holder))
             {
-                self.records
-                    .set(offset, Some(Slot { deliveries: slot.deliveries - 1, status: Status::Available }));
+                self.records.set(
+                    offset,
+                    Some(Slot {
+                        deliveries: slot.deliveries - 1,
+                        status: Status::Available,
+                    }),
+                );
             }
         }
     }
@@ -99,13 +114,24 @@ impl Queue {
     pub(super) fn lock(&mut self, now: Now, holder: Holder, offset: u64, deliveries: u16) {
         let until = now.monotonic + self.settings.lock_duration;
         self.locks_checked_at = Some(self.locks_checked_at.map_or(until, |at| at.min(until)));
-        self.records.set(offset, Some(Slot { deliveries, status: Status::Acquired { holder, until } }));
+        self.records.set(
+            offset,
+            Some(Slot {
+                deliveries,
+                status: Status::Acquired { holder, until },
+            }),
+        );
     }
 
     pub(super) fn expire_locks(&mut self, now: Now) {
         let mut next = None;
-        for (offset, slot) in self.records.select(|_, status| matches!(status, Status::Acquired { .. })) {
-            let Status::Acquired { until, .. } = slot.status else { continue };
+        for (offset, slot) in self
+            .records
+            .select(|_, status| matches!(status, Status::Acquired { .. }))
+        {
+            let Status::Acquired { until, .. } = slot.status else {
+                continue;
+            };
             if until <= now.monotonic {
                 self.counts.lock_expired.fetch_add(1, Relaxed);
                 self.retry(now, offset, slot.deliveries, None);
@@ -122,7 +148,10 @@ impl Queue {
             self.counts.skipped.fetch_add(1, Relaxed);
             return self.records.set(offset, None);
         }
-        let status = Status::Archiving { cause, write: self.started.0 + 1 };
+        let status = Status::Archiving {
+            cause,
+            write: self.started.0 + 1,
+        };
         self.records.set(offset, Some(Slot { deliveries, status }));
     }
 
@@ -135,18 +164,24 @@ impl Queue {
         // The wall clock is truncated to milliseconds, so one is added to avoid delivering early.
         let millis = i64::try_from(delay.as_micros().div_ceil(1000) + 1).unwrap_or(i64::MAX);
         let due = Timestamp(now.wall.0.saturating_add(millis));
-        let status = if delay.is_zero() { Status::Available } else { Status::Delayed(due) };
+        let status = if delay.is_zero() {
+            Status::Available
+        } else {
+            Status::Delayed(due)
+        };
         self.records.set(offset, Some(Slot { deliveries, status }));
     }
 
     fn check(&self, verdict: Verdict) -> Result<(), Failure> {
         if verdict == Verdict::Renew && !self.settings.allows_renewal {
-            let why =
-                "the group does not allow locks to be renewed: set share.renew.acknowledge.enable to true";
+            let why = "the group does not allow locks to be renewed: set share.renew.acknowledge.enable to true";
             return Err(Failure::new(Code::InvalidRecordState, why));
         }
         if matches!(verdict, Verdict::Release(Some(delay)) if delay > DELAY_MAX) {
-            return Err(Failure::new(Code::InvalidRequest, "a record can be delayed by at most 365 days"));
+            return Err(Failure::new(
+                Code::InvalidRequest,
+                "a record can be delayed by at most 365 days",
+            ));
         }
         Ok(())
     }

@@ -21,7 +21,13 @@ impl Queue {
     /// Locks records that are ready, without waiting. The caller must send them only after [`Queue::pending_write`]
     /// has committed, and otherwise pass them to [`Queue::give_back`].
     pub fn acquire(&mut self, now: Now, holder: Holder, limits: AcquireLimits) -> Acquisition {
-        let mut fetch = Fetch { now, holder, limits, acquired: Acquisition::default(), last_batch: None };
+        let mut fetch = Fetch {
+            now,
+            holder,
+            limits,
+            acquired: Acquisition::default(),
+            last_batch: None,
+        };
         let mut reloaded = core::mem::take(&mut self.cache.reloaded);
         reloaded.retain(|_, batch| {
             // Two reads may have loaded different records of one batch, and clients expect ascending offsets.
@@ -39,7 +45,9 @@ impl Queue {
             }
             self.advance_end(batch.up_to);
         }
-        self.counts.acquired.fetch_add(fetch.acquired.records as u64, Relaxed);
+        self.counts
+            .acquired
+            .fetch_add(fetch.acquired.records as u64, Relaxed);
         fetch.acquired
     }
 
@@ -56,8 +64,10 @@ impl Queue {
 
     fn acquire_reloaded(&mut self, batch: &mut Batch, fetch: &mut Fetch) {
         while let Some(record) = batch.records.pop_front_if(|_| fetch.takes_record()) {
-            if let Some(&Slot { deliveries, status: Status::Available }) =
-                self.records.slots().get(&record.offset)
+            if let Some(&Slot {
+                deliveries,
+                status: Status::Available,
+            }) = self.records.slots().get(&record.offset)
             {
                 self.offer(batch, record, deliveries, fetch);
             }
@@ -65,12 +75,22 @@ impl Queue {
     }
 
     fn acquire_new(&mut self, batch: &mut Batch, fetch: &mut Fetch) {
-        while let Some(record) = batch.records.pop_front_if(|_| fetch.takes_record() && self.has_capacity()) {
+        while let Some(record) = batch
+            .records
+            .pop_front_if(|_| fetch.takes_record() && self.has_capacity())
+        {
             self.advance_end(record.offset + 1);
-            match record.due.filter(|due| *due > fetch.now.wall || self.expiry == Expiry::Paused) {
-                Some(due) => self
-                    .records
-                    .set(record.offset, Some(Slot { deliveries: 0, status: Status::Delayed(due) })),
+            match record
+                .due
+                .filter(|due| *due > fetch.now.wall || self.expiry == Expiry::Paused)
+            {
+                Some(due) => self.records.set(
+                    record.offset,
+                    Some(Slot {
+                        deliveries: 0,
+                        status: Status::Delayed(due),
+                    }),
+                ),
                 None => self.offer(batch, record, 0, fetch),
             }
         }
@@ -80,15 +100,21 @@ impl Queue {
     fn offer(
         &mut self,
         batch: &Batch,
-        RecordInfo { offset, timestamp, .. }: RecordInfo,
+        RecordInfo {
+            offset, timestamp, ..
+        }: RecordInfo,
         deliveries: u16,
         fetch: &mut Fetch,
     ) {
         // A negative timestamp means that the record has none.
-        let age =
-            u128::try_from(fetch.now.wall.0.saturating_sub(timestamp.0)).ok().filter(|_| timestamp.0 >= 0);
+        let age = u128::try_from(fetch.now.wall.0.saturating_sub(timestamp.0))
+            .ok()
+            .filter(|_| timestamp.0 >= 0);
         if self.expiry == Expiry::Allowed
-            && self.settings.age_max.is_some_and(|max| age > Some(max.as_millis()))
+            && self
+                .settings
+                .age_max
+                .is_some_and(|max| age > Some(max.as_millis()))
         {
             return self.archive(offset, deliveries, Cause::AgeLimit);
         }
@@ -110,8 +136,16 @@ impl Fetch {
     }
 
     fn add(&mut self, batch: &Batch, offset: u64, deliveries: u16) {
-        let Acquisition { batches, ranges, records, bytes } = &mut self.acquired;
-        if batches.last().is_none_or(|last| last.as_ptr() != batch.bytes.as_ptr()) {
+        let Acquisition {
+            batches,
+            ranges,
+            records,
+            bytes,
+        } = &mut self.acquired;
+        if batches
+            .last()
+            .is_none_or(|last| last.as_ptr() != batch.bytes.as_ptr())
+        {
             // A batch that was read ahead is whole, so it replaces the part of it that was reloaded.
             if self.last_batch.replace(batch.from) == Some(batch.from) {
                 *bytes -= batches.pop().map_or(0, |part| part.len());
@@ -124,7 +158,10 @@ impl Fetch {
             .filter(|last| last.deliveries == deliveries && last.offsets.end() + 1 == offset)
         {
             Some(last) => last.offsets = *last.offsets.start()..=offset,
-            None => ranges.push(AcquiredRange { offsets: offset..=offset, deliveries }),
+            None => ranges.push(AcquiredRange {
+                offsets: offset..=offset,
+                deliveries,
+            }),
         }
         *records += 1;
     }

@@ -13,7 +13,11 @@ fn seconds(seconds: u64) -> Duration {
 }
 
 fn static_join(instance: &str, member_id: &str, fresh_id: u128) -> JoinGroup {
-    JoinGroup { instance_id: Some(instance.into()), fresh_id, ..join(member_id) }
+    JoinGroup {
+        instance_id: Some(instance.into()),
+        fresh_id,
+        ..join(member_id)
+    }
 }
 
 #[test]
@@ -23,7 +27,10 @@ fn a_new_member_gets_an_id_and_then_a_generation() {
     assert!(id.starts_with("client-0000"), "{id}");
     let request = world.ask(GroupRequest::Join(join(&id)));
     let joined = joined(world.take(request));
-    assert_eq!((joined.generation, joined.leader, joined.members.len()), (1, id.clone(), 1));
+    assert_eq!(
+        (joined.generation, joined.leader, joined.members.len()),
+        (1, id.clone(), 1)
+    );
     assert_eq!(joined.protocol, "range");
     assert_eq!(code(&world.call(GroupRequest::Join(join("nobody")))), 25);
 }
@@ -31,7 +38,10 @@ fn a_new_member_gets_an_id_and_then_a_generation() {
 #[test]
 fn old_client_joins_without_requesting_an_id() {
     let mut world = World::without_delay();
-    let old = JoinGroup { member_id_rule: MemberIdRule::NotRequired, ..join("") };
+    let old = JoinGroup {
+        member_id_rule: MemberIdRule::NotRequired,
+        ..join("")
+    };
     let request = world.ask(GroupRequest::Join(old));
     assert_eq!(joined(world.take(request)).generation, 1);
 }
@@ -46,7 +56,10 @@ fn initial_rebalance_delay_waits_for_more_members() {
     let second = world.id();
     let request_second = world.ask(GroupRequest::Join(join(&second)));
     world.pass(seconds(2));
-    assert!(world.take(request_first).is_none(), "a second member extends the delay by 3 s");
+    assert!(
+        world.take(request_first).is_none(),
+        "a second member extends the delay by 3 s"
+    );
     world.pass(seconds(2));
     assert_eq!(joined(world.take(request_first)).members.len(), 2);
     assert_eq!(
@@ -59,22 +72,55 @@ fn initial_rebalance_delay_waits_for_more_members() {
 #[test]
 fn invalid_joins_are_rejected() {
     let mut world = World::without_delay();
-    let short = JoinGroup { session_timeout_ms: 5_999, ..join("") };
-    let long = JoinGroup { session_timeout_ms: 30 * 60_000 + 1, ..join("") };
-    let negative = JoinGroup { session_timeout_ms: -1, ..join("") };
+    let short = JoinGroup {
+        session_timeout_ms: 5_999,
+        ..join("")
+    };
+    let long = JoinGroup {
+        session_timeout_ms: 30 * 60_000 + 1,
+        ..join("")
+    };
+    let negative = JoinGroup {
+        session_timeout_ms: -1,
+        ..join("")
+    };
     for bad in [short, long, negative] {
         assert_eq!(code(&world.call(GroupRequest::Join(bad))), 26);
     }
-    assert_eq!(code(&world.call(GroupRequest::Join(JoinGroup { group: String::new(), ..join("") }))), 24);
-    assert_eq!(code(&world.call(GroupRequest::Join(JoinGroup { protocols: vec![], ..join("") }))), 23);
-    let untyped = JoinGroup { protocol_type: String::new(), ..join("") };
+    assert_eq!(
+        code(&world.call(GroupRequest::Join(JoinGroup {
+            group: String::new(),
+            ..join("")
+        }))),
+        24
+    );
+    assert_eq!(
+        code(&world.call(GroupRequest::Join(JoinGroup {
+            protocols: vec![],
+            ..join("")
+        }))),
+        23
+    );
+    let untyped = JoinGroup {
+        protocol_type: String::new(),
+        ..join("")
+    };
     assert_eq!(code(&world.call(GroupRequest::Join(untyped))), 23);
-    let huge = JoinGroup { client_id: "x".repeat(1025), ..join("") };
+    let huge = JoinGroup {
+        client_id: "x".repeat(1025),
+        ..join("")
+    };
     assert_eq!(code(&world.call(GroupRequest::Join(huge))), 42);
     world.pair();
-    let other_type = JoinGroup { protocol_type: "connect".into(), ..join("") };
+    let other_type = JoinGroup {
+        protocol_type: "connect".into(),
+        ..join("")
+    };
     assert_eq!(code(&world.call(GroupRequest::Join(other_type))), 23);
-    let other_protocol = JoinGroup { protocols: vec![protocol("sticky", &["t"])], ..join("") };
+    let other_protocol = JoinGroup {
+        protocols: vec![protocol("sticky", &["t"])],
+        ..join("")
+    };
     assert_eq!(code(&world.call(GroupRequest::Join(other_protocol))), 23);
 }
 
@@ -90,12 +136,19 @@ fn full_classic_group_rejects_new_members() {
 #[test]
 fn most_preferred_common_protocol_is_selected() {
     let mut world = World::new(GroupsConfig::default());
-    let offers: [&[&str]; 3] = [&["range", "sticky"], &["sticky", "range"], &["other", "sticky", "range"]];
+    let offers: [&[&str]; 3] = [
+        &["range", "sticky"],
+        &["sticky", "range"],
+        &["other", "sticky", "range"],
+    ];
     let mut requests = Vec::new();
     for names in offers {
         let id = world.id();
         let protocols = names.iter().map(|name| protocol(name, &["t"])).collect();
-        requests.push(world.ask(GroupRequest::Join(JoinGroup { protocols, ..join(&id) })));
+        requests.push(world.ask(GroupRequest::Join(JoinGroup {
+            protocols,
+            ..join(&id)
+        })));
     }
     world.pass(seconds(9));
     for request in requests {
@@ -112,11 +165,19 @@ fn sync_group_waits_for_the_assignment_to_commit() {
     world.commits = false;
     let request = world.ask(GroupRequest::Sync(sync(&id, generation, &[(&id, "all")])));
     assert!(world.take(request).is_none());
-    assert_eq!(code(&world.call(heartbeat(&id, generation))), 0, "it is not rebalancing");
+    assert_eq!(
+        code(&world.call(heartbeat(&id, generation))),
+        0,
+        "it is not rebalancing"
+    );
     world.commit_all();
     assert_eq!(synced(world.take(request)).assignment, b"all");
     let again = world.call(GroupRequest::Sync(sync(&id, generation, &[])));
-    assert_eq!(synced(Some(again)).assignment, b"all", "a stable group repeats the assignment");
+    assert_eq!(
+        synced(Some(again)).assignment,
+        b"all",
+        "a stable group repeats the assignment"
+    );
 }
 
 #[test]
@@ -129,22 +190,45 @@ fn assignment_commit_timeout_fails_sync_and_rebalances() {
     let request = world.ask(GroupRequest::Sync(sync(&id, generation, &[(&id, "all")])));
     world.pass(seconds(5));
     assert_eq!(world.take(request).map(|answer| code(&answer)), Some(15));
-    assert_eq!(code(&world.call(heartbeat(&id, generation))), 27, "the member must rejoin");
+    assert_eq!(
+        code(&world.call(heartbeat(&id, generation))),
+        27,
+        "the member must rejoin"
+    );
     world.commit_all();
-    assert_eq!(code(&world.call(heartbeat(&id, generation))), 27, "even if the assignment commits late");
+    assert_eq!(
+        code(&world.call(heartbeat(&id, generation))),
+        27,
+        "even if the assignment commits late"
+    );
 }
 
 #[test]
 fn invalid_syncs_and_heartbeats_are_rejected() {
     let mut world = World::without_delay();
-    assert_eq!(code(&world.call(GroupRequest::Sync(sync("nobody", 1, &[])))), 25);
+    assert_eq!(
+        code(&world.call(GroupRequest::Sync(sync("nobody", 1, &[])))),
+        25
+    );
     assert_eq!(code(&world.call(heartbeat("nobody", 1))), 25);
     let (first, _, generation) = world.pair();
-    assert_eq!(code(&world.call(GroupRequest::Sync(sync("nobody", generation, &[])))), 25);
-    assert_eq!(code(&world.call(GroupRequest::Sync(sync(&first, generation - 1, &[])))), 22);
-    let other = SyncGroup { protocol: Some("sticky".into()), ..sync(&first, generation, &[]) };
+    assert_eq!(
+        code(&world.call(GroupRequest::Sync(sync("nobody", generation, &[])))),
+        25
+    );
+    assert_eq!(
+        code(&world.call(GroupRequest::Sync(sync(&first, generation - 1, &[])))),
+        22
+    );
+    let other = SyncGroup {
+        protocol: Some("sticky".into()),
+        ..sync(&first, generation, &[])
+    };
     assert_eq!(code(&world.call(GroupRequest::Sync(other))), 23);
-    let other = SyncGroup { protocol_type: Some("connect".into()), ..sync(&first, generation, &[]) };
+    let other = SyncGroup {
+        protocol_type: Some("connect".into()),
+        ..sync(&first, generation, &[])
+    };
     assert_eq!(code(&world.call(GroupRequest::Sync(other))), 23);
     assert_eq!(code(&world.call(heartbeat("nobody", generation))), 25);
     assert_eq!(code(&world.call(heartbeat(&first, generation + 1))), 22);
@@ -157,11 +241,20 @@ fn follower_rejoin_rebalances_only_if_its_metadata_changed() {
     let (first, second, generation) = world.pair();
     let again = world.call(GroupRequest::Join(join(&second)));
     let again = joined(Some(again));
-    assert_eq!((again.generation, again.leader, again.members.len()), (generation, first.clone(), 0));
+    assert_eq!(
+        (again.generation, again.leader, again.members.len()),
+        (generation, first.clone(), 0)
+    );
     assert_eq!(code(&world.call(heartbeat(&first, generation))), 0);
-    let changed = JoinGroup { protocols: vec![protocol("range", &["u"])], ..join(&second) };
+    let changed = JoinGroup {
+        protocols: vec![protocol("range", &["u"])],
+        ..join(&second)
+    };
     let request = world.ask(GroupRequest::Join(changed));
-    assert!(world.take(request).is_none(), "changed metadata starts a rebalance");
+    assert!(
+        world.take(request).is_none(),
+        "changed metadata starts a rebalance"
+    );
     assert_eq!(code(&world.call(heartbeat(&first, generation))), 27);
     let request_first = world.ask(GroupRequest::Join(join(&first)));
     assert_eq!(joined(world.take(request)).generation, generation + 1);
@@ -178,7 +271,10 @@ fn leader_rejoin_starts_a_rebalance() {
     let request = world.ask(GroupRequest::Join(join(&first)));
     assert!(world.take(request).is_none());
     assert_eq!(code(&world.call(heartbeat(&second, generation))), 27);
-    assert_eq!(code(&world.call(GroupRequest::Sync(sync(&second, generation, &[])))), 27);
+    assert_eq!(
+        code(&world.call(GroupRequest::Sync(sync(&second, generation, &[])))),
+        27
+    );
 }
 
 #[test]
@@ -200,7 +296,11 @@ fn member_that_misses_the_rebalance_timeout_is_removed() {
     let (first, second, generation) = world.pair();
     let request = world.ask(GroupRequest::Join(join(&first)));
     for _ in 0..11 {
-        assert_eq!(code(&world.call(heartbeat(&second, generation))), 27, "alive, and not joining");
+        assert_eq!(
+            code(&world.call(heartbeat(&second, generation))),
+            27,
+            "alive, and not joining"
+        );
         world.pass(Duration::from_millis(5_900));
     }
     assert_eq!(joined(world.take(request)).members.len(), 1);
@@ -220,7 +320,11 @@ fn leader_that_never_syncs_is_removed() {
         if world.answers.contains_key(&waiting) {
             break;
         }
-        assert_eq!(code(&world.call(heartbeat(&first, generation))), 0, "alive, and not assigning");
+        assert_eq!(
+            code(&world.call(heartbeat(&first, generation))),
+            0,
+            "alive, and not assigning"
+        );
         world.pass(seconds(5));
     }
     assert_eq!(world.take(waiting).map(|answer| code(&answer)), Some(27));
@@ -237,7 +341,10 @@ fn leaving_starts_a_rebalance_and_the_last_one_empties_the_group() {
     assert_eq!(code(&world.call(heartbeat(&first, generation))), 27);
     world.commits = false;
     let request = world.ask(leave(&first));
-    assert!(world.take(request).is_none(), "the response waits for the empty group's record");
+    assert!(
+        world.take(request).is_none(),
+        "the response waits for the empty group's record"
+    );
     world.commit_all();
     assert!(world.take(request).is_some());
     let described = world.call(GroupRequest::Describe { group: G.into() });
@@ -294,15 +401,25 @@ fn static_member_restarts_without_a_rebalance() {
     assert!(one.starts_with("i1-"), "{one}");
     let request = world.ask(GroupRequest::Join(static_join("i2", "", 21)));
     let back = joined(world.take(request));
-    assert_eq!((back.generation, back.leader.as_str()), (generation, one.as_str()));
+    assert_eq!(
+        (back.generation, back.leader.as_str()),
+        (generation, one.as_str())
+    );
     assert_ne!(back.member_id, two);
     let request = world.ask(GroupRequest::Sync(sync(&back.member_id, generation, &[])));
     assert_eq!(synced(world.take(request)).assignment, b"two");
     let mut old = sync(&two, generation, &[]);
     old.instance_id = Some("i2".into());
-    assert_eq!(code(&world.call(GroupRequest::Sync(old))), 82, "the old one is fenced");
+    assert_eq!(
+        code(&world.call(GroupRequest::Sync(old))),
+        82,
+        "the old one is fenced"
+    );
     assert_eq!(code(&world.call(heartbeat(&two, generation))), 25);
-    assert_eq!(code(&world.call(GroupRequest::Join(static_join("i9", &two, 22)))), 25);
+    assert_eq!(
+        code(&world.call(GroupRequest::Join(static_join("i9", &two, 22)))),
+        25
+    );
     // The new member id survives a failover.
     world.fail_over();
     assert_eq!(code(&world.call(heartbeat(&back.member_id, generation))), 0);
@@ -316,11 +433,17 @@ fn restarted_static_leader_skips_the_assignment() {
     let back = joined(world.take(request));
     assert!(back.skip_assignment && back.leader == back.member_id && back.members.len() == 2);
     assert_eq!(back.generation, generation);
-    let old = JoinGroup { can_skip_assignment: false, ..static_join("i1", "", 22) };
+    let old = JoinGroup {
+        can_skip_assignment: false,
+        ..static_join("i1", "", 22)
+    };
     let request = world.ask(GroupRequest::Join(old));
     let again = joined(world.take(request));
     assert!(!again.skip_assignment && again.members.is_empty());
-    assert_eq!(again.leader, back.member_id, "an old client sees the previous leader id");
+    assert_eq!(
+        again.leader, back.member_id,
+        "an old client sees the previous leader id"
+    );
     assert_ne!(again.member_id, one);
 }
 
@@ -347,11 +470,22 @@ fn static_members_leave_by_instance_id() {
         member_id: member_id.into(),
         instance_id: Some(instance.into()),
     };
-    let members = vec![leaving("", "i1"), leaving("other", "i2"), leaving(&two, "i3")];
-    let request = world.ask(GroupRequest::Leave(LeaveGroup { group: G.into(), members }));
-    let Some(Ok(GroupResponse::Left(left))) = world.take(request) else { panic!("left") };
-    let codes: Vec<i16> =
-        left.iter().map(|left| left.error.as_ref().map_or(0, |error| error.code())).collect();
+    let members = vec![
+        leaving("", "i1"),
+        leaving("other", "i2"),
+        leaving(&two, "i3"),
+    ];
+    let request = world.ask(GroupRequest::Leave(LeaveGroup {
+        group: G.into(),
+        members,
+    }));
+    let Some(Ok(GroupResponse::Left(left))) = world.take(request) else {
+        panic!("left")
+    };
+    let codes: Vec<i16> = left
+        .iter()
+        .map(|left| left.error.as_ref().map_or(0, |error| error.code()))
+        .collect();
     assert_eq!(codes, [0, 82, 25]);
 }
 
@@ -361,10 +495,17 @@ fn classic_group_survives_failover_with_new_sessions() {
     let (first, second, generation) = world.pair();
     let before = world.call(GroupRequest::Describe { group: G.into() });
     world.fail_over();
-    assert_eq!(world.call(GroupRequest::Describe { group: G.into() }), before);
+    assert_eq!(
+        world.call(GroupRequest::Describe { group: G.into() }),
+        before
+    );
     assert_eq!(code(&world.call(heartbeat(&first, generation))), 0);
     world.pass(seconds(9));
-    assert_eq!(code(&world.call(heartbeat(&second, generation))), 0, "sessions restart on failover");
+    assert_eq!(
+        code(&world.call(heartbeat(&second, generation))),
+        0,
+        "sessions restart on failover"
+    );
     world.pass(seconds(2));
     assert_eq!(code(&world.call(heartbeat(&first, generation))), 25);
 }
@@ -375,9 +516,13 @@ fn resigning_fails_waiting_requests_with_not_coordinator() {
     let (first, second, generation) = world.pair();
     let join_waits = world.ask(GroupRequest::Join(join(&first)));
     world.commits = false;
-    let commit_waits = world.ask(GroupRequest::OffsetCommit(commit(&second, generation, 0, 5)));
+    let commit_waits = world.ask(GroupRequest::OffsetCommit(commit(
+        &second, generation, 0, 5,
+    )));
     let mut outputs = Vec::new();
-    world.groups.resign(raftline_machines::machine::Abort::Unknown, &mut outputs);
+    world
+        .groups
+        .resign(raftline_machines::machine::Abort::Unknown, &mut outputs);
     world.perform(outputs);
     for request in [join_waits, commit_waits] {
         assert_eq!(world.take(request).map(|answer| code(&answer)), Some(16));
@@ -393,7 +538,10 @@ fn list_groups_filters_by_state_and_type() {
     world.pair();
     let list = |world: &mut World, states: &[&str], types: &[&str]| {
         let own = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-        let list = ListGroups { states: own(states), types: own(types) };
+        let list = ListGroups {
+            states: own(states),
+            types: own(types),
+        };
         match world.call(GroupRequest::List(list)) {
             Ok(GroupResponse::Listed(listed)) => listed.len(),
             other => panic!("not a list: {other:?}"),

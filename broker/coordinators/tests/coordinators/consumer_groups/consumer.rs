@@ -4,8 +4,8 @@ use crate::consumer_groups::world::*;
 use raftline_coordinators::consumer_groups::limits::GroupsConfig;
 use raftline_coordinators::consumer_groups::record::Assignment;
 use raftline_coordinators::consumer_groups::types::{
-    Answer, ConsumerDescription, ConsumerHeartbeat, GroupError, GroupRequest, GroupResponse, OffsetDelete,
-    OffsetFetch,
+    Answer, ConsumerDescription, ConsumerHeartbeat, GroupError, GroupRequest, GroupResponse,
+    OffsetDelete, OffsetFetch,
 };
 use raftline_machines::machine::Machine;
 use std::time::Duration;
@@ -19,7 +19,11 @@ pub fn world(partitions: i32) -> World {
 
 pub fn owns(partitions: &[i32]) -> Option<Assignment> {
     let set: std::collections::BTreeSet<i32> = partitions.iter().copied().collect();
-    Some(if set.is_empty() { Assignment::new() } else { [("t".to_owned(), set)].into() })
+    Some(if set.is_empty() {
+        Assignment::new()
+    } else {
+        [("t".to_owned(), set)].into()
+    })
 }
 
 pub fn beat(member_id: &str, member_epoch: i32) -> ConsumerHeartbeat {
@@ -51,11 +55,17 @@ pub fn join_beat(member_id: &str) -> ConsumerHeartbeat {
 }
 
 pub fn owning(member_id: &str, epoch: i32, partitions: &[i32]) -> ConsumerHeartbeat {
-    ConsumerHeartbeat { owned: owns(partitions), ..beat(member_id, epoch) }
+    ConsumerHeartbeat {
+        owned: owns(partitions),
+        ..beat(member_id, epoch)
+    }
 }
 
 pub fn instance(instance: &str, beat: ConsumerHeartbeat) -> ConsumerHeartbeat {
-    ConsumerHeartbeat { instance_id: Some(instance.into()), ..beat }
+    ConsumerHeartbeat {
+        instance_id: Some(instance.into()),
+        ..beat
+    }
 }
 
 /// Formats a heartbeat response as its epoch and any assignment, or as its error code.
@@ -87,8 +97,16 @@ pub fn describe(world: &mut World) -> ConsumerDescription {
 /// Creates a stable group in which members `a` and `b` own two partitions each.
 pub fn pair(world: &mut World) {
     assert_eq!(say(world, join_beat("a")), "1 [0, 1, 2, 3]");
-    assert_eq!(say(world, join_beat("b")), "2 []", "a still owns all partitions");
-    assert_eq!(say(world, beat("a", 1)), "1 [0, 1]", "a must revoke two partitions");
+    assert_eq!(
+        say(world, join_beat("b")),
+        "2 []",
+        "a still owns all partitions"
+    );
+    assert_eq!(
+        say(world, beat("a", 1)),
+        "1 [0, 1]",
+        "a must revoke two partitions"
+    );
     assert_eq!(say(world, beat("b", 2)), "2");
     assert_eq!(say(world, owning("a", 1, &[0, 1])), "2", "a revoked them");
     assert_eq!(say(world, beat("b", 2)), "2 [2, 3]");
@@ -99,10 +117,18 @@ pub fn pair(world: &mut World) {
 fn partitions_move_only_after_they_are_revoked() {
     let mut world = world(4);
     pair(&mut world);
-    assert_eq!(say(&mut world, beat("a", 2)), "2", "an unchanged assignment is not resent");
+    assert_eq!(
+        say(&mut world, beat("a", 2)),
+        "2",
+        "an unchanged assignment is not resent"
+    );
     world.fail_over();
     assert_eq!(say(&mut world, beat("a", 2)), "2");
-    assert_eq!(say(&mut world, join_beat("b")), "2 [2, 3]", "a rejoining member gets its full assignment");
+    assert_eq!(
+        say(&mut world, join_beat("b")),
+        "2 [2, 3]",
+        "a rejoining member gets its full assignment"
+    );
 }
 
 #[test]
@@ -111,7 +137,11 @@ fn unrevoked_partitions_stay_until_the_rebalance_timeout() {
     assert_eq!(say(&mut world, join_beat("a")), "1 [0, 1, 2, 3]");
     assert_eq!(say(&mut world, join_beat("b")), "2 []");
     assert_eq!(say(&mut world, beat("a", 1)), "1 [0, 1]");
-    assert_eq!(say(&mut world, owning("a", 1, &[0, 1, 2, 3])), "1", "not yet");
+    assert_eq!(
+        say(&mut world, owning("a", 1, &[0, 1, 2, 3])),
+        "1",
+        "not yet"
+    );
     assert_eq!(describe(&mut world).state, "Reconciling");
     assert_eq!(say(&mut world, owning("a", 1, &[0, 1, 2])), "1", "not all");
     assert_eq!(say(&mut world, beat("b", 2)), "2");
@@ -134,8 +164,14 @@ fn heartbeat_response_waits_for_its_records_to_commit() {
     let retries = world.ask(GroupRequest::ConsumerHeartbeat(join_beat("a")));
     assert!(world.take(joins).is_none() && world.take(retries).is_none());
     world.commit_all();
-    assert_eq!(world.take(joins).map(short).as_deref(), Some("1 [0, 1, 2, 3]"));
-    assert_eq!(world.take(retries).map(short).as_deref(), Some("1 [0, 1, 2, 3]"));
+    assert_eq!(
+        world.take(joins).map(short).as_deref(),
+        Some("1 [0, 1, 2, 3]")
+    );
+    assert_eq!(
+        world.take(retries).map(short).as_deref(),
+        Some("1 [0, 1, 2, 3]")
+    );
     let late = world.ask(GroupRequest::ConsumerHeartbeat(join_beat("b")));
     world.fail_over();
     assert_eq!(world.take(late).map(short).as_deref(), Some("error 16"));
@@ -148,7 +184,11 @@ fn previous_epoch_is_accepted_after_a_lost_response() {
     pair(&mut world);
     assert_eq!(say(&mut world, beat("b", -1)), "-1");
     assert_eq!(say(&mut world, beat("a", 2)), "3 [0, 1, 2, 3]");
-    assert_eq!(say(&mut world, owning("a", 2, &[0, 1])), "3 [0, 1, 2, 3]", "from the epoch before");
+    assert_eq!(
+        say(&mut world, owning("a", 2, &[0, 1])),
+        "3 [0, 1, 2, 3]",
+        "from the epoch before"
+    );
     assert_eq!(
         say(&mut world, beat("a", 2)),
         "error 110",
@@ -161,30 +201,84 @@ fn previous_epoch_is_accepted_after_a_lost_response() {
     );
     assert_eq!(say(&mut world, beat("a", 1)), "error 110");
     assert_eq!(say(&mut world, beat("a", 4)), "error 110");
-    assert_eq!(say(&mut world, join_beat("a")), "3 [0, 1, 2, 3]", "a fenced member joins again");
+    assert_eq!(
+        say(&mut world, join_beat("a")),
+        "3 [0, 1, 2, 3]",
+        "a fenced member joins again"
+    );
 }
 
 #[test]
 fn invalid_heartbeats_are_rejected() {
     let mut world = World::without_delay();
-    assert_eq!(say(&mut world, join_beat("a")), "error 14", "topics are not known yet");
+    assert_eq!(
+        say(&mut world, join_beat("a")),
+        "error 14",
+        "topics are not known yet"
+    );
     world.topics(&[("t", 4, 1)]);
     assert_eq!(say(&mut world, beat("a", 1)), "error 69");
     assert_eq!(say(&mut world, beat("a", -1)), "error 69");
     let bad = [
-        (ConsumerHeartbeat { group: String::new(), ..join_beat("a") }, 42),
-        (ConsumerHeartbeat { rebalance_timeout_ms: -1, ..join_beat("a") }, 42),
-        (ConsumerHeartbeat { subscribed_topics: None, ..join_beat("a") }, 42),
-        (ConsumerHeartbeat { owned: None, ..join_beat("a") }, 42),
-        (ConsumerHeartbeat { owned: owns(&[1]), ..join_beat("a") }, 42),
-        (ConsumerHeartbeat { server_assignor: Some("none".into()), ..join_beat("a") }, 112),
-        (ConsumerHeartbeat { subscribed_regex: Some("t.*(".into()), ..join_beat("a") }, 128),
+        (
+            ConsumerHeartbeat {
+                group: String::new(),
+                ..join_beat("a")
+            },
+            42,
+        ),
+        (
+            ConsumerHeartbeat {
+                rebalance_timeout_ms: -1,
+                ..join_beat("a")
+            },
+            42,
+        ),
+        (
+            ConsumerHeartbeat {
+                subscribed_topics: None,
+                ..join_beat("a")
+            },
+            42,
+        ),
+        (
+            ConsumerHeartbeat {
+                owned: None,
+                ..join_beat("a")
+            },
+            42,
+        ),
+        (
+            ConsumerHeartbeat {
+                owned: owns(&[1]),
+                ..join_beat("a")
+            },
+            42,
+        ),
+        (
+            ConsumerHeartbeat {
+                server_assignor: Some("none".into()),
+                ..join_beat("a")
+            },
+            112,
+        ),
+        (
+            ConsumerHeartbeat {
+                subscribed_regex: Some("t.*(".into()),
+                ..join_beat("a")
+            },
+            128,
+        ),
         (beat("a", -2), 42),
         (beat("a", -3), 42),
         (beat("", 1), 42),
     ];
     for (beat, error) in bad {
-        assert_eq!(say(&mut world, beat.clone()), format!("error {error}"), "{beat:?}");
+        assert_eq!(
+            say(&mut world, beat.clone()),
+            format!("error {error}"),
+            "{beat:?}"
+        );
     }
     assert_eq!(
         code(&world.call(GroupRequest::ConsumerDescribe { group: G.into() })),
@@ -210,7 +304,10 @@ fn coordinator_generates_the_member_id_for_v0_clients() {
 
 #[test]
 fn full_consumer_group_rejects_new_members() {
-    let mut world = World::new(GroupsConfig { members_max: 1, ..GroupsConfig::default() });
+    let mut world = World::new(GroupsConfig {
+        members_max: 1,
+        ..GroupsConfig::default()
+    });
     world.topics(&[("t", 4, 1)]);
     assert_eq!(say(&mut world, join_beat("a")), "1 [0, 1, 2, 3]");
     assert_eq!(say(&mut world, join_beat("b")), "error 81");
@@ -234,25 +331,47 @@ fn consumer_is_removed_after_its_session_timeout() {
 #[test]
 fn static_member_keeps_its_partitions_after_a_temporary_leave() {
     let mut world = world(4);
-    assert_eq!(say(&mut world, instance("i1", join_beat("a"))), "1 [0, 1, 2, 3]");
+    assert_eq!(
+        say(&mut world, instance("i1", join_beat("a"))),
+        "1 [0, 1, 2, 3]"
+    );
     assert_eq!(say(&mut world, instance("i2", join_beat("b"))), "2 []");
     assert_eq!(say(&mut world, instance("i1", beat("a", 1))), "1 [0, 1]");
-    assert_eq!(say(&mut world, instance("i1", owning("a", 1, &[0, 1]))), "2");
+    assert_eq!(
+        say(&mut world, instance("i1", owning("a", 1, &[0, 1]))),
+        "2"
+    );
     assert_eq!(say(&mut world, instance("i2", beat("b", 2))), "2 [2, 3]");
-    assert_eq!(say(&mut world, instance("i2", join_beat("c"))), "error 111", "b has not left");
+    assert_eq!(
+        say(&mut world, instance("i2", join_beat("c"))),
+        "error 111",
+        "b has not left"
+    );
     assert_eq!(say(&mut world, instance("i2", beat("c", 2))), "error 82");
     assert_eq!(say(&mut world, instance("i2", beat("c", -1))), "error 82");
     assert_eq!(say(&mut world, instance("i3", beat("b", -2))), "error 25");
     assert_eq!(say(&mut world, instance("i2", beat("b", -2))), "-2");
-    assert_eq!(say(&mut world, instance("i1", beat("a", 2))), "2", "other members do not rebalance");
+    assert_eq!(
+        say(&mut world, instance("i1", beat("a", 2))),
+        "2",
+        "other members do not rebalance"
+    );
     world.fail_over();
-    assert_eq!(say(&mut world, instance("i2", join_beat("c"))), "2 [2, 3]", "it is back under another id");
+    assert_eq!(
+        say(&mut world, instance("i2", join_beat("c"))),
+        "2 [2, 3]",
+        "it is back under another id"
+    );
     assert_eq!(say(&mut world, instance("i2", beat("b", 2))), "error 82");
     assert_eq!(say(&mut world, instance("i2", beat("c", -2))), "-2");
     world.pass(Duration::from_secs(44));
     assert_eq!(say(&mut world, instance("i1", beat("a", 2))), "2");
     world.pass(Duration::from_secs(2));
-    assert_eq!(say(&mut world, instance("i1", beat("a", 2))), "3 [0, 1, 2, 3]", "it stayed away too long");
+    assert_eq!(
+        say(&mut world, instance("i1", beat("a", 2))),
+        "3 [0, 1, 2, 3]",
+        "it stayed away too long"
+    );
 }
 
 #[test]
@@ -264,8 +383,16 @@ fn changes_to_subscribed_topics_bump_the_epoch() {
     world.topics(&[("t", 2, 1)]);
     assert_eq!(say(&mut world, beat("a", 2)), "2", "it did not read u");
     // A topic gains partitions during a failover, and the next leader notices.
-    world.topics =
-        Some([("t".into(), raftline_machines::machine::TopicSummary { partitions: 3, id: 1 })].into());
+    world.topics = Some(
+        [(
+            "t".into(),
+            raftline_machines::machine::TopicSummary {
+                partitions: 3,
+                id: 1,
+            },
+        )]
+        .into(),
+    );
     world.fail_over();
     assert_eq!(say(&mut world, beat("a", 2)), "3 [0, 1, 2]");
     world.topics(&[]);
@@ -277,7 +404,9 @@ fn changes_to_subscribed_topics_bump_the_epoch() {
 fn recreated_topic_has_no_committed_offsets() {
     let mut world = world(1);
     assert_eq!(say(&mut world, join_beat("a")), "1 [0]");
-    world.call(GroupRequest::OffsetCommit(commit("a", 1, 0, 5))).expect("committed");
+    world
+        .call(GroupRequest::OffsetCommit(commit("a", 1, 0, 5)))
+        .expect("committed");
     world.topics(&[("t", 1, 2)]);
     assert!(offsets(&mut world).is_empty());
     assert_eq!(describe(&mut world).group_epoch, 2);
@@ -297,7 +426,10 @@ fn recreated_topic_has_no_committed_offsets() {
 fn range_assignor_is_used_if_most_members_request_it() {
     let mut world = World::without_delay();
     world.topics(&[("t", 3, 1)]);
-    let range = |id: &str| ConsumerHeartbeat { server_assignor: Some("range".into()), ..join_beat(id) };
+    let range = |id: &str| ConsumerHeartbeat {
+        server_assignor: Some("range".into()),
+        ..join_beat(id)
+    };
     assert_eq!(say(&mut world, range("a")), "1 [0, 1, 2]");
     assert_eq!(say(&mut world, range("b")), "2 []");
     assert_eq!(say(&mut world, beat("a", 1)), "1 [0, 1]");
@@ -308,7 +440,8 @@ fn range_assignor_is_used_if_most_members_request_it() {
 fn offset_requests_check_the_member_and_its_epoch() {
     let mut world = world(4);
     assert_eq!(say(&mut world, join_beat("a")), "1 [0, 1, 2, 3]");
-    let from = |member_id: &str, epoch: i32| GroupRequest::OffsetCommit(commit(member_id, epoch, 0, 1));
+    let from =
+        |member_id: &str, epoch: i32| GroupRequest::OffsetCommit(commit(member_id, epoch, 0, 1));
     assert_eq!(code(&world.call(from("a", 1))), 0);
     assert_eq!(code(&world.call(from("a", 0))), 113);
     assert_eq!(code(&world.call(from("a", 2))), 113);
@@ -328,21 +461,37 @@ fn offset_requests_check_the_member_and_its_epoch() {
     assert_eq!(code(&world.call(fetch(Some("a"), 2))), 113);
     assert_eq!(code(&world.call(fetch(Some("b"), 1))), 25);
     assert_eq!(code(&world.call(fetch(None, -1))), 0);
-    let delete = OffsetDelete { group: G.into(), partitions: vec![at("t", 0), at("u", 0)] };
-    let Ok(GroupResponse::Partitions(outcomes)) = world.call(GroupRequest::OffsetDelete(delete)) else {
+    let delete = OffsetDelete {
+        group: G.into(),
+        partitions: vec![at("t", 0), at("u", 0)],
+    };
+    let Ok(GroupResponse::Partitions(outcomes)) = world.call(GroupRequest::OffsetDelete(delete))
+    else {
         panic!("outcomes")
     };
-    assert_eq!(outcomes[0].error.as_ref().map(|error| error.code()), Some(86));
+    assert_eq!(
+        outcomes[0].error.as_ref().map(|error| error.code()),
+        Some(86)
+    );
     assert_eq!(
         outcomes[1].error,
         Some(GroupError::UnknownTopicOrPartition),
         "there is neither topic nor offset"
     );
-    assert_eq!(code(&world.call(GroupRequest::DeleteGroup { group: G.into() })), 68);
+    assert_eq!(
+        code(&world.call(GroupRequest::DeleteGroup { group: G.into() })),
+        68
+    );
     assert_eq!(say(&mut world, beat("a", -1)), "-1");
     assert_eq!(code(&world.call(from("", -1))), 0, "the group is empty");
-    assert_eq!(code(&world.call(GroupRequest::DeleteGroup { group: G.into() })), 0);
-    assert_eq!(code(&world.call(GroupRequest::ConsumerDescribe { group: G.into() })), 69);
+    assert_eq!(
+        code(&world.call(GroupRequest::DeleteGroup { group: G.into() })),
+        0
+    );
+    assert_eq!(
+        code(&world.call(GroupRequest::ConsumerDescribe { group: G.into() })),
+        69
+    );
     world.fail_over();
     assert!(offsets(&mut world).is_empty());
 }
@@ -351,19 +500,32 @@ fn offset_requests_check_the_member_and_its_epoch() {
 fn empty_group_can_change_protocol_and_keeps_its_offsets() {
     let mut world = world(4);
     let (first, second, _) = world.pair();
-    assert_eq!(say(&mut world, join_beat("a")), "error 69", "it has classic members");
+    assert_eq!(
+        say(&mut world, join_beat("a")),
+        "error 69",
+        "it has classic members"
+    );
     for member in [&first, &second] {
         world.call(leave(member)).expect("left");
     }
-    world.call(GroupRequest::OffsetCommit(commit("", -1, 0, 5))).expect("committed");
+    world
+        .call(GroupRequest::OffsetCommit(commit("", -1, 0, 5)))
+        .expect("committed");
     assert_eq!(say(&mut world, join_beat("a")), "1 [0, 1, 2, 3]");
     assert_eq!(code(&world.call(GroupRequest::Join(join("")))), 23);
-    assert_eq!(code(&world.call(GroupRequest::Describe { group: G.into() })), 69);
+    assert_eq!(
+        code(&world.call(GroupRequest::Describe { group: G.into() })),
+        69
+    );
     world.fail_over();
     assert_eq!(say(&mut world, beat("a", 1)), "1");
     assert_eq!(say(&mut world, beat("a", -1)), "-1");
     world.pair();
-    assert_eq!(offsets(&mut world), ["t-0=5"], "offsets belong to the group whatever its type");
+    assert_eq!(
+        offsets(&mut world),
+        ["t-0=5"],
+        "offsets belong to the group whatever its type"
+    );
     world.fail_over();
     assert_eq!(say(&mut world, join_beat("a")), "error 69");
 }
@@ -372,7 +534,9 @@ fn empty_group_can_change_protocol_and_keeps_its_offsets() {
 fn empty_consumer_group_expires_after_the_retention() {
     let mut world = world(4);
     assert_eq!(say(&mut world, join_beat("a")), "1 [0, 1, 2, 3]");
-    world.call(GroupRequest::OffsetCommit(commit("a", 1, 0, 5))).expect("committed");
+    world
+        .call(GroupRequest::OffsetCommit(commit("a", 1, 0, 5)))
+        .expect("committed");
     let day = Duration::from_secs(24 * 60 * 60);
     for _ in 0..(8 * 24 * 90) {
         world.pass(Duration::from_secs(40));
@@ -380,7 +544,11 @@ fn empty_consumer_group_expires_after_the_retention() {
     }
     assert_eq!(say(&mut world, beat("a", -1)), "-1");
     world.pass(6 * day);
-    assert_eq!(offsets(&mut world), ["t-0=5"], "retention starts when the last member leaves");
+    assert_eq!(
+        offsets(&mut world),
+        ["t-0=5"],
+        "retention starts when the last member leaves"
+    );
     world.pass(2 * day);
     assert!(offsets(&mut world).is_empty());
     assert_eq!(world.groups.next_deadline(), None);

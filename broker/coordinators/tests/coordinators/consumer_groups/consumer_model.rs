@@ -166,13 +166,15 @@ impl Model {
             }
             94..96 => {
                 let client = &mut self.clients[at];
-                let (names, regex): (&[&str], _) = SUBSCRIPTIONS[self.rng.index(SUBSCRIPTIONS.len())];
+                let (names, regex): (&[&str], _) =
+                    SUBSCRIPTIONS[self.rng.index(SUBSCRIPTIONS.len())];
                 client.subscribed = names.iter().map(|name| (*name).to_owned()).collect();
                 client.regex = regex;
                 client.full = true;
             }
             96..98 => {
-                self.partitions = (self.partitions + i32::from(self.rng.percent_chance(50))).min(12);
+                self.partitions =
+                    (self.partitions + i32::from(self.rng.percent_chance(50))).min(12);
                 self.has_u = self.rng.percent_chance(50);
                 self.tell_topics();
             }
@@ -213,7 +215,9 @@ impl Model {
                     client.held = told;
                     client.reports = true;
                 }
-                let request = self.world.ask(GroupRequest::ConsumerHeartbeat(client.heartbeat()));
+                let request = self
+                    .world
+                    .ask(GroupRequest::ConsumerHeartbeat(client.heartbeat()));
                 client.beat = Some(request);
                 client.full = false;
                 client.reports = false;
@@ -226,7 +230,10 @@ impl Model {
         let late = [0, 0, 1, 2, 5][self.rng.index(5)];
         let any = i32::try_from(self.rng.below(4)).expect("small");
         let client = &self.clients[at];
-        let held = client.held.get("t").and_then(|partitions| partitions.first().copied());
+        let held = client
+            .held
+            .get("t")
+            .and_then(|partitions| partitions.first().copied());
         if client.commit.is_some() || client.epoch == 0 {
             return;
         }
@@ -249,7 +256,11 @@ impl Model {
         let offset = self.offset;
         self.ledger.ask(partition, offset);
         let commit: OffsetCommit = commit(&self.clients[at].member_id, epoch, partition, offset);
-        (self.world.ask(GroupRequest::OffsetCommit(commit)), partition, offset)
+        (
+            self.world.ask(GroupRequest::OffsetCommit(commit)),
+            partition,
+            offset,
+        )
     }
 
     fn commit_late(&mut self, at: usize, epoch: i32, partition: i32) {
@@ -258,7 +269,10 @@ impl Model {
         let commit = self.ask_to_commit(at, epoch, partition);
         match self.world.answers.get(&commit.0) {
             Some(Err(GroupError::StaleMemberEpoch)) => {
-                assert!(is_member && !has_had, "{member_id} has had {partition} since {epoch}");
+                assert!(
+                    is_member && !has_had,
+                    "{member_id} has had {partition} since {epoch}"
+                );
                 self.late_refused += 1;
             }
             Some(Err(_)) => {}
@@ -275,16 +289,27 @@ impl Model {
         let mut since = None;
         let mut is_member = false;
         for record in self.world.log.iter().chain(&self.world.uncommitted) {
-            let GroupRecord::ConsumerCurrent { member_id: of, value, .. } = record else { continue };
+            let GroupRecord::ConsumerCurrent {
+                member_id: of,
+                value,
+                ..
+            } = record
+            else {
+                continue;
+            };
             if of != member_id {
                 continue;
             }
             is_member = value.is_some();
             let has = |value: &CurrentValue| {
-                pairs(&value.assigned).chain(pairs(&value.revoking)).any(|own| own == ("t", partition))
+                pairs(&value.assigned)
+                    .chain(pairs(&value.revoking))
+                    .any(|own| own == ("t", partition))
             };
             since = match value {
-                Some(value) if has(value) => since.or(Some(value.member_epoch).filter(|epoch| *epoch > 0)),
+                Some(value) if has(value) => {
+                    since.or(Some(value.member_epoch).filter(|epoch| *epoch > 0))
+                }
                 Some(_) | None => None,
             };
         }
@@ -297,7 +322,10 @@ impl Model {
         if client.epoch > 0 && client.beat.is_none() {
             client.held.clear();
             let member_epoch = if client.instance_id.is_some() { -2 } else { -1 };
-            let beat = ConsumerHeartbeat { member_epoch, ..client.heartbeat() };
+            let beat = ConsumerHeartbeat {
+                member_epoch,
+                ..client.heartbeat()
+            };
             self.world.ask(GroupRequest::ConsumerHeartbeat(beat));
             client.restart(fresh);
         }
@@ -307,7 +335,10 @@ impl Model {
         self.ledger.check(&mut self.world);
         while let Some(record) = self.world.log.get(self.looked_at) {
             self.looked_at += 1;
-            if let GroupRecord::ConsumerCurrent { member_id, value, .. } = record {
+            if let GroupRecord::ConsumerCurrent {
+                member_id, value, ..
+            } = record
+            {
                 match value {
                     Some(value) => self.currents.insert(member_id.clone(), value.clone()),
                     None => self.currents.remove(member_id),
@@ -318,14 +349,22 @@ impl Model {
         for client in &self.clients {
             if let Some(current) = self.currents.get(&client.member_id) {
                 for item in pairs(&client.held) {
-                    let known =
-                        pairs(&current.assigned).chain(pairs(&current.revoking)).any(|own| own == item);
-                    assert!(known, "{} holds {item:?}, the coordinator says {current:?}", client.member_id);
+                    let known = pairs(&current.assigned)
+                        .chain(pairs(&current.revoking))
+                        .any(|own| own == item);
+                    assert!(
+                        known,
+                        "{} holds {item:?}, the coordinator says {current:?}",
+                        client.member_id
+                    );
                 }
             }
         }
         let waits = self.world.unanswered > 0;
-        assert!(!waits || self.world.groups.next_deadline().is_some(), "a wait without a deadline");
+        assert!(
+            !waits || self.world.groups.next_deadline().is_some(),
+            "a wait without a deadline"
+        );
     }
 
     /// Stops the faults, and checks that all subscribed partitions end up evenly assigned.
@@ -341,16 +380,30 @@ impl Model {
         }
         let epochs: BTreeSet<i32> = self.clients.iter().map(|client| client.epoch).collect();
         assert!(epochs.len() == 1 && !epochs.contains(&0), "{epochs:?}");
-        let mut held: Vec<_> = self.clients.iter().flat_map(|client| pairs(&client.held)).collect();
+        let mut held: Vec<_> = self
+            .clients
+            .iter()
+            .flat_map(|client| pairs(&client.held))
+            .collect();
         held.sort_unstable();
-        let read_u = self.clients.iter().filter(|client| client.reads_u()).count();
-        let mut all: Vec<_> = (0..self.partitions).map(|partition| ("t", partition)).collect();
+        let read_u = self
+            .clients
+            .iter()
+            .filter(|client| client.reads_u())
+            .count();
+        let mut all: Vec<_> = (0..self.partitions)
+            .map(|partition| ("t", partition))
+            .collect();
         if self.has_u && read_u > 0 {
             all.extend((0..3).map(|partition| ("u", partition)));
         }
         assert_eq!(held, all);
         if read_u == 0 || read_u == self.clients.len() {
-            let counts: Vec<usize> = self.clients.iter().map(|client| pairs(&client.held).count()).collect();
+            let counts: Vec<usize> = self
+                .clients
+                .iter()
+                .map(|client| pairs(&client.held).count())
+                .collect();
             let spread = counts.iter().max().expect("some") - counts.iter().min().expect("some");
             assert!(spread <= 1, "{counts:?}");
         }
@@ -371,7 +424,11 @@ fn answered(client: &mut Client, answer: raftline_coordinators::consumer_groups:
             }
         }
         Ok(other) => panic!("not a heartbeat's answer: {other:?}"),
-        Err(GroupError::UnknownMemberId | GroupError::FencedMemberEpoch | GroupError::GroupIdNotFound) => {
+        Err(
+            GroupError::UnknownMemberId
+            | GroupError::FencedMemberEpoch
+            | GroupError::GroupIdNotFound,
+        ) => {
             client.drop_everything();
         }
         Err(
@@ -385,9 +442,11 @@ fn answered(client: &mut Client, answer: raftline_coordinators::consumer_groups:
 }
 
 fn pairs(assignment: &Assignment) -> impl Iterator<Item = (&str, i32)> {
-    assignment
-        .iter()
-        .flat_map(|(topic, partitions)| partitions.iter().map(|partition| (topic.as_str(), *partition)))
+    assignment.iter().flat_map(|(topic, partitions)| {
+        partitions
+            .iter()
+            .map(|partition| (topic.as_str(), *partition))
+    })
 }
 
 fn one_owner_each(currents: &BTreeMap<String, CurrentValue>) {
@@ -395,7 +454,10 @@ fn one_owner_each(currents: &BTreeMap<String, CurrentValue>) {
     for (id, current) in currents {
         for item in pairs(&current.assigned).chain(pairs(&current.revoking)) {
             let earlier = owners.insert(item, id);
-            assert!(earlier.is_none(), "{item:?} is owned by both {earlier:?} and {id}");
+            assert!(
+                earlier.is_none(),
+                "{item:?} is owned by both {earlier:?} and {id}"
+            );
         }
     }
 }
@@ -413,5 +475,8 @@ fn no_partition_ever_has_two_owners() {
         taken += model.late_taken;
         refused += model.late_refused;
     }
-    assert!(taken > 100 && refused > 100, "commits of older epochs: {taken} taken, {refused} refused");
+    assert!(
+        taken > 100 && refused > 100,
+        "commits of older epochs: {taken} taken, {refused} refused"
+    );
 }

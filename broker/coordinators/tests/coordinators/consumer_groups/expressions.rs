@@ -30,7 +30,10 @@ fn joining(member_id: &str, names: &[&str], regex: &str) -> ConsumerHeartbeat {
 }
 
 fn changing(member_id: &str, epoch: i32, regex: &str) -> ConsumerHeartbeat {
-    ConsumerHeartbeat { subscribed_regex: Some(regex.into()), ..beat(member_id, epoch) }
+    ConsumerHeartbeat {
+        subscribed_regex: Some(regex.into()),
+        ..beat(member_id, epoch)
+    }
 }
 
 /// Formats a heartbeat response as its epoch and any assignment by topic, or as its error code.
@@ -57,25 +60,52 @@ fn say(world: &mut World, beat: ConsumerHeartbeat) -> String {
 
 /// Builds a heartbeat that reports the member's whole current assignment as owned.
 fn owning_all(world: &mut World, member_id: &str, epoch: i32) -> ConsumerHeartbeat {
-    let found = describe(world).members.into_iter().find(|member| member.member_id == member_id);
-    ConsumerHeartbeat { owned: found.map(|member| member.assignment), ..beat(member_id, epoch) }
+    let found = describe(world)
+        .members
+        .into_iter()
+        .find(|member| member.member_id == member_id);
+    ConsumerHeartbeat {
+        owned: found.map(|member| member.assignment),
+        ..beat(member_id, epoch)
+    }
 }
 
 #[test]
 fn matching_topics_are_assigned() {
     let mut world = world();
-    assert_eq!(say(&mut world, joining("a", &[], "orders.*")), "1: orders{0, 1} orders-v2{0}");
+    assert_eq!(
+        say(&mut world, joining("a", &[], "orders.*")),
+        "1: orders{0, 1} orders-v2{0}"
+    );
     let described = describe(&mut world);
-    assert_eq!(described.members[0].subscribed_regex.as_deref(), Some("orders.*"));
+    assert_eq!(
+        described.members[0].subscribed_regex.as_deref(),
+        Some("orders.*")
+    );
     assert!(
         described.members[0].subscribed_topics.is_empty(),
         "matched topics are not listed as subscribed by name"
     );
-    assert_eq!(say(&mut world, beat("a", 1)), "1", "omitted fields are unchanged");
+    assert_eq!(
+        say(&mut world, beat("a", 1)),
+        "1",
+        "omitted fields are unchanged"
+    );
     world.fail_over();
-    assert_eq!(say(&mut world, beat("a", 1)), "1", "a failover changes nothing");
-    assert_eq!(describe(&mut world).members[0].subscribed_regex.as_deref(), Some("orders.*"));
-    assert_eq!(say(&mut world, joining("b", &[], "orders.*")), "2:", "a still owns all partitions");
+    assert_eq!(
+        say(&mut world, beat("a", 1)),
+        "1",
+        "a failover changes nothing"
+    );
+    assert_eq!(
+        describe(&mut world).members[0].subscribed_regex.as_deref(),
+        Some("orders.*")
+    );
+    assert_eq!(
+        say(&mut world, joining("b", &[], "orders.*")),
+        "2:",
+        "a still owns all partitions"
+    );
     assert_eq!(say(&mut world, beat("a", 1)), "1: orders{0, 1}");
     let released = owning_all(&mut world, "a", 1);
     assert_eq!(say(&mut world, released), "2");
@@ -85,11 +115,28 @@ fn matching_topics_are_assigned() {
 #[test]
 fn expression_can_be_changed_and_removed() {
     let mut world = world();
-    assert_eq!(say(&mut world, joining("a", &[], "reorders")), "1: reorders{0}");
-    assert_eq!(say(&mut world, changing("a", 1, "(?:re)?orders")), "2: orders{0, 1} reorders{0}");
-    assert_eq!(say(&mut world, changing("a", 2, "(?:re)?orders")), "2", "the same again");
-    let named = ConsumerHeartbeat { subscribed_topics: Some(vec!["orders-v2".into()]), ..beat("a", 2) };
-    assert_eq!(say(&mut world, named), "3: orders{0, 1} orders-v2{0} reorders{0}", "both count");
+    assert_eq!(
+        say(&mut world, joining("a", &[], "reorders")),
+        "1: reorders{0}"
+    );
+    assert_eq!(
+        say(&mut world, changing("a", 1, "(?:re)?orders")),
+        "2: orders{0, 1} reorders{0}"
+    );
+    assert_eq!(
+        say(&mut world, changing("a", 2, "(?:re)?orders")),
+        "2",
+        "the same again"
+    );
+    let named = ConsumerHeartbeat {
+        subscribed_topics: Some(vec!["orders-v2".into()]),
+        ..beat("a", 2)
+    };
+    assert_eq!(
+        say(&mut world, named),
+        "3: orders{0, 1} orders-v2{0} reorders{0}",
+        "both count"
+    );
     assert_eq!(
         say(&mut world, changing("a", 3, "")),
         "3: orders-v2{0}",
@@ -109,22 +156,42 @@ fn member_can_join_with_only_an_expression() {
         ..join_beat("a")
     };
     assert_eq!(say(&mut world, only), "1: reorders{0}");
-    let neither = ConsumerHeartbeat { subscribed_topics: None, ..join_beat("b") };
+    let neither = ConsumerHeartbeat {
+        subscribed_topics: None,
+        ..join_beat("b")
+    };
     assert_eq!(say(&mut world, neither), "error 42");
-    let nothing =
-        ConsumerHeartbeat { subscribed_topics: None, subscribed_regex: Some("".into()), ..join_beat("b") };
-    assert_eq!(say(&mut world, nothing), "2:", "it is a member and reads nothing");
+    let nothing = ConsumerHeartbeat {
+        subscribed_topics: None,
+        subscribed_regex: Some("".into()),
+        ..join_beat("b")
+    };
+    assert_eq!(
+        say(&mut world, nothing),
+        "2:",
+        "it is a member and reads nothing"
+    );
 }
 
 /// Kafka also assigns topics subscribed by name first, and its clients may depend on that order.
 #[test]
 fn named_topics_are_assigned_before_those_of_a_new_expression() {
     let mut world = world();
-    assert_eq!(say(&mut world, joining("a", &["reorders"], "orders.*")), "1: reorders{0}");
-    assert_eq!(say(&mut world, beat("a", 1)), "2: orders{0, 1} orders-v2{0} reorders{0}");
+    assert_eq!(
+        say(&mut world, joining("a", &["reorders"], "orders.*")),
+        "1: reorders{0}"
+    );
+    assert_eq!(
+        say(&mut world, beat("a", 1)),
+        "2: orders{0, 1} orders-v2{0} reorders{0}"
+    );
     assert_eq!(say(&mut world, beat("a", 2)), "2");
     // An expression that the group already uses takes effect immediately.
-    assert_eq!(say(&mut world, joining("b", &["reorders"], "orders.*")), "3:", "a still owns all partitions");
+    assert_eq!(
+        say(&mut world, joining("b", &["reorders"], "orders.*")),
+        "3:",
+        "a still owns all partitions"
+    );
     assert_eq!(say(&mut world, beat("a", 2)), "2: orders{0, 1}");
 }
 
@@ -149,19 +216,37 @@ fn pending_expression_takes_effect_after_failover() {
 #[test]
 fn expression_is_rematched_when_topics_change() {
     let mut world = world();
-    assert_eq!(say(&mut world, joining("a", &[], "orders.*")), "1: orders{0, 1} orders-v2{0}");
+    assert_eq!(
+        say(&mut world, joining("a", &[], "orders.*")),
+        "1: orders{0, 1} orders-v2{0}"
+    );
     world.topics(&[TOPICS[0], TOPICS[1], TOPICS[2], ("other", 1, 4)]);
-    assert_eq!(say(&mut world, beat("a", 1)), "1", "a topic that does not match is ignored");
+    assert_eq!(
+        say(&mut world, beat("a", 1)),
+        "1",
+        "a topic that does not match is ignored"
+    );
     world.topics(&[TOPICS[0], TOPICS[1], TOPICS[2], ("orders-v3", 1, 5)]);
-    assert_eq!(say(&mut world, beat("a", 1)), "2: orders{0, 1} orders-v2{0} orders-v3{0}");
+    assert_eq!(
+        say(&mut world, beat("a", 1)),
+        "2: orders{0, 1} orders-v2{0} orders-v3{0}"
+    );
     world.topics(&[TOPICS[0], ("orders-v3", 1, 5)]);
-    assert_eq!(say(&mut world, beat("a", 2)), "2: orders{0, 1} orders-v3{0}");
+    assert_eq!(
+        say(&mut world, beat("a", 2)),
+        "2: orders{0, 1} orders-v3{0}"
+    );
     let released = owning_all(&mut world, "a", 2);
     assert_eq!(say(&mut world, released), "3");
     // A topic is created during a failover, and the next leader notices.
     let grown = [("orders", 1), ("orders-v4", 6)];
     let image = |id| raftline_machines::machine::TopicSummary { partitions: 1, id };
-    world.topics = Some(grown.into_iter().map(|(name, id)| (name.into(), image(id))).collect());
+    world.topics = Some(
+        grown
+            .into_iter()
+            .map(|(name, id)| (name.into(), image(id)))
+            .collect(),
+    );
     world.fail_over();
     assert_eq!(say(&mut world, beat("a", 3)), "3: orders{0}");
     let released = owning_all(&mut world, "a", 3);
@@ -172,9 +257,16 @@ fn expression_is_rematched_when_topics_change() {
 #[test]
 fn burst_of_new_topics_causes_two_rebalances() {
     let mut world = world();
-    let late = [("orders-v3", 1, 5), ("orders-v4", 1, 6), ("orders-v5", 1, 7)];
+    let late = [
+        ("orders-v3", 1, 5),
+        ("orders-v4", 1, 6),
+        ("orders-v5", 1, 7),
+    ];
     let mut topics = TOPICS.to_vec();
-    assert_eq!(say(&mut world, joining("a", &[], "orders-v.*")), "1: orders-v2{0}");
+    assert_eq!(
+        say(&mut world, joining("a", &[], "orders-v.*")),
+        "1: orders-v2{0}"
+    );
     for topic in &late[..2] {
         topics.push(*topic);
         world.topics(&topics);
@@ -191,14 +283,24 @@ fn burst_of_new_topics_causes_two_rebalances() {
     assert_eq!(say(&mut world, beat("a", 2)), "2");
     world.pass(Duration::from_millis(1));
     let all = "orders-v2{0} orders-v3{0} orders-v4{0} orders-v5{0}";
-    assert_eq!(say(&mut world, beat("a", 2)), format!("3: {all}"), "two heartbeat intervals later");
+    assert_eq!(
+        say(&mut world, beat("a", 2)),
+        format!("3: {all}"),
+        "two heartbeat intervals later"
+    );
     // A deletion takes effect immediately, together with any new topics.
     topics.retain(|(name, ..)| *name != "orders-v3");
     topics.push(("orders-v6", 1, 8));
     world.topics(&topics);
-    assert_eq!(say(&mut world, beat("a", 3)), "3: orders-v2{0} orders-v4{0} orders-v5{0}");
+    assert_eq!(
+        say(&mut world, beat("a", 3)),
+        "3: orders-v2{0} orders-v4{0} orders-v5{0}"
+    );
     let released = owning_all(&mut world, "a", 3);
-    assert_eq!(say(&mut world, released), "4: orders-v2{0} orders-v4{0} orders-v5{0} orders-v6{0}");
+    assert_eq!(
+        say(&mut world, released),
+        "4: orders-v2{0} orders-v4{0} orders-v5{0} orders-v6{0}"
+    );
     // The group becomes empty during the cooldown, so the new topic does not bump its epoch.
     topics.push(("orders-v7", 1, 9));
     world.topics(&topics);
@@ -211,12 +313,28 @@ fn burst_of_new_topics_causes_two_rebalances() {
 #[test]
 fn restarted_static_member_keeps_its_expression() {
     let mut world = world();
-    let fixed = |beat: ConsumerHeartbeat| ConsumerHeartbeat { instance_id: Some("i".into()), ..beat };
-    assert_eq!(say(&mut world, fixed(joining("a", &[], "re.*"))), "1: reorders{0}");
+    let fixed = |beat: ConsumerHeartbeat| ConsumerHeartbeat {
+        instance_id: Some("i".into()),
+        ..beat
+    };
+    assert_eq!(
+        say(&mut world, fixed(joining("a", &[], "re.*"))),
+        "1: reorders{0}"
+    );
     assert_eq!(say(&mut world, fixed(beat("a", -2))), "-2");
-    let back = ConsumerHeartbeat { subscribed_topics: Some(Vec::new()), ..join_beat("b") };
-    assert_eq!(say(&mut world, fixed(back)), "1: reorders{0}", "the expression is inherited");
-    assert_eq!(describe(&mut world).members[0].subscribed_regex.as_deref(), Some("re.*"));
+    let back = ConsumerHeartbeat {
+        subscribed_topics: Some(Vec::new()),
+        ..join_beat("b")
+    };
+    assert_eq!(
+        say(&mut world, fixed(back)),
+        "1: reorders{0}",
+        "the expression is inherited"
+    );
+    assert_eq!(
+        describe(&mut world).members[0].subscribed_regex.as_deref(),
+        Some("re.*")
+    );
 }
 
 /// As in Kafka, only permissions can hide an internal topic from a member.
@@ -224,18 +342,19 @@ fn restarted_static_member_keeps_its_expression() {
 fn internal_topics_are_matched_like_others() {
     let mut world = World::without_delay();
     world.topics(&[("__consumer_offsets", 1, 1), ("t", 1, 2)]);
-    assert_eq!(say(&mut world, joining("a", &[], ".*")), "1: __consumer_offsets{0} t{0}");
+    assert_eq!(
+        say(&mut world, joining("a", &[], ".*")),
+        "1: __consumer_offsets{0} t{0}"
+    );
     assert_eq!(say(&mut world, joining("b", &[], "[^_].*")), "2:");
 }
 
 #[test]
 fn invalid_expressions_are_rejected_with_a_reason() {
     let mut world = world();
-    let reason = |world: &mut World, regex: &str| match world.call(GroupRequest::ConsumerHeartbeat(joining(
-        "a",
-        &["orders"],
-        regex,
-    ))) {
+    let reason = |world: &mut World, regex: &str| match world.call(GroupRequest::ConsumerHeartbeat(
+        joining("a", &["orders"], regex),
+    )) {
         Err(error @ GroupError::InvalidRegularExpression { .. }) => {
             assert_eq!(error.code(), 128);
             error.message().to_owned()
@@ -248,8 +367,14 @@ fn invalid_expressions_are_rejected_with_a_reason() {
     );
     assert!(reason(&mut world, "(a{1000}){1000}").contains("compiling it would exceed"));
     let long = "x".repeat(EXPRESSION_BYTES_MAX + 1);
-    assert!(reason(&mut world, &long).ends_with("the expression is 2049 bytes long, and the limit is 2048"));
-    assert!(reason(&mut world, &long).len() < 400, "the quoted expression is truncated");
+    assert!(
+        reason(&mut world, &long)
+            .ends_with("the expression is 2049 bytes long, and the limit is 2048")
+    );
+    assert!(
+        reason(&mut world, &long).len() < 400,
+        "the quoted expression is truncated"
+    );
     assert_eq!(
         code(&world.call(GroupRequest::ConsumerDescribe { group: G.into() })),
         69,
@@ -269,28 +394,49 @@ fn invalid_expressions_are_rejected_with_a_reason() {
 fn offsets_of_matched_topics_cannot_be_deleted() {
     let mut world = world();
     assert_eq!(say(&mut world, joining("a", &[], "re.*")), "1: reorders{0}");
-    let delete = OffsetDelete { group: G.into(), partitions: vec![at("reorders", 0), at("orders", 0)] };
-    let Ok(GroupResponse::Partitions(outcomes)) = world.call(GroupRequest::OffsetDelete(delete)) else {
+    let delete = OffsetDelete {
+        group: G.into(),
+        partitions: vec![at("reorders", 0), at("orders", 0)],
+    };
+    let Ok(GroupResponse::Partitions(outcomes)) = world.call(GroupRequest::OffsetDelete(delete))
+    else {
         panic!("outcomes")
     };
-    let codes: Vec<_> = outcomes.iter().map(|outcome| outcome.error.as_ref().map(GroupError::code)).collect();
+    let codes: Vec<_> = outcomes
+        .iter()
+        .map(|outcome| outcome.error.as_ref().map(GroupError::code))
+        .collect();
     assert_eq!(codes, [Some(86), None]);
 }
 
 #[test]
 fn matched_topics_are_limited() {
     let mut world = World::without_delay();
-    let names: Vec<String> = (0..MATCHED_TOPICS_MAX + 2).map(|number| format!("t{number:05}")).collect();
+    let names: Vec<String> = (0..MATCHED_TOPICS_MAX + 2)
+        .map(|number| format!("t{number:05}"))
+        .collect();
     let topics: Vec<(&str, i32, u128)> = names.iter().map(|name| (name.as_str(), 1, 1)).collect();
     world.topics(&topics);
     let answer = world.call(GroupRequest::ConsumerHeartbeat(joining("a", &[], "t.*")));
-    let Ok(GroupResponse::ConsumerHeartbeat(answer)) = answer else { panic!("joined") };
+    let Ok(GroupResponse::ConsumerHeartbeat(answer)) = answer else {
+        panic!("joined")
+    };
     let assigned = answer.assignment.expect("told");
     assert_eq!(assigned.len(), MATCHED_TOPICS_MAX);
-    assert!(assigned.keys().eq(&names[..MATCHED_TOPICS_MAX]), "the first ones by name");
+    assert!(
+        assigned.keys().eq(&names[..MATCHED_TOPICS_MAX]),
+        "the first ones by name"
+    );
     world.fail_over();
-    let owning = ConsumerHeartbeat { owned: Some(assigned), ..beat("a", 1) };
-    assert_eq!(say(&mut world, owning), "1", "the assignment survives a failover");
+    let owning = ConsumerHeartbeat {
+        owned: Some(assigned),
+        ..beat("a", 1)
+    };
+    assert_eq!(
+        say(&mut world, owning),
+        "1",
+        "the assignment survives a failover"
+    );
 }
 
 /// Unused expressions are evicted when the cache is full.
@@ -300,7 +446,12 @@ fn memory_for_expressions_is_limited() {
     let large = |number: usize| format!("{number}|.*[acegikmoqsuwy].{{9}}");
     let mut members = 0;
     loop {
-        match say(&mut world, joining(&format!("m{members}"), &[], &large(members))).as_str() {
+        match say(
+            &mut world,
+            joining(&format!("m{members}"), &[], &large(members)),
+        )
+        .as_str()
+        {
             "error 81" => break,
             told => assert!(told.starts_with(&format!("{}:", members + 1)), "{told}"),
         }
@@ -320,20 +471,37 @@ fn memory_for_expressions_is_limited() {
     );
     assert_eq!(say(&mut world, beat("n", -1)), "-1");
     let told = say(&mut world, joining("o", &[], &large(members)));
-    assert!(told.contains(':'), "{told}: the unused expression was evicted");
+    assert!(
+        told.contains(':'),
+        "{told}: the unused expression was evicted"
+    );
     world.fail_over();
-    assert!(describe(&mut world).members.len() > members - 2, "admitted members survive a failover");
+    assert!(
+        describe(&mut world).members.len() > members - 2,
+        "admitted members survive a failover"
+    );
 }
 
 /// Adds permissions to the heartbeat that let its member see only `topics`.
 fn seeing(version: u64, topics: &'static [&str], beat: ConsumerHeartbeat) -> ConsumerHeartbeat {
     let allows = Arc::new(move |topic: &str| topics.contains(&topic));
-    let topic_filter = Some(TopicFilter { principal: "User:ann".into(), address: None, version, allows });
-    ConsumerHeartbeat { topic_filter, ..beat }
+    let topic_filter = Some(TopicFilter {
+        principal: "User:ann".into(),
+        address: None,
+        version,
+        allows,
+    });
+    ConsumerHeartbeat {
+        topic_filter,
+        ..beat
+    }
 }
 
 fn world_with_acls() -> World {
-    let mut world = World::new(GroupsConfig { filters_topics: true, ..GroupsConfig::default() });
+    let mut world = World::new(GroupsConfig {
+        filters_topics: true,
+        ..GroupsConfig::default()
+    });
     world.topics(&TOPICS);
     world
 }
@@ -341,18 +509,47 @@ fn world_with_acls() -> World {
 #[test]
 fn an_expression_follows_the_members_permissions() {
     let mut world = world_with_acls();
-    assert_eq!(say(&mut world, seeing(1, &["orders"], joining("a", &[], "orders.*"))), "1: orders{0, 1}");
-    assert_eq!(say(&mut world, seeing(2, &["orders", "reorders"], beat("a", 1))), "1", "an unrelated grant");
+    assert_eq!(
+        say(
+            &mut world,
+            seeing(1, &["orders"], joining("a", &[], "orders.*"))
+        ),
+        "1: orders{0, 1}"
+    );
+    assert_eq!(
+        say(&mut world, seeing(2, &["orders", "reorders"], beat("a", 1))),
+        "1",
+        "an unrelated grant"
+    );
     world.fail_over();
-    assert_eq!(say(&mut world, seeing(3, &["orders"], beat("a", 1))), "1", "a failover causes no rebalance");
+    assert_eq!(
+        say(&mut world, seeing(3, &["orders"], beat("a", 1))),
+        "1",
+        "a failover causes no rebalance"
+    );
     let granted = seeing(4, &["orders", "orders-v2"], beat("a", 1));
     assert_eq!(say(&mut world, granted), "2: orders{0, 1} orders-v2{0}");
-    assert_eq!(say(&mut world, seeing(5, &["orders-v2"], beat("a", 2))), "2: orders-v2{0}");
+    assert_eq!(
+        say(&mut world, seeing(5, &["orders-v2"], beat("a", 2))),
+        "2: orders-v2{0}"
+    );
 }
 
 #[test]
 fn a_topic_is_assigned_only_to_members_that_may_describe_it() {
     let mut world = world_with_acls();
-    assert_eq!(say(&mut world, seeing(1, &["orders-v2"], joining("a", &[], "orders.*"))), "1: orders-v2{0}");
-    assert_eq!(say(&mut world, seeing(2, &["orders"], joining("b", &[], "orders.*"))), "2: orders{0, 1}");
+    assert_eq!(
+        say(
+            &mut world,
+            seeing(1, &["orders-v2"], joining("a", &[], "orders.*"))
+        ),
+        "1: orders-v2{0}"
+    );
+    assert_eq!(
+        say(
+            &mut world,
+            seeing(2, &["orders"], joining("b", &[], "orders.*"))
+        ),
+        "2: orders{0, 1}"
+    );
 }

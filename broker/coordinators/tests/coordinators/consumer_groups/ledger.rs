@@ -20,18 +20,28 @@ impl Ledger {
     /// Records the response to a commit of one partition.
     pub fn answer(&mut self, partition: i32, offset: i64, answer: &Answer) {
         if let Ok(GroupResponse::Partitions(outcomes)) = answer {
-            assert!(outcomes.iter().all(|outcome| outcome.error.is_none()), "{outcomes:?}");
+            assert!(
+                outcomes.iter().all(|outcome| outcome.error.is_none()),
+                "{outcomes:?}"
+            );
             let acknowledged = self.acknowledged.entry(partition).or_insert(offset);
             *acknowledged = offset.max(*acknowledged);
         }
     }
 
     pub fn check(&mut self, world: &mut World) {
-        let Ok(GroupResponse::Offsets(offsets)) = world.call(fetch_all()) else { panic!("offsets") };
-        let fetched: BTreeMap<i32, i64> =
-            offsets.iter().map(|offset| (offset.topic_partition.partition, offset.offset)).collect();
+        let Ok(GroupResponse::Offsets(offsets)) = world.call(fetch_all()) else {
+            panic!("offsets")
+        };
+        let fetched: BTreeMap<i32, i64> = offsets
+            .iter()
+            .map(|offset| (offset.topic_partition.partition, offset.offset))
+            .collect();
         for (partition, offset) in &fetched {
-            assert!(self.asked.contains(&(*partition, *offset)), "{partition}={offset} was never committed");
+            assert!(
+                self.asked.contains(&(*partition, *offset)),
+                "{partition}={offset} was never committed"
+            );
         }
         for (partition, least) in self.acknowledged.iter().chain(&self.seen) {
             let found = fetched.get(partition);

@@ -37,17 +37,32 @@ struct Client {
 
 fn embedded(kind: Kind, owned: &Partitions) -> Vec<GroupProtocol> {
     let mut bytes = vec![0, 3, 0, 0, 0, 1, 0, 1, b't', 255, 255, 255, 255];
-    let said: Partitions = if kind == Kind::Cooperative { owned.clone() } else { Partitions::new() };
+    let said: Partitions = if kind == Kind::Cooperative {
+        owned.clone()
+    } else {
+        Partitions::new()
+    };
     bytes.extend(assigned_bytes(&said));
-    vec![GroupProtocol { name: "range".into(), metadata: bytes }]
+    vec![GroupProtocol {
+        name: "range".into(),
+        metadata: bytes,
+    }]
 }
 
 fn assigned_bytes(partitions: &Partitions) -> Vec<u8> {
     let mut bytes = i32::from(!partitions.is_empty()).to_be_bytes().to_vec();
     if !partitions.is_empty() {
         bytes.extend([0, 1, b't']);
-        bytes.extend(i32::try_from(partitions.len()).expect("small").to_be_bytes());
-        bytes.extend(partitions.iter().flat_map(|partition| partition.to_be_bytes()));
+        bytes.extend(
+            i32::try_from(partitions.len())
+                .expect("small")
+                .to_be_bytes(),
+        );
+        bytes.extend(
+            partitions
+                .iter()
+                .flat_map(|partition| partition.to_be_bytes()),
+        );
     }
     bytes
 }
@@ -59,13 +74,18 @@ fn assignment(partitions: &Partitions) -> Vec<u8> {
 /// Decodes the partitions of `t` from an encoded assignment.
 fn read(assignment: &[u8]) -> Partitions {
     let numbers = |bytes: &[u8]| -> Vec<i32> {
-        bytes.chunks_exact(4).map(|four| i32::from_be_bytes(four.try_into().expect("small"))).collect()
+        bytes
+            .chunks_exact(4)
+            .map(|four| i32::from_be_bytes(four.try_into().expect("small")))
+            .collect()
     };
     match assignment.get(2..6) {
         Some([0, 0, 0, 1]) => {
             assert_eq!(assignment[6..9], [0, 1, b't']);
             let count = usize::try_from(numbers(&assignment[9..13])[0]).expect("small");
-            numbers(&assignment[13..13 + 4 * count]).into_iter().collect()
+            numbers(&assignment[13..13 + 4 * count])
+                .into_iter()
+                .collect()
         }
         _ => Partitions::new(),
     }
@@ -75,11 +95,22 @@ impl Client {
     fn new(kind: Kind, id: &str) -> Self {
         let id = if kind == Kind::Consumer { id } else { "" }.to_owned();
         let owned = Partitions::new();
-        Self { kind, id, epoch: 0, owned, joining: None, syncing: None, has_to_join: true }
+        Self {
+            kind,
+            id,
+            epoch: 0,
+            owned,
+            joining: None,
+            syncing: None,
+            has_to_join: true,
+        }
     }
 
     fn join_request(&self) -> JoinGroup {
-        JoinGroup { protocols: embedded(self.kind, &self.owned), ..join(&self.id) }
+        JoinGroup {
+            protocols: embedded(self.kind, &self.owned),
+            ..join(&self.id)
+        }
     }
 
     /// Handles any pending response, or sends the next request.
@@ -110,7 +141,10 @@ impl Client {
                 self.owned.clear();
             }
             let fresh_id = world.fresh().into();
-            let request = JoinGroup { fresh_id, ..self.join_request() };
+            let request = JoinGroup {
+                fresh_id,
+                ..self.join_request()
+            };
             let request = world.ask(GroupRequest::Join(request));
             if let Some(Err(error)) = world.answers.get(&request)
                 && let raftline_coordinators::consumer_groups::types::GroupError::MemberIdRequired {
@@ -140,11 +174,18 @@ impl Client {
             let owned = |metadata: &[u8]| read(&[&[0, 3][..], &metadata[13..]].concat());
             for (at, member) in (0..).zip(&joined.members) {
                 let is_free = |partition: &i32| {
-                    let others = joined.members.iter().filter(|other| other.member_id != member.member_id);
-                    others.clone().all(|other| !owned(&other.metadata).contains(partition))
+                    let others = joined
+                        .members
+                        .iter()
+                        .filter(|other| other.member_id != member.member_id);
+                    others
+                        .clone()
+                        .all(|other| !owned(&other.metadata).contains(partition))
                 };
-                let part: Partitions =
-                    (0..8).filter(|partition| partition % count == at).filter(is_free).collect();
+                let part: Partitions = (0..8)
+                    .filter(|partition| partition % count == at)
+                    .filter(is_free)
+                    .collect();
                 parts.push((member.member_id.clone(), assignment(&part)));
             }
         }
@@ -179,8 +220,14 @@ impl Client {
     fn beat(&mut self, world: &mut World) {
         let owned = owns(&self.owned.iter().copied().collect::<Vec<_>>());
         let request = match self.epoch {
-            0 => ConsumerHeartbeat { owned: owns(&[]), ..join_beat(&self.id) },
-            epoch => ConsumerHeartbeat { owned, ..beat(&self.id, epoch) },
+            0 => ConsumerHeartbeat {
+                owned: owns(&[]),
+                ..join_beat(&self.id)
+            },
+            epoch => ConsumerHeartbeat {
+                owned,
+                ..beat(&self.id, epoch)
+            },
         };
         match world.call(GroupRequest::ConsumerHeartbeat(request)) {
             Ok(GroupResponse::ConsumerHeartbeat(answer)) => {
@@ -214,14 +261,17 @@ fn settle(world: &mut World, clients: &mut [Client]) {
             let mut owners = Partitions::new();
             for client in clients.iter() {
                 for partition in &client.owned {
-                    assert!(owners.insert(*partition), "partition {partition} has two owners");
+                    assert!(
+                        owners.insert(*partition),
+                        "partition {partition} has two owners"
+                    );
                 }
             }
         }
         world.pass(Duration::from_millis(100));
-        let calm = clients
-            .iter()
-            .all(|client| !client.has_to_join && client.joining.is_none() && client.syncing.is_none());
+        let calm = clients.iter().all(|client| {
+            !client.has_to_join && client.joining.is_none() && client.syncing.is_none()
+        });
         let all: usize = clients.iter().map(|client| client.owned.len()).sum();
         let (least, most) = clients
             .iter()
@@ -234,19 +284,29 @@ fn settle(world: &mut World, clients: &mut [Client]) {
             return;
         }
     }
-    let shares: Vec<_> = clients.iter().map(|client| (&client.id, client.epoch, &client.owned)).collect();
+    let shares: Vec<_> = clients
+        .iter()
+        .map(|client| (&client.id, client.epoch, &client.owned))
+        .collect();
     panic!("the clients never converge: {shares:?}");
 }
 
 fn is_classic(world: &mut World) -> bool {
-    world.call(GroupRequest::Describe { group: G.into() }).is_ok()
+    world
+        .call(GroupRequest::Describe { group: G.into() })
+        .is_ok()
 }
 
 fn restart_each(kinds: [Kind; 3], later: Kind, fails_over: bool) -> World {
     let mut world = world(8);
-    let mut clients: Vec<Client> =
-        (0..3).zip(kinds).map(|(at, kind)| Client::new(kind, &format!("first-{at}"))).collect();
-    for consumer in clients.iter_mut().filter(|client| client.kind == Kind::Consumer) {
+    let mut clients: Vec<Client> = (0..3)
+        .zip(kinds)
+        .map(|(at, kind)| Client::new(kind, &format!("first-{at}")))
+        .collect();
+    for consumer in clients
+        .iter_mut()
+        .filter(|client| client.kind == Kind::Consumer)
+    {
         consumer.has_to_join = false;
     }
     settle(&mut world, &mut clients);
@@ -259,8 +319,16 @@ fn restart_each(kinds: [Kind; 3], later: Kind, fails_over: bool) -> World {
             world.fail_over();
             // The clients retry the requests that were waiting at the old leader.
             for client in &mut clients {
-                for request in client.joining.take().into_iter().chain(client.syncing.take()) {
-                    assert!(world.take(request).is_some(), "a waiting request is answered on failover");
+                for request in client
+                    .joining
+                    .take()
+                    .into_iter()
+                    .chain(client.syncing.take())
+                {
+                    assert!(
+                        world.take(request).is_some(),
+                        "a waiting request is answered on failover"
+                    );
                     client.has_to_join = true;
                 }
             }
@@ -278,7 +346,8 @@ fn rolling_restart_migrates_to_kip_848_and_back() {
             assert!(!is_classic(&mut upgraded));
             let described = describe(&mut upgraded);
             assert!(
-                described.members.len() == 3 && described.members.iter().all(|member| !member.is_classic)
+                described.members.len() == 3
+                    && described.members.iter().all(|member| !member.is_classic)
             );
 
             let mut back = restart_each([Kind::Consumer; 3], kind, fails_over);
@@ -290,21 +359,43 @@ fn rolling_restart_migrates_to_kip_848_and_back() {
 #[test]
 fn members_of_both_protocols_share_a_group() {
     let mut world = world(8);
-    let mut clients = vec![Client::new(Kind::Eager, ""), Client::new(Kind::Cooperative, "")];
+    let mut clients = vec![
+        Client::new(Kind::Eager, ""),
+        Client::new(Kind::Cooperative, ""),
+    ];
     settle(&mut world, &mut clients);
-    clients.push(Client { has_to_join: false, ..Client::new(Kind::Consumer, "new") });
+    clients.push(Client {
+        has_to_join: false,
+        ..Client::new(Kind::Consumer, "new")
+    });
     settle(&mut world, &mut clients);
     let described = describe(&mut world);
-    let classic: Vec<bool> = described.members.iter().map(|member| member.is_classic).collect();
-    assert_eq!((classic.iter().filter(|classic| **classic).count(), classic.len()), (2, 3));
+    let classic: Vec<bool> = described
+        .members
+        .iter()
+        .map(|member| member.is_classic)
+        .collect();
+    assert_eq!(
+        (
+            classic.iter().filter(|classic| **classic).count(),
+            classic.len()
+        ),
+        (2, 3)
+    );
     // Each member commits with its own generation or epoch.
     let of = |client: &Client| commit(&client.id, client.epoch, 0, 7);
     for client in &clients {
-        world.call(GroupRequest::OffsetCommit(of(client))).expect("committed");
+        world
+            .call(GroupRequest::OffsetCommit(of(client)))
+            .expect("committed");
     }
     let mut old = of(&clients[0]);
     old.generation -= 1;
-    assert_eq!(code(&world.call(GroupRequest::OffsetCommit(old))), 22, "an old generation");
+    assert_eq!(
+        code(&world.call(GroupRequest::OffsetCommit(old))),
+        22,
+        "an old generation"
+    );
     world.fail_over();
     settle(&mut world, &mut clients);
 }
@@ -312,8 +403,11 @@ fn members_of_both_protocols_share_a_group() {
 #[test]
 fn migration_policy_controls_the_allowed_directions() {
     let with = |migration| {
-        let config =
-            GroupsConfig { migration, initial_rebalance_delay: Duration::ZERO, ..GroupsConfig::default() };
+        let config = GroupsConfig {
+            migration,
+            initial_rebalance_delay: Duration::ZERO,
+            ..GroupsConfig::default()
+        };
         let mut world = World::new(config);
         world.topics(&[("t", 8, 1)]);
         world
@@ -331,7 +425,10 @@ fn migration_policy_controls_the_allowed_directions() {
         assert_eq!(answer == "error 69", !up, "{policy:?}: {answer}");
 
         let mut world = with(policy);
-        let consumer = Client { has_to_join: false, ..Client::new(Kind::Consumer, "new") };
+        let consumer = Client {
+            has_to_join: false,
+            ..Client::new(Kind::Consumer, "new")
+        };
         let mut clients = vec![consumer];
         settle(&mut world, &mut clients);
         // Classic members can join under every policy.
@@ -346,16 +443,27 @@ fn migration_policy_controls_the_allowed_directions() {
 #[test]
 fn non_consumer_members_cannot_migrate() {
     let mut world = world(8);
-    let connect = JoinGroup { protocol_type: "connect".into(), ..join(&world.id()) };
+    let connect = JoinGroup {
+        protocol_type: "connect".into(),
+        ..join(&world.id())
+    };
     let request = world.ask(GroupRequest::Join(connect.clone()));
     assert_eq!(joined(world.take(request)).leader, connect.member_id);
     assert_eq!(say(&mut world, join_beat("new")), "error 69");
 
     let mut world = crate::consumer_groups::consumer::world(8);
-    assert_eq!(say(&mut world, join_beat("new")), "1 [0, 1, 2, 3, 4, 5, 6, 7]");
+    assert_eq!(
+        say(&mut world, join_beat("new")),
+        "1 [0, 1, 2, 3, 4, 5, 6, 7]"
+    );
     assert_eq!(code(&world.call(GroupRequest::Join(connect))), 23);
-    let unreadable =
-        JoinGroup { protocols: vec![GroupProtocol { name: "range".into(), metadata: vec![0] }], ..join("") };
+    let unreadable = JoinGroup {
+        protocols: vec![GroupProtocol {
+            name: "range".into(),
+            metadata: vec![0],
+        }],
+        ..join("")
+    };
     assert_eq!(code(&world.call(GroupRequest::Join(unreadable))), 23);
 }
 
@@ -364,7 +472,10 @@ fn classic_member_that_does_not_rejoin_is_removed() {
     let mut world = world(8);
     let mut clients = vec![Client::new(Kind::Eager, ""), Client::new(Kind::Eager, "")];
     settle(&mut world, &mut clients);
-    clients.push(Client { has_to_join: false, ..Client::new(Kind::Consumer, "new") });
+    clients.push(Client {
+        has_to_join: false,
+        ..Client::new(Kind::Consumer, "new")
+    });
     clients[2].step(&mut world);
     // The first member keeps sending heartbeats, but never rejoins.
     let silent = clients.remove(0);
@@ -390,7 +501,12 @@ fn static_member_keeps_its_partitions_across_protocols() {
     let mut world = world(8);
     let static_join = |fresh_id| {
         let protocols = embedded(Kind::Eager, &Partitions::new());
-        JoinGroup { instance_id: Some("i".into()), protocols, fresh_id, ..join("") }
+        JoinGroup {
+            instance_id: Some("i".into()),
+            protocols,
+            fresh_id,
+            ..join("")
+        }
     };
     let request = world.ask(GroupRequest::Join(static_join(1)));
     let member = joined(world.take(request));
@@ -400,16 +516,26 @@ fn static_member_keeps_its_partitions_across_protocols() {
     let request = world.ask(GroupRequest::Sync(request));
     assert_eq!(read(&synced(world.take(request)).assignment), all);
     // The member restarts with KIP-848 and sends no LeaveGroup, because static members never do.
-    assert_eq!(say(&mut world, instance("i", join_beat("new"))), "1 [0, 1, 2, 3, 4, 5, 6, 7]");
+    assert_eq!(
+        say(&mut world, instance("i", join_beat("new"))),
+        "1 [0, 1, 2, 3, 4, 5, 6, 7]"
+    );
     assert_eq!(describe(&mut world).members.len(), 1);
-    assert_eq!(code(&world.call(heartbeat(&member.member_id, member.generation))), 25);
+    assert_eq!(
+        code(&world.call(heartbeat(&member.member_id, member.generation))),
+        25
+    );
     // It restarts with the classic protocol. Only classic members remain, so the group converts back.
     let request = world.ask(GroupRequest::Join(static_join(2)));
     let back = joined(world.take(request));
     assert!(is_classic(&mut world));
     assert_eq!(say(&mut world, instance("i", beat("new", 1))), "error 69");
     let answer = world.call(heartbeat(&back.member_id, back.generation));
-    assert_eq!(code(&answer), 27, "it joins again, as in any classic group: {answer:?}");
+    assert_eq!(
+        code(&answer),
+        27,
+        "it joins again, as in any classic group: {answer:?}"
+    );
 }
 
 /// When the last KIP-848 member leaves, the group epoch is bumped, and the classic members do not know the new epoch
@@ -417,7 +543,10 @@ fn static_member_keeps_its_partitions_across_protocols() {
 #[test]
 fn classic_members_keep_their_partitions_during_a_downgrade() {
     let mut world = world(8);
-    assert_eq!(say(&mut world, join_beat("new")), "1 [0, 1, 2, 3, 4, 5, 6, 7]");
+    assert_eq!(
+        say(&mut world, join_beat("new")),
+        "1 [0, 1, 2, 3, 4, 5, 6, 7]"
+    );
     let mut classic = Client::new(Kind::Cooperative, "");
     let mut new = Client::new(Kind::Consumer, "new");
     (new.epoch, new.owned) = (1, (0..8).collect());
@@ -433,5 +562,8 @@ fn classic_members_keep_their_partitions_during_a_downgrade() {
     for _ in 0..5 {
         classic.step(&mut world);
     }
-    assert_eq!((classic.owned, classic.epoch), ((0..8).collect(), epoch + 1));
+    assert_eq!(
+        (classic.owned, classic.epoch),
+        ((0..8).collect(), epoch + 1)
+    );
 }

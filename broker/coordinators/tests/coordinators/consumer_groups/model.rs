@@ -44,7 +44,11 @@ struct Model {
 impl Client {
     fn join(&self, fresh_id: u128, rng: &mut Random) -> GroupRequest {
         let metadata = ["t", "u"][usize::from(rng.percent_chance(10))];
-        let rule = if rng.percent_chance(80) { MemberIdRule::Required } else { MemberIdRule::NotRequired };
+        let rule = if rng.percent_chance(80) {
+            MemberIdRule::Required
+        } else {
+            MemberIdRule::NotRequired
+        };
         GroupRequest::Join(JoinGroup {
             instance_id: self.instance_id.clone(),
             fresh_id,
@@ -71,7 +75,10 @@ impl Model {
     fn new(seed: u64) -> Self {
         let mut rng = Random::new(seed);
         let delay = Duration::from_secs(3 * rng.below(2));
-        let config = GroupsConfig { initial_rebalance_delay: delay, ..GroupsConfig::default() };
+        let config = GroupsConfig {
+            initial_rebalance_delay: delay,
+            ..GroupsConfig::default()
+        };
         let client = |number: u64| Client {
             instance_id: (number % 3 == 2).then(|| format!("i{number}")),
             member_id: String::new(),
@@ -81,7 +88,14 @@ impl Model {
         };
         let clients = (0..2 + rng.below(4)).map(client).collect();
         let (world, ledger, owners) = (World::new(config), Ledger::default(), BTreeMap::new());
-        Self { world, rng, clients, ledger, owners, offset: 0 }
+        Self {
+            world,
+            rng,
+            clients,
+            ledger,
+            owners,
+            offset: 0,
+        }
     }
 
     fn step(&mut self) {
@@ -113,7 +127,10 @@ impl Model {
         }
         self.ledger.check(&mut self.world);
         let waits = self.world.unanswered > 0;
-        assert!(!waits || self.world.groups.next_deadline().is_some(), "a wait without a deadline");
+        assert!(
+            !waits || self.world.groups.next_deadline().is_some(),
+            "a wait without a deadline"
+        );
     }
 
     /// Advances one client by one protocol step.
@@ -155,10 +172,17 @@ impl Model {
             Err(error) => return client.refused(error),
         };
         client.member_id.clone_from(&joined.member_id);
-        let members: Vec<&String> = joined.members.iter().map(|member| &member.member_id).collect();
+        let members: Vec<&String> = joined
+            .members
+            .iter()
+            .map(|member| &member.member_id)
+            .collect();
         let mut parts = Vec::new();
         if !members.is_empty() && !joined.skip_assignment {
-            parts = members.iter().map(|member| ((*member).clone(), Vec::new())).collect();
+            parts = members
+                .iter()
+                .map(|member| ((*member).clone(), Vec::new()))
+                .collect();
             let turn = self.rng.index(members.len());
             for partition in 0..PARTITIONS {
                 let to = (usize::from(partition) + turn) % members.len();
@@ -176,10 +200,16 @@ impl Model {
         let client = &mut self.clients[at];
         let owners = self.owners.entry(generation).or_default();
         // A restarted static member counts as the same owner.
-        let name = client.instance_id.clone().unwrap_or_else(|| client.member_id.clone());
+        let name = client
+            .instance_id
+            .clone()
+            .unwrap_or_else(|| client.member_id.clone());
         for partition in &assignment {
             let owner = owners.entry(*partition).or_insert_with(|| name.clone());
-            assert_eq!(*owner, name, "two owners of {partition} in generation {generation}");
+            assert_eq!(
+                *owner, name,
+                "two owners of {partition} in generation {generation}"
+            );
         }
         client.owned = assignment;
         client.stage = Stage::Stable(generation);
@@ -232,10 +262,16 @@ impl Model {
             })
             .collect();
         assert!(
-            generations.iter().all(|found| found.is_some() && *found == generations[0]),
+            generations
+                .iter()
+                .all(|found| found.is_some() && *found == generations[0]),
             "{generations:?}"
         );
-        let mut owned: Vec<u8> = self.clients.iter().flat_map(|client| client.owned.clone()).collect();
+        let mut owned: Vec<u8> = self
+            .clients
+            .iter()
+            .flat_map(|client| client.owned.clone())
+            .collect();
         owned.sort_unstable();
         assert_eq!(owned, (0..PARTITIONS).collect::<Vec<u8>>());
         // All clients stop. Every waiting request must still be answered.

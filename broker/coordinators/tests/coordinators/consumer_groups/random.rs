@@ -30,7 +30,10 @@ impl Random {
 
 /// Returns the seeds to run: only `RAFTLINE_SEED` if it is set, and otherwise the first `count`.
 pub fn seeds(count: u64) -> std::ops::Range<u64> {
-    match std::env::var("RAFTLINE_SEED").ok().and_then(|seed| seed.parse().ok()) {
+    match std::env::var("RAFTLINE_SEED")
+        .ok()
+        .and_then(|seed| seed.parse().ok())
+    {
         Some(seed) => seed..seed + 1,
         None => 0..count,
     }

@@ -6,8 +6,9 @@ use crate::consumer_groups::world::*;
 use raftline_coordinators::consumer_groups::limits::GroupsConfig;
 use raftline_coordinators::consumer_groups::record::{Assignment, GroupRecord};
 use raftline_coordinators::consumer_groups::types::{
-    Answer, ConsumerHeartbeat, GroupError, GroupRequest, GroupResponse, Heartbeat, JoinGroup, LeaveGroup,
-    LeavingMember, ListGroups, MemberIdRule, OffsetCommit, OffsetDelete, OffsetFetch, SyncGroup,
+    Answer, ConsumerHeartbeat, GroupError, GroupRequest, GroupResponse, Heartbeat, JoinGroup,
+    LeaveGroup, LeavingMember, ListGroups, MemberIdRule, OffsetCommit, OffsetDelete, OffsetFetch,
+    SyncGroup,
 };
 use raftline_machines::machine::Machine;
 use std::collections::BTreeMap;
@@ -43,9 +44,19 @@ impl Fuzz {
         let mut rng = Random::new(seed);
         let initial_rebalance_delay = Duration::from_secs(rng.below(4));
         let members_max = 2 + rng.index(4);
-        let config = GroupsConfig { initial_rebalance_delay, members_max, ..GroupsConfig::default() };
+        let config = GroupsConfig {
+            initial_rebalance_delay,
+            members_max,
+            ..GroupsConfig::default()
+        };
         let ids = ["", "a", "b", "c"].map(String::from).to_vec();
-        Self { world: World::new(config), rng, ids, owners: BTreeMap::new(), looked_at: 0 }
+        Self {
+            world: World::new(config),
+            rng,
+            ids,
+            owners: BTreeMap::new(),
+            looked_at: 0,
+        }
     }
 
     fn group(&mut self) -> String {
@@ -54,7 +65,11 @@ impl Fuzz {
 
     fn id(&mut self) -> String {
         let recent = self.ids.len().saturating_sub(6);
-        let at = if self.rng.percent_chance(70) { recent } else { 0 };
+        let at = if self.rng.percent_chance(70) {
+            recent
+        } else {
+            0
+        };
         self.ids[at + self.rng.index(self.ids.len() - at)].clone()
     }
 
@@ -69,7 +84,12 @@ impl Fuzz {
 
     fn owned(&mut self) -> Option<Assignment> {
         let partitions = (0..4).filter(|_| self.rng.percent_chance(40)).collect();
-        [None, Some(Assignment::new()), Some([("t".into(), partitions)].into())][self.rng.index(3)].clone()
+        [
+            None,
+            Some(Assignment::new()),
+            Some([("t".into(), partitions)].into()),
+        ][self.rng.index(3)]
+        .clone()
     }
 
     fn request(&mut self) -> GroupRequest {
@@ -94,16 +114,32 @@ impl Fuzz {
             3..5 => {
                 let parts = [(member_id.as_str(), "part")];
                 let sync = sync(&member_id, generation, &parts);
-                GroupRequest::Sync(SyncGroup { group, instance_id, ..sync })
+                GroupRequest::Sync(SyncGroup {
+                    group,
+                    instance_id,
+                    ..sync
+                })
             }
-            5 => GroupRequest::Heartbeat(Heartbeat { group, member_id, instance_id, generation }),
+            5 => GroupRequest::Heartbeat(Heartbeat {
+                group,
+                member_id,
+                instance_id,
+                generation,
+            }),
             6 => {
-                let members = vec![LeavingMember { member_id, instance_id }];
+                let members = vec![LeavingMember {
+                    member_id,
+                    instance_id,
+                }];
                 GroupRequest::Leave(LeaveGroup { group, members })
             }
             7 => {
                 let commit = commit(&member_id, generation, partition, 5);
-                GroupRequest::OffsetCommit(OffsetCommit { group, instance_id, ..commit })
+                GroupRequest::OffsetCommit(OffsetCommit {
+                    group,
+                    instance_id,
+                    ..commit
+                })
             }
             8 => {
                 let fetch = OffsetFetch {
@@ -124,7 +160,8 @@ impl Fuzz {
             },
             _ => {
                 let joins = self.rng.percent_chance(40);
-                let subscribed = [vec!["t".into()], vec!["t".into(), "u".into()]][self.rng.index(2)].clone();
+                let subscribed =
+                    [vec!["t".into()], vec!["t".into(), "u".into()]][self.rng.index(2)].clone();
                 let beat = ConsumerHeartbeat {
                     group,
                     member_id,
@@ -133,10 +170,15 @@ impl Fuzz {
                     rack_id: None,
                     rebalance_timeout_ms: if joins { 10_000 } else { -1 },
                     subscribed_topics: (joins || self.rng.percent_chance(10)).then_some(subscribed),
-                    subscribed_regex: EXPRESSIONS[self.rng.index(EXPRESSIONS.len())].map(String::from),
+                    subscribed_regex: EXPRESSIONS[self.rng.index(EXPRESSIONS.len())]
+                        .map(String::from),
                     topic_filter: None,
                     server_assignor: [None, Some("range".into())][self.rng.index(2)].clone(),
-                    owned: if joins { Some(Assignment::new()) } else { self.owned() },
+                    owned: if joins {
+                        Some(Assignment::new())
+                    } else {
+                        self.owned()
+                    },
                     client_id: "client".into(),
                     client_host: "/127.0.0.1".into(),
                     fresh_id: u128::from(self.world.fresh()),
@@ -186,7 +228,14 @@ impl Fuzz {
     fn check(&mut self) {
         while let Some(record) = self.world.log.get(self.looked_at) {
             self.looked_at += 1;
-            let GroupRecord::ConsumerCurrent { group, member_id, value } = record else { continue };
+            let GroupRecord::ConsumerCurrent {
+                group,
+                member_id,
+                value,
+            } = record
+            else {
+                continue;
+            };
             let key = (group.clone(), member_id.clone());
             let Some(value) = value else {
                 self.owners.remove(&key);
@@ -199,14 +248,22 @@ impl Fuzz {
             for ((other_group, other), owned) in &self.owners {
                 let same = other_group != group || other == member_id;
                 let apart = |(topic, partitions): (&String, &std::collections::BTreeSet<i32>)| {
-                    owned.get(topic).is_none_or(|owned| owned.is_disjoint(partitions))
+                    owned
+                        .get(topic)
+                        .is_none_or(|owned| owned.is_disjoint(partitions))
                 };
-                assert!(same || all.iter().all(apart), "{member_id} and {other} of {group}: {all:?}");
+                assert!(
+                    same || all.iter().all(apart),
+                    "{member_id} and {other} of {group}: {all:?}"
+                );
             }
             self.owners.insert(key, all);
         }
         let waits = self.world.unanswered > 0;
-        assert!(!waits || self.world.groups.next_deadline().is_some(), "a wait without a deadline");
+        assert!(
+            !waits || self.world.groups.next_deadline().is_some(),
+            "a wait without a deadline"
+        );
     }
 }
 

@@ -4,9 +4,9 @@ use raftline_coordinators::consumer_groups::Groups;
 use raftline_coordinators::consumer_groups::limits::GroupsConfig;
 use raftline_coordinators::consumer_groups::record::GroupRecord;
 use raftline_coordinators::consumer_groups::types::{
-    Answer, CommitOffset, GroupOutput, GroupProtocol, GroupRequest, GroupResponse, Heartbeat, JoinGroup,
-    Joined, LeaveGroup, LeavingMember, MemberIdRule, OffsetCommit, OffsetFetch, SyncGroup, Synced,
-    TopicPartition,
+    Answer, CommitOffset, GroupOutput, GroupProtocol, GroupRequest, GroupResponse, Heartbeat,
+    JoinGroup, Joined, LeaveGroup, LeavingMember, MemberIdRule, OffsetCommit, OffsetFetch,
+    SyncGroup, Synced, TopicPartition,
 };
 use raftline_machines::machine::{Abort, Expiry, Machine, State, StatePart, TopicSummary};
 use raftline_proto::ids::Term;
@@ -40,7 +40,10 @@ pub struct World {
 
 impl World {
     pub fn new(config: GroupsConfig) -> Self {
-        let now = Now { monotonic: Monotonic(1), wall: Timestamp(1_000_000_000_000) };
+        let now = Now {
+            monotonic: Monotonic(1),
+            wall: Timestamp(1_000_000_000_000),
+        };
         let mut groups = Groups::new(config.clone());
         groups.lead(now, Term(1), &mut Vec::new());
         Self {
@@ -62,7 +65,10 @@ impl World {
 
     /// Creates a coordinator with no initial rebalance delay.
     pub fn without_delay() -> Self {
-        Self::new(GroupsConfig { initial_rebalance_delay: Duration::ZERO, ..GroupsConfig::default() })
+        Self::new(GroupsConfig {
+            initial_rebalance_delay: Duration::ZERO,
+            ..GroupsConfig::default()
+        })
     }
 
     /// Returns a number that was never returned before.
@@ -89,19 +95,29 @@ impl World {
     pub fn call(&mut self, request: GroupRequest) -> Answer {
         let shown = format!("{request:?}");
         let id = self.ask(request);
-        self.take(id).unwrap_or_else(|| panic!("not answered: {shown}"))
+        self.take(id)
+            .unwrap_or_else(|| panic!("not answered: {shown}"))
     }
 
     /// Replaces the cluster's topics. Each is given as name, partition count and id.
     pub fn topics(&mut self, topics: &[(&str, i32, u128)]) {
         let image = |(name, partitions, id): &(&str, i32, u128)| {
-            ((*name).into(), TopicSummary { partitions: *partitions, id: *id })
+            (
+                (*name).into(),
+                TopicSummary {
+                    partitions: *partitions,
+                    id: *id,
+                },
+            )
         };
         let topics: BTreeMap<String, TopicSummary> = topics.iter().map(image).collect();
         let mut outputs = Vec::new();
         let earlier = self.topics.replace(topics.clone()).unwrap_or_default();
-        let mut changed: BTreeMap<String, Option<TopicSummary>> =
-            earlier.into_keys().filter(|name| !topics.contains_key(name)).map(|name| (name, None)).collect();
+        let mut changed: BTreeMap<String, Option<TopicSummary>> = earlier
+            .into_keys()
+            .filter(|name| !topics.contains_key(name))
+            .map(|name| (name, None))
+            .collect();
         changed.extend(topics.into_iter().map(|(name, topic)| (name, Some(topic))));
         self.groups.topics_changed(self.now, changed, &mut outputs);
         self.perform(outputs);
@@ -109,7 +125,9 @@ impl World {
 
     /// Commits the oldest pending record. Returns false if there is none.
     pub fn commit_one(&mut self) -> bool {
-        let Some(record) = self.uncommitted.pop_front() else { return false };
+        let Some(record) = self.uncommitted.pop_front() else {
+            return false;
+        };
         if let Some((left, is_begun)) = self.batches.front_mut() {
             (*left, *is_begun) = (*left - 1, true);
             if *left == 0 {
@@ -117,7 +135,10 @@ impl World {
             }
         }
         let (key, value) = record.encode(&|_| None);
-        assert_eq!(GroupRecord::decode(&key, value.as_deref()).as_ref(), Ok(&record));
+        assert_eq!(
+            GroupRecord::decode(&key, value.as_deref()).as_ref(),
+            Ok(&record)
+        );
         let mut outputs = Vec::new();
         self.groups.apply(self.now, &record, &mut outputs);
         self.log.push(record);
@@ -138,20 +159,28 @@ impl World {
         self.uncommitted.clear();
         self.batches.clear();
         let mut outputs = Vec::new();
-        self.groups.roll_back(self.now, Abort::Rejected, &mut outputs);
+        self.groups
+            .roll_back(self.now, Abort::Rejected, &mut outputs);
         self.take_outputs(outputs);
     }
 
     /// Advances the clock, and ticks the coordinator at every deadline on the way.
     pub fn pass(&mut self, span: Duration) {
         let until = self.now.monotonic + span;
-        while let Some(deadline) = self.groups.next_deadline().filter(|deadline| *deadline <= until) {
+        while let Some(deadline) = self
+            .groups
+            .next_deadline()
+            .filter(|deadline| *deadline <= until)
+        {
             self.set_clock(deadline.max(self.now.monotonic));
             let mut outputs = Vec::new();
             self.groups.tick(self.now, self.expiry, &mut outputs);
             self.perform(outputs);
             let next = self.groups.next_deadline();
-            assert!(next.is_none_or(|next| next > self.now.monotonic), "a tick leaves nothing due");
+            assert!(
+                next.is_none_or(|next| next > self.now.monotonic),
+                "a tick leaves nothing due"
+            );
         }
         self.set_clock(until);
     }
@@ -168,7 +197,10 @@ impl World {
         for record in &self.log {
             groups.apply(self.now, record, &mut Vec::new());
         }
-        assert!(groups.same_state(&self.groups), "equal records make equal replicas");
+        assert!(
+            groups.same_state(&self.groups),
+            "equal records make equal replicas"
+        );
         let mut compacted = Groups::new(self.config.clone());
         for record in self.compacted() {
             compacted.apply(self.now, record, &mut Vec::new());
@@ -183,20 +215,30 @@ impl World {
         let (mut restored, mut place) = (Groups::new(self.config.clone()), None);
         let bytes_max = 1 + self.log.len() * 37 % 1500;
         loop {
-            let StatePart { state, records, next } =
-                self.groups.snapshot(place.as_ref(), bytes_max).expect("groups write snapshots");
+            let StatePart {
+                state,
+                records,
+                next,
+            } = self
+                .groups
+                .snapshot(place.as_ref(), bytes_max)
+                .expect("groups write snapshots");
             assert_eq!(restored.restore(&state), Ok(records));
             place = next;
             if place.is_none() {
                 break;
             }
         }
-        assert!(groups.same_state(&restored), "a snapshot loses nothing, in parts of {bytes_max} bytes");
+        assert!(
+            groups.same_state(&restored),
+            "a snapshot loses nothing, in parts of {bytes_max} bytes"
+        );
         self.groups = groups;
         let mut outputs = Vec::new();
         if let Some(topics) = self.topics.clone() {
             let all = topics.into_iter().map(|(name, topic)| (name, Some(topic)));
-            self.groups.topics_changed(self.now, all.collect(), &mut outputs);
+            self.groups
+                .topics_changed(self.now, all.collect(), &mut outputs);
         }
         self.groups.lead(self.now, Term(1), &mut outputs);
         self.perform(outputs);
@@ -205,8 +247,12 @@ impl World {
     /// Returns the last record of each key, in log order.
     fn compacted(&self) -> Vec<&GroupRecord> {
         let mut keys = BTreeSet::new();
-        let mut kept: Vec<_> =
-            self.log.iter().rev().filter(|record| keys.insert(record.encode(&|_| None).0)).collect();
+        let mut kept: Vec<_> = self
+            .log
+            .iter()
+            .rev()
+            .filter(|record| keys.insert(record.encode(&|_| None).0))
+            .collect();
         kept.reverse();
         kept
     }
@@ -230,8 +276,12 @@ impl World {
     fn take_outputs(&mut self, outputs: Vec<GroupOutput>) {
         for output in outputs {
             match output {
-                GroupOutput::Call(..) | GroupOutput::Notice(_) => panic!("groups neither call nor log"),
-                GroupOutput::RespondIfLeader { .. } => panic!("groups confirm their leader before a read"),
+                GroupOutput::Call(..) | GroupOutput::Notice(_) => {
+                    panic!("groups neither call nor log")
+                }
+                GroupOutput::RespondIfLeader { .. } => {
+                    panic!("groups confirm their leader before a read")
+                }
                 GroupOutput::Respond { request, answer } => {
                     let earlier = self.answers.insert(request, answer);
                     assert!(earlier.is_none(), "{request:?} was answered twice");
@@ -280,7 +330,10 @@ pub fn subscription(topics: &[&str]) -> Vec<u8> {
 }
 
 pub fn protocol(name: &str, topics: &[&str]) -> GroupProtocol {
-    GroupProtocol { name: name.into(), metadata: subscription(topics) }
+    GroupProtocol {
+        name: name.into(),
+        metadata: subscription(topics),
+    }
 }
 
 pub fn join(member_id: &str) -> JoinGroup {
@@ -301,7 +354,10 @@ pub fn join(member_id: &str) -> JoinGroup {
 }
 
 pub fn sync(member_id: &str, generation: i32, assignments: &[(&str, &str)]) -> SyncGroup {
-    let assignments = assignments.iter().map(|(id, part)| ((*id).into(), part.as_bytes().to_vec())).collect();
+    let assignments = assignments
+        .iter()
+        .map(|(id, part)| ((*id).into(), part.as_bytes().to_vec()))
+        .collect();
     SyncGroup {
         group: G.into(),
         member_id: member_id.into(),
@@ -323,12 +379,21 @@ pub fn heartbeat(member_id: &str, generation: i32) -> GroupRequest {
 }
 
 pub fn leave(member_id: &str) -> GroupRequest {
-    let members = vec![LeavingMember { member_id: member_id.into(), instance_id: None }];
-    GroupRequest::Leave(LeaveGroup { group: G.into(), members })
+    let members = vec![LeavingMember {
+        member_id: member_id.into(),
+        instance_id: None,
+    }];
+    GroupRequest::Leave(LeaveGroup {
+        group: G.into(),
+        members,
+    })
 }
 
 pub fn at(topic: &str, partition: i32) -> TopicPartition {
-    TopicPartition { topic: topic.into(), partition }
+    TopicPartition {
+        topic: topic.into(),
+        partition,
+    }
 }
 
 pub fn commit(member_id: &str, generation: i32, partition: i32, offset: i64) -> OffsetCommit {
@@ -375,7 +440,10 @@ impl World {
     /// Obtains a member id for a new dynamic member.
     pub fn id(&mut self) -> String {
         let fresh_id = u128::from(self.fresh());
-        match self.call(GroupRequest::Join(JoinGroup { fresh_id, ..join("") })) {
+        match self.call(GroupRequest::Join(JoinGroup {
+            fresh_id,
+            ..join("")
+        })) {
             Err(raftline_coordinators::consumer_groups::types::GroupError::MemberIdRequired {
                 member_id,
             }) => member_id,

@@ -81,9 +81,16 @@ impl<S: PeerSender> ShardEnvironment<S> {
         self.links.busy.end_sync(self.links.shard, now);
         let took = now.since(self.sync_began);
         self.links.view.counts.syncs.add(took);
-        self.links.view.window.round_done(now, self.bytes_in_sync, took);
+        self.links
+            .view
+            .window
+            .round_done(now, self.bytes_in_sync, took);
         if took >= limits::SLOW_SYNC {
-            tracing::warn!(shard = self.links.shard, ?took, "an fsync was slow: check the disk");
+            tracing::warn!(
+                shard = self.links.shard,
+                ?took,
+                "an fsync was slow: check the disk"
+            );
             self.links.view.note_slow_sync(took, now);
         }
     }
@@ -98,7 +105,8 @@ impl<S: PeerSender> ShardEnvironment<S> {
         if std::mem::take(&mut self.leaders_changed) {
             self.links.view.changed();
         }
-        self.replies.send(self.links.shards.sinks(), self.links.shard);
+        self.replies
+            .send(self.links.shards.sinks(), self.links.shard);
     }
 }
 
@@ -108,7 +116,8 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
     }
 
     fn send_unhurried(&mut self, to: NodeId, message: PeerMessage) -> SendOutcome {
-        self.peers.send_by(self.clock.after(limits::UNHURRIED_WAIT_MAX), to, message)
+        self.peers
+            .send_by(self.clock.after(limits::UNHURRIED_WAIT_MAX), to, message)
     }
 
     fn reply(&mut self, request: RequestId, reply: OutReply) {
@@ -125,7 +134,10 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
     }
 
     fn fetch_share(&self, request: RequestId) -> Option<FetchShare> {
-        self.links.shards.sinks().fetch_share(self.links.shard, request)
+        self.links
+            .shards
+            .sinks()
+            .fetch_share(self.links.shard, request)
     }
 
     fn start_sync(&mut self, round: SyncRound<RealDisk>) {
@@ -134,7 +146,11 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
         self.bytes_in_sync = std::mem::take(&mut self.bytes_gathered);
         self.links.view.window.round_begun(self.bytes_in_sync);
         self.links.view.counts.synced_files.add(round.files());
-        self.links.view.counts.journaled_appends.add(round.journaled());
+        self.links
+            .view
+            .counts
+            .journaled_appends
+            .add(round.journaled());
         self.links.busy.begin_sync(self.links.shard, now);
         if round.is_one_sync() {
             self.own_round = Some(round);
@@ -195,11 +211,15 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
     }
 
     fn allocate(&mut self, group: GroupId, allocation: Allocation<RealDisk>) {
-        self.links.allocations.submit(self.links.shard, group, allocation);
+        self.links
+            .allocations
+            .submit(self.links.shard, group, allocation);
     }
 
     fn publish_image(&mut self, image: Arc<MetadataImage>) {
-        self.links.shards.broadcast_except(self.links.shard, || Event::Image(Arc::clone(&image)));
+        self.links
+            .shards
+            .broadcast_except(self.links.shard, || Event::Image(Arc::clone(&image)));
         let before = self.links.view.image();
         if image.applied < before.applied {
             // Clients already see a newer image, which came from another broker.
@@ -207,7 +227,11 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
         }
         for id in image.topics.changed_since(&before.topics) {
             if let (Some(gone), None) = (before.topics.get(id), image.topics.get(id)) {
-                tracing::info!(topic = gone.name, partitions = gone.partitions.len(), "topic deleted");
+                tracing::info!(
+                    topic = gone.name,
+                    partitions = gone.partitions.len(),
+                    "topic deleted"
+                );
             }
         }
         log_recoveries(&before, &image);
@@ -220,7 +244,9 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
             Some(leader) if known != Some(leader) => {
                 let partition = || self.links.view.name_of(group);
                 tracing::debug!(partition = partition(), %term, %leader, "leader changed");
-                self.links.view.note_new_leader(group, leader, self.clock.monotonic());
+                self.links
+                    .view
+                    .note_new_leader(group, leader, self.clock.monotonic());
             }
             Some(_) | None => {
                 let partition = || self.links.view.name_of(group);
@@ -236,14 +262,22 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
         let counts = &self.links.view.counts;
         match leader {
             Some(_) => drop(counts.leaderless.lock().remove(&group)),
-            None => drop(counts.leaderless.lock().entry(group).or_insert((self.clock.monotonic(), known))),
+            None => drop(
+                counts
+                    .leaderless
+                    .lock()
+                    .entry(group)
+                    .or_insert((self.clock.monotonic(), known)),
+            ),
         }
         match role {
             Role::Candidate => counts.elections.add(1),
             Role::Leader => counts.leaderships_won.add(1),
             Role::Follower | Role::PreCandidate => {}
         }
-        self.links.view.set_leader(group, GroupLeader { term, leader, role });
+        self.links
+            .view
+            .set_leader(group, GroupLeader { term, leader, role });
         self.leaders_changed = true;
     }
 
@@ -271,12 +305,19 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
 
     fn group_failed(&mut self, group: GroupId, reason: &str) {
         let partition = self.links.view.name_of(group);
-        tracing::error!(partition, reason, "replica closed: this broker took its replica offline");
+        tracing::error!(
+            partition,
+            reason,
+            "replica closed: this broker took its replica offline"
+        );
         self.links.view.set_failed(group, reason.to_owned());
     }
 
     fn group_damaged(&mut self, group: GroupId) {
-        self.links.view.were_metadata_damaged.fetch_or(group == GroupId::COORDINATOR, Ordering::Relaxed);
+        self.links
+            .view
+            .were_metadata_damaged
+            .fetch_or(group == GroupId::COORDINATOR, Ordering::Relaxed);
     }
 
     fn segments_installed(&mut self, group: GroupId, through: Index) {
@@ -288,7 +329,10 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
 
     fn group_repaired(&mut self, group: GroupId) {
         let partition = self.links.view.name_of(group);
-        tracing::info!(partition, "replica repaired: the damaged data was replaced from other replicas");
+        tracing::info!(
+            partition,
+            "replica repaired: the damaged data was replaced from other replicas"
+        );
         self.links.view.set_repaired(group);
     }
 
@@ -338,7 +382,11 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
                 tracing::info!(partition, %from, %up_to, bytes, %reason,
                     "deleted old records")
             }
-            None => tracing::info!(partition, bytes, "deleted old log entries that a snapshot has replaced"),
+            None => tracing::info!(
+                partition,
+                bytes,
+                "deleted old log entries that a snapshot has replaced"
+            ),
         }
     }
 

@@ -2,7 +2,9 @@
 
 use super::Random;
 use bytes::Bytes;
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic, ReplicaState};
+use kafka_protocol::messages::fetch_request::{
+    FetchPartition, FetchTopic, ForgottenTopic, ReplicaState,
+};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{FetchRequest, ProduceRequest, TopicName, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
@@ -27,7 +29,11 @@ impl Random {
     }
 
     pub fn optional_str_bytes(&mut self) -> Option<StrBytes> {
-        if self.one_in(3) { None } else { Some(self.str_bytes()) }
+        if self.one_in(3) {
+            None
+        } else {
+            Some(self.str_bytes())
+        }
     }
 
     pub fn many<T>(&mut self, mut one: impl FnMut(&mut Self) -> T) -> Vec<T> {
@@ -55,7 +61,11 @@ fn topic(rng: &mut Random, has_id: bool) -> (TopicName, Uuid) {
 pub fn produce(rng: &mut Random, version: i16) -> ProduceRequest {
     let flexible = version >= 9;
     let partition = |rng: &mut Random| {
-        let records = if rng.one_in(5) { None } else { Some(rng.blob().into()) };
+        let records = if rng.one_in(5) {
+            None
+        } else {
+            Some(rng.blob().into())
+        };
         PartitionProduceData::default()
             .with_index(rng.i32())
             .with_records(records)
@@ -145,7 +155,15 @@ pub fn share_request(rng: &mut Random, api: raftline_kafka::api::Api, version: i
     use raftline_kafka::api::Api;
     let (group, member) = (&b"\x02g"[..], &b"\x02m"[..]);
     if api == Api::DescribeShareGroupOffsets {
-        return [b"\x02", group, b"\x02\x02t\x02", &rng.bytes::<4>(), b"\0\0\0"].concat().into();
+        return [
+            b"\x02",
+            group,
+            b"\x02\x02t\x02",
+            &rng.bytes::<4>(),
+            b"\0\0\0",
+        ]
+        .concat()
+        .into();
     }
     let is_fetch = api == Api::ShareFetch;
     let mut body = [group, member, &[0, 0, 0, rng.bytes::<1>()[0] % 3]].concat();
@@ -154,7 +172,12 @@ pub fn share_request(rng: &mut Random, api: raftline_kafka::api::Api, version: i
         body.extend([&[0; 4][..], &rng.bytes::<16>()].concat());
     }
     if version >= 2 {
-        body.extend(rng.bytes::<2>().iter().take(1 + usize::from(is_fetch)).map(|flag| flag % 2));
+        body.extend(
+            rng.bytes::<2>()
+                .iter()
+                .take(1 + usize::from(is_fetch))
+                .map(|flag| flag % 2),
+        );
     }
     // One topic with one partition, which has one batch of two acknowledgement types.
     body.extend(

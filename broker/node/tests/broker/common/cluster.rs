@@ -20,7 +20,9 @@ impl Cluster {
     }
 
     pub async fn start_with(directory: &Path, more: &'static [&'static str]) -> Self {
-        let directories = (1..=3).map(|node| directory.join(format!("n{node}"))).collect();
+        let directories = (1..=3)
+            .map(|node| directory.join(format!("n{node}")))
+            .collect();
         let mut cluster = Self {
             addresses: free_addresses(3).unwrap(),
             directories,

@@ -24,7 +24,10 @@ impl HttpResponse {
 
     /// Returns the HTTP status and the registry's error code.
     pub fn code(&self) -> (u16, u64) {
-        (self.status, self.json()["error_code"].as_u64().unwrap_or_default())
+        (
+            self.status,
+            self.json()["error_code"].as_u64().unwrap_or_default(),
+        )
     }
 }
 
@@ -46,9 +49,19 @@ impl HttpClient {
             body.len()
         );
         let answer = self.raw(request.as_bytes()).await;
-        let (headers, body) = answer.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no answer: {answer}"));
-        let status = headers.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap();
-        HttpResponse { status, headers: headers.to_lowercase(), body: body.to_owned() }
+        let (headers, body) = answer
+            .split_once("\r\n\r\n")
+            .unwrap_or_else(|| panic!("no answer: {answer}"));
+        let status = headers
+            .split(' ')
+            .nth(1)
+            .and_then(|status| status.parse().ok())
+            .unwrap();
+        HttpResponse {
+            status,
+            headers: headers.to_lowercase(),
+            body: body.to_owned(),
+        }
     }
 
     pub async fn get(&self, path: impl Display) -> HttpResponse {

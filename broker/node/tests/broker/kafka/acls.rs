@@ -25,8 +25,16 @@ async fn acl_apis_return_security_disabled() {
             .with_operation(ANY)
             .with_permission_type(ANY);
         let answer = connection.ask(version, &request).await;
-        assert_eq!((answer.error_code, answer.resources.len()), (SECURITY_DISABLED, 0), "version {version}");
-        assert!(answer.error_message.is_some_and(|text| text.contains("no authorizer")));
+        assert_eq!(
+            (answer.error_code, answer.resources.len()),
+            (SECURITY_DISABLED, 0),
+            "version {version}"
+        );
+        assert!(
+            answer
+                .error_message
+                .is_some_and(|text| text.contains("no authorizer"))
+        );
         tried += 1;
     }
     for version in served(&mut connection, ApiKey::CreateAcls).await {
@@ -41,7 +49,12 @@ async fn acl_apis_return_security_disabled() {
         let request = CreateAclsRequest::default().with_creations(vec![creation; 2]);
         let answer = connection.ask(version, &request).await;
         assert_eq!(answer.results.len(), 2, "version {version}");
-        assert!(answer.results.iter().all(|result| result.error_code == SECURITY_DISABLED));
+        assert!(
+            answer
+                .results
+                .iter()
+                .all(|result| result.error_code == SECURITY_DISABLED)
+        );
         tried += 1;
     }
     for version in served(&mut connection, ApiKey::DeleteAcls).await {
@@ -54,7 +67,12 @@ async fn acl_apis_return_security_disabled() {
         let request = DeleteAclsRequest::default().with_filters(vec![filter; 3]);
         let answer = connection.ask(version, &request).await;
         assert_eq!(answer.filter_results.len(), 3, "version {version}");
-        assert!(answer.filter_results.iter().all(|result| result.error_code == SECURITY_DISABLED));
+        assert!(
+            answer
+                .filter_results
+                .iter()
+                .all(|result| result.error_code == SECURITY_DISABLED)
+        );
         tried += 1;
     }
     assert_eq!(tried, 9, "three versions of three APIs");

@@ -13,15 +13,25 @@ use std::collections::BTreeMap;
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 
-async fn configs(connection: &mut Connection, kind: i8, resource: &str) -> BTreeMap<String, String> {
+async fn configs(
+    connection: &mut Connection,
+    kind: i8,
+    resource: &str,
+) -> BTreeMap<String, String> {
     let resource = DescribeConfigsResource::default()
         .with_resource_type(kind)
         .with_resource_name(text(resource))
         .with_configuration_keys(None);
-    let mut answer =
-        connection.ask(4, &DescribeConfigsRequest::default().with_resources(vec![resource])).await;
+    let mut answer = connection
+        .ask(
+            4,
+            &DescribeConfigsRequest::default().with_resources(vec![resource]),
+        )
+        .await;
     let configs = answer.results.remove(0).configs.into_iter();
-    configs.map(|config| (config.name.to_string(), config.value.unwrap().to_string())).collect()
+    configs
+        .map(|config| (config.name.to_string(), config.value.unwrap().to_string()))
+        .collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -29,28 +39,41 @@ async fn describe_quorum_reports_the_metadata_group() {
     let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let request = |topic| {
-        let topic =
-            TopicData::default().with_topic_name(name(topic)).with_partitions(vec![PartitionData::default()]);
+        let topic = TopicData::default()
+            .with_topic_name(name(topic))
+            .with_partitions(vec![PartitionData::default()]);
         DescribeQuorumRequest::default().with_topics(vec![topic])
     };
     for version in served(&mut connection, ApiKey::DescribeQuorum).await {
-        let answer = connection.ask(version, &request("__cluster_metadata")).await;
+        let answer = connection
+            .ask(version, &request("__cluster_metadata"))
+            .await;
         let quorum = &answer.topics[0].partitions[0];
         assert_eq!(
-            (quorum.error_code, quorum.leader_id.0, quorum.observers.len()),
+            (
+                quorum.error_code,
+                quorum.leader_id.0,
+                quorum.observers.len()
+            ),
             (0, 1, 0),
             "version {version}"
         );
-        let [voter] = &quorum.current_voters[..] else { panic!("{quorum:?}") };
+        let [voter] = &quorum.current_voters[..] else {
+            panic!("{quorum:?}")
+        };
         assert!(
             quorum.leader_epoch > 0 && (1..=voter.log_end_offset).contains(&quorum.high_watermark),
             "{quorum:?}"
         );
         let endpoints = answer.nodes.iter().flat_map(|node| &node.listeners);
-        let endpoints: Vec<_> =
-            endpoints.map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port)).collect();
+        let endpoints: Vec<_> = endpoints
+            .map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port))
+            .collect();
         assert_eq!(endpoints.contains(&lone.broker.address), version >= 2);
-        assert_eq!(connection.ask(version, &request("t")).await.topics[0].partitions[0].error_code, 3);
+        assert_eq!(
+            connection.ask(version, &request("t")).await.topics[0].partitions[0].error_code,
+            3
+        );
     }
     lone.stop().await;
 }
@@ -62,8 +85,10 @@ async fn list_config_resources_names_topics_and_brokers() {
     let mut list = async |version, types: &[i8]| {
         let request = ListConfigResourcesRequest::default().with_resource_types(types.to_vec());
         let answer = connection.ask(version, &request).await;
-        let listed =
-            answer.config_resources.iter().map(|it| format!("{}:{}", it.resource_type, it.resource_name));
+        let listed = answer
+            .config_resources
+            .iter()
+            .map(|it| format!("{}:{}", it.resource_type, it.resource_name));
         (answer.error_code, listed.collect::<Vec<_>>().join(" "))
     };
     assert_eq!(list(0, &[]).await, (0, String::new()));
@@ -76,11 +101,27 @@ async fn list_config_resources_names_topics_and_brokers() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broker_options_are_reported_under_kafkas_names() {
     let options = [
-        ("offsets-retention-minutes", "offsets.retention.minutes", "43200"),
-        ("offsets-retention-check-interval-ms", "offsets.retention.check.interval.ms", "1000"),
-        ("offset-metadata-max-bytes", "offset.metadata.max.bytes", "10"),
+        (
+            "offsets-retention-minutes",
+            "offsets.retention.minutes",
+            "43200",
+        ),
+        (
+            "offsets-retention-check-interval-ms",
+            "offsets.retention.check.interval.ms",
+            "1000",
+        ),
+        (
+            "offset-metadata-max-bytes",
+            "offset.metadata.max.bytes",
+            "10",
+        ),
         ("group-max-size", "group.max.size", "5"),
-        ("group-max-session-timeout-ms", "group.max.session.timeout.ms", "7200000"),
+        (
+            "group-max-session-timeout-ms",
+            "group.max.session.timeout.ms",
+            "7200000",
+        ),
         ("default-retention-ms", "log.retention.ms", "-1"),
         ("default-retention-bytes", "log.retention.bytes", "1000000"),
         ("default-max-message-bytes", "message.max.bytes", "5000"),
@@ -93,9 +134,16 @@ async fn broker_options_are_reported_under_kafkas_names() {
     for (_, config, value) in options {
         assert_eq!(broker[config], value, "{config}");
     }
-    assert_eq!([&broker["log.retention.hours"], &broker["inter.broker.protocol.version"]], ["-1", "4.1-IV1"]);
+    assert_eq!(
+        [
+            &broker["log.retention.hours"],
+            &broker["inter.broker.protocol.version"]
+        ],
+        ["-1", "4.1-IV1"]
+    );
     let topic = configs(&mut connection, TOPIC, "t").await;
-    let applied = ["retention.ms", "retention.bytes", "max.message.bytes"].map(|config| &topic[config]);
+    let applied =
+        ["retention.ms", "retention.bytes", "max.message.bytes"].map(|config| &topic[config]);
     assert_eq!(applied, ["-1", "7", "5000"]);
     lone.stop().await;
 }

@@ -40,7 +40,11 @@ impl SingleBroker {
         let directory = tempfile::tempdir().unwrap();
         let broker = crate::common::start_single_broker(directory.path(), flags).await;
         let kafka = kafka_address(directory.path());
-        Self { broker, kafka, directory }
+        Self {
+            broker,
+            kafka,
+            directory,
+        }
     }
 
     /// Starts a broker with a topic of `partitions` partitions, all of which have leaders.
@@ -63,11 +67,19 @@ impl SingleBroker {
         self.broker.stop().await.unwrap();
         let data_dir = self.directory.path().to_str().unwrap();
         let addresses = ["--grpc", "127.0.0.1:0", "--kafka", "127.0.0.1:0"];
-        let args = [&["--dev", "--data-dir", data_dir, "--http", "127.0.0.1:0"], &addresses[..]].concat();
+        let args = [
+            &["--dev", "--data-dir", data_dir, "--http", "127.0.0.1:0"],
+            &addresses[..],
+        ]
+        .concat();
         let mut broker = RunningBroker::start(configured(&args)).await;
         crate::common::leaders(&mut broker.client, topic).await;
         let kafka = kafka_address(self.directory.path());
-        Self { broker, kafka, directory: self.directory }
+        Self {
+            broker,
+            kafka,
+            directory: self.directory,
+        }
     }
 }
 
@@ -89,7 +101,10 @@ impl Connection {
     }
 
     pub fn over(stream: Box<dyn Duplex>) -> Self {
-        Self { stream: BufReader::new(stream), correlation_id: 0 }
+        Self {
+            stream: BufReader::new(stream),
+            correlation_id: 0,
+        }
     }
 
     /// Sends raw bytes.
@@ -114,7 +129,9 @@ impl Connection {
             self.stream.read_exact(&mut frame).await.ok()?;
             Some(Bytes::from(frame))
         };
-        timeout(TEST_TIMEOUT, read).await.expect("an answer or the end comes in time")
+        timeout(TEST_TIMEOUT, read)
+            .await
+            .expect("an answer or the end comes in time")
     }
 
     /// Returns true if no data arrives within `time`.
@@ -147,26 +164,38 @@ impl Connection {
         partition: i32,
         batch: Bytes,
     ) -> PartitionProduceResponse {
-        let answer = self.ask(version, &produce(-1, topic, partition, batch)).await;
+        let answer = self
+            .ask(version, &produce(-1, topic, partition, batch))
+            .await;
         only_produced(answer)
     }
 
     /// Returns the Metadata of one topic, without auto-creating it.
     pub async fn described(&mut self, topic: &str) -> MetadataResponseTopic {
         let wanted = MetadataRequestTopic::default().with_name(Some(name(topic)));
-        let request =
-            MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(false);
+        let request = MetadataRequest::default()
+            .with_topics(Some(vec![wanted]))
+            .with_allow_auto_topic_creation(false);
         self.ask(13, &request).await.topics.remove(0)
     }
 
     pub async fn topic_id(&mut self, topic: &str) -> Uuid {
         let found = self.described(topic).await;
-        assert!(found.error_code == 0 && !found.topic_id.is_nil(), "{found:?}");
+        assert!(
+            found.error_code == 0 && !found.topic_id.is_nil(),
+            "{found:?}"
+        );
         found.topic_id
     }
 
     /// Fetches one partition from an offset, without waiting for new records.
-    pub async fn fetch(&mut self, version: i16, topic: &str, partition: i32, from: i64) -> PartitionData {
+    pub async fn fetch(
+        &mut self,
+        version: i16,
+        topic: &str,
+        partition: i32,
+        from: i64,
+    ) -> PartitionData {
         let request = fetch(topic, &[(partition, from, i32::MAX)]).with_max_wait_ms(0);
         only_fetched(self.ask(version, &request).await)
     }
@@ -180,7 +209,9 @@ pub fn frame<R: Request>(version: i16, correlation_id: i32, request: &R) -> Byte
         .with_correlation_id(correlation_id)
         .with_client_id(Some(text("test")));
     let mut body = BytesMut::new();
-    header.encode(&mut body, R::header_version(version)).unwrap();
+    header
+        .encode(&mut body, R::header_version(version))
+        .unwrap();
     request.encode(&mut body, version).unwrap();
     sized(&body)
 }
@@ -201,13 +232,20 @@ pub fn decode<R: Request>(
 ) -> Result<R::Response, String> {
     use kafka_protocol::protocol::HeaderVersion;
     let said = |error| format!("version {version}: {error}");
-    let header = ResponseHeader::decode(&mut frame, R::Response::header_version(version)).map_err(said)?;
+    let header =
+        ResponseHeader::decode(&mut frame, R::Response::header_version(version)).map_err(said)?;
     if header.correlation_id != correlation_id {
-        return Err(format!("answer {} instead of {correlation_id}", header.correlation_id));
+        return Err(format!(
+            "answer {} instead of {correlation_id}",
+            header.correlation_id
+        ));
     }
     let answer = R::Response::decode(&mut frame, version).map_err(said)?;
     if frame.has_remaining() {
-        return Err(format!("version {version}: {} bytes are left", frame.remaining()));
+        return Err(format!(
+            "version {version}: {} bytes are left",
+            frame.remaining()
+        ));
     }
     Ok(answer)
 }
@@ -222,9 +260,16 @@ pub fn name(topic: &str) -> TopicName {
 
 /// Builds a Produce request for one batch, which may be invalid.
 pub fn produce(acks: i16, topic: &str, partition: i32, batch: Bytes) -> ProduceRequest {
-    let data = PartitionProduceData::default().with_index(partition).with_records(Some(batch));
-    let topic = TopicProduceData::default().with_name(name(topic)).with_partition_data(vec![data]);
-    ProduceRequest::default().with_acks(acks).with_timeout_ms(10_000).with_topic_data(vec![topic])
+    let data = PartitionProduceData::default()
+        .with_index(partition)
+        .with_records(Some(batch));
+    let topic = TopicProduceData::default()
+        .with_name(name(topic))
+        .with_partition_data(vec![data]);
+    ProduceRequest::default()
+        .with_acks(acks)
+        .with_timeout_ms(10_000)
+        .with_topic_data(vec![topic])
 }
 
 /// Builds a Fetch request for one topic. Each partition is given as its index, offset and byte limit.
@@ -236,7 +281,9 @@ pub fn fetch(topic: &str, partitions: &[(i32, i64, i32)]) -> FetchRequest {
             .with_partition_max_bytes(bytes_max)
     };
     let partitions = partitions.iter().map(partition).collect();
-    let topic = FetchTopic::default().with_topic(name(topic)).with_partitions(partitions);
+    let topic = FetchTopic::default()
+        .with_topic(name(topic))
+        .with_partitions(partitions);
     FetchRequest::default()
         .with_max_wait_ms(10_000)
         .with_min_bytes(1)
@@ -246,27 +293,45 @@ pub fn fetch(topic: &str, partitions: &[(i32, i64, i32)]) -> FetchRequest {
 
 /// Adds the topic id, which versions from 13 use instead of the name.
 pub fn produce_by_id(mut request: ProduceRequest, id: Uuid) -> ProduceRequest {
-    request.topic_data.iter_mut().for_each(|topic| topic.topic_id = id);
+    request
+        .topic_data
+        .iter_mut()
+        .for_each(|topic| topic.topic_id = id);
     request
 }
 
 /// Adds the topic id, which versions from 13 use instead of the name.
 pub fn fetch_by_id(mut request: FetchRequest, id: Uuid) -> FetchRequest {
-    request.topics.iter_mut().for_each(|topic| topic.topic_id = id);
-    request.forgotten_topics_data.iter_mut().for_each(|topic| topic.topic_id = id);
+    request
+        .topics
+        .iter_mut()
+        .for_each(|topic| topic.topic_id = id);
+    request
+        .forgotten_topics_data
+        .iter_mut()
+        .for_each(|topic| topic.topic_id = id);
     request
 }
 
 /// Returns the result for the only partition of a Produce response.
 pub fn only_produced(mut answer: ProduceResponse) -> PartitionProduceResponse {
-    assert_eq!((answer.responses.len(), answer.responses[0].partition_responses.len()), (1, 1));
+    assert_eq!(
+        (
+            answer.responses.len(),
+            answer.responses[0].partition_responses.len()
+        ),
+        (1, 1)
+    );
     answer.responses.remove(0).partition_responses.remove(0)
 }
 
 /// Returns the result for the only partition of a Fetch response.
 pub fn only_fetched(mut answer: FetchResponse) -> PartitionData {
     assert_eq!(answer.error_code, 0);
-    assert_eq!((answer.responses.len(), answer.responses[0].partitions.len()), (1, 1));
+    assert_eq!(
+        (answer.responses.len(), answer.responses[0].partitions.len()),
+        (1, 1)
+    );
     answer.responses.remove(0).partitions.remove(0)
 }
 

@@ -6,11 +6,14 @@ use crate::kafka::client::{Connection, kafka_address, name, only_produced, produ
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use kafka_protocol::messages::metadata_response::MetadataResponsePartition;
 use kafka_protocol::messages::{
-    BrokerId, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeConfigsRequest,
-    IncrementalAlterConfigsRequest, InitProducerIdRequest, MetadataRequest, ProduceRequest,
+    BrokerId, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest,
+    DescribeConfigsRequest, IncrementalAlterConfigsRequest, InitProducerIdRequest, MetadataRequest,
+    ProduceRequest,
 };
 use raftline_broker::free_addresses::free_addresses;
 use raftline_proto::api;
@@ -42,7 +45,9 @@ impl LinkProxy {
         // This task ends with the test's runtime.
         tokio::spawn(async move {
             loop {
-                let Ok((mut stream, _)) = listener.accept().await else { return };
+                let Ok((mut stream, _)) = listener.accept().await else {
+                    return;
+                };
                 let (target, mut cut) = (target.clone(), cut.clone());
                 tokio::spawn(async move {
                     let pass_on = async {
@@ -62,7 +67,12 @@ impl LinkProxy {
                 });
             }
         });
-        Self { from, to, address, is_cut }
+        Self {
+            from,
+            to,
+            address,
+            is_cut,
+        }
     }
 }
 
@@ -101,8 +111,16 @@ impl Cluster {
                 ways.push(LinkProxy::new(from, to, grpc[to - 1].clone()).await);
             }
         }
-        let directories = (1..=size).map(|node| directory.join(format!("n{node}"))).collect();
-        let mut cluster = Self { directories, grpc, proxies: ways, extra_args: more, brokers: Vec::new() };
+        let directories = (1..=size)
+            .map(|node| directory.join(format!("n{node}")))
+            .collect();
+        let mut cluster = Self {
+            directories,
+            grpc,
+            proxies: ways,
+            extra_args: more,
+            brokers: Vec::new(),
+        };
         for node in 1..=size {
             cluster.brokers.push(None);
             cluster.start_one(node).await;
@@ -112,14 +130,25 @@ impl Cluster {
 
     async fn start_one(&mut self, node: usize) {
         let id = node.to_string();
-        let address = |to: usize| match self.proxies.iter().find(|way| (way.from, way.to) == (node, to)) {
+        let address = |to: usize| match self
+            .proxies
+            .iter()
+            .find(|way| (way.from, way.to) == (node, to))
+        {
             Some(way) => way.address.to_string(),
             None => self.grpc[to - 1].clone(),
         };
         let size = self.grpc.len();
-        let peers: Vec<String> = (1..=size).map(|to| format!("--peer={to}={}", address(to))).collect();
+        let peers: Vec<String> = (1..=size)
+            .map(|to| format!("--peer={to}={}", address(to)))
+            .collect();
         let mut args = vec!["--cluster", "test", "--node-id", &id, "--workers", "1"];
-        args.extend(["--kafka", "127.0.0.1:0", "--data-dir", self.directories[node - 1].to_str().unwrap()]);
+        args.extend([
+            "--kafka",
+            "127.0.0.1:0",
+            "--data-dir",
+            self.directories[node - 1].to_str().unwrap(),
+        ]);
         args.extend(self.extra_args);
         args.extend(peers.iter().map(String::as_str));
         self.brokers[node - 1] = Some(RunningBroker::start(configured(&args)).await);
@@ -137,7 +166,11 @@ impl Cluster {
 
     /// Cuts every link between `side` and the other brokers.
     fn cut(&self, side: &BTreeSet<usize>) {
-        for way in self.proxies.iter().filter(|way| side.contains(&way.from) != side.contains(&way.to)) {
+        for way in self
+            .proxies
+            .iter()
+            .filter(|way| side.contains(&way.from) != side.contains(&way.to))
+        {
             way.is_cut.send_replace(true);
         }
     }
@@ -148,10 +181,16 @@ impl Cluster {
 
     /// Creates a topic. Returns its partitions once all brokers agree on each leader and report all replicas as in
     /// sync.
-    async fn create(&self, topic: &str, partitions: i32, replicas: i16) -> Vec<MetadataResponsePartition> {
+    async fn create(
+        &self,
+        topic: &str,
+        partitions: i32,
+        replicas: i16,
+    ) -> Vec<MetadataResponsePartition> {
         let size = i32::try_from(self.brokers.len()).unwrap();
         let placed = |partition: i32| {
-            let replicas = (0..i32::from(replicas)).map(|nth| BrokerId((partition + nth) % size + 1));
+            let replicas =
+                (0..i32::from(replicas)).map(|nth| BrokerId((partition + nth) % size + 1));
             let assigned = CreatableReplicaAssignment::default().with_partition_index(partition);
             assigned.with_broker_ids(replicas.collect())
         };
@@ -160,17 +199,27 @@ impl Cluster {
             .with_num_partitions(-1)
             .with_replication_factor(-1)
             .with_assignments((0..partitions).map(placed).collect());
-        let request = CreateTopicsRequest::default().with_topics(vec![wanted]).with_timeout_ms(10_000);
+        let request = CreateTopicsRequest::default()
+            .with_topics(vec![wanted])
+            .with_timeout_ms(10_000);
         let made = async {
             loop {
-                let made = self.connect(1).await.ask(7, &request).await.topics.remove(0);
+                let made = self
+                    .connect(1)
+                    .await
+                    .ask(7, &request)
+                    .await
+                    .topics
+                    .remove(0);
                 // `INVALID_REPLICA_ASSIGNMENT`: a broker has just started, and is not known everywhere yet.
                 if made.error_code != 39 {
                     return made;
                 }
             }
         };
-        let made = timeout(TEST_TIMEOUT, made).await.expect("all brokers are there");
+        let made = timeout(TEST_TIMEOUT, made)
+            .await
+            .expect("all brokers are there");
         assert_eq!(made.error_code, 0, "{made:?}");
         self.agreed(topic, |partition| {
             partition.leader_id.0 > 0 && partition.isr_nodes.len() == partition.replica_nodes.len()
@@ -188,11 +237,16 @@ impl Cluster {
         let agreed = async {
             loop {
                 let mut seen = Vec::new();
-                for node in (1..=self.brokers.len()).filter(|node| self.brokers[*node - 1].is_some()) {
+                for node in
+                    (1..=self.brokers.len()).filter(|node| self.brokers[*node - 1].is_some())
+                {
                     seen.push(self.connect(node).await.described(topic).await.partitions);
                 }
                 let first = &seen[0];
-                if !first.is_empty() && seen.iter().all(|other| other == first) && first.iter().all(&holds) {
+                if !first.is_empty()
+                    && seen.iter().all(|other| other == first)
+                    && first.iter().all(&holds)
+                {
                     return first.clone();
                 }
                 last = seen;
@@ -204,7 +258,10 @@ impl Cluster {
 }
 
 fn ids(nodes: &[BrokerId]) -> Vec<usize> {
-    let mut ids: Vec<usize> = nodes.iter().map(|node| usize::try_from(node.0).unwrap()).collect();
+    let mut ids: Vec<usize> = nodes
+        .iter()
+        .map(|node| usize::try_from(node.0).unwrap())
+        .collect();
     ids.sort_unstable();
     ids
 }
@@ -218,12 +275,18 @@ fn misplace_segment(directory: &Path) {
             let path = entry.unwrap().path();
             if path.is_dir() {
                 open.push(path);
-            } else if std::fs::read(&path).unwrap().windows(6).any(|bytes| bytes == b"needle") {
+            } else if std::fs::read(&path)
+                .unwrap()
+                .windows(6)
+                .any(|bytes| bytes == b"needle")
+            {
                 found.push(path);
             }
         }
     }
-    let [path] = &found[..] else { panic!("the record is in one file: {found:?}") };
+    let [path] = &found[..] else {
+        panic!("the record is in one file: {found:?}")
+    };
     // Another group's file is not corruption that a repair can fix, so the replica stays closed.
     std::fs::copy(directory.join("groups/0/0000000000000001.segment"), path).unwrap();
 }
@@ -236,7 +299,13 @@ async fn closed_replica_is_reported_offline_and_its_broker_still_knows_the_leade
     let leader = usize::try_from(led.leader_id.0).unwrap();
     let mut connection = cluster.connect(leader).await;
     for value in ["needle", "hay", "hay"] {
-        assert_eq!(connection.produce(9, "t", 0, batch(0, &[value])).await.error_code, 0);
+        assert_eq!(
+            connection
+                .produce(9, "t", 0, batch(0, &[value]))
+                .await
+                .error_code,
+            0
+        );
     }
     let damaged = leader % 3 + 1;
     cluster.stop_one(damaged).await;
@@ -249,7 +318,10 @@ async fn closed_replica_is_reported_offline_and_its_broker_still_knows_the_leade
         })
         .await
         .remove(0);
-    assert_eq!((told.error_code, told.leader_id, told.leader_epoch), (0, led.leader_id, led.leader_epoch));
+    assert_eq!(
+        (told.error_code, told.leader_id, told.leader_epoch),
+        (0, led.leader_id, led.leader_epoch)
+    );
     cluster.stop().await;
 }
 
@@ -267,13 +339,27 @@ async fn restarted_broker_reports_no_guessed_leader_and_no_older_epoch() {
     let mut connection = cluster.connect(1).await;
     // The very first response must be right, so ask only once.
     for told in connection.described("alone").await.partitions {
-        let before = led.iter().find(|led| led.partition_index == told.partition_index).unwrap();
+        let before = led
+            .iter()
+            .find(|led| led.partition_index == told.partition_index)
+            .unwrap();
         if ids(&told.replica_nodes) == [3] {
             // No running broker knows this partition's epoch. Clients would treat an epoch of -1 as an update.
-            assert_eq!((told.leader_id.0, told.leader_epoch, told.error_code), (-1, 0, 5), "{told:?}");
+            assert_eq!(
+                (told.leader_id.0, told.leader_epoch, told.error_code),
+                (-1, 0, 5),
+                "{told:?}"
+            );
         } else {
-            assert_eq!((told.leader_id, told.error_code), (before.leader_id, 0), "{told:?}");
-            assert!(told.leader_epoch > before.leader_epoch, "{told:?} after {before:?}");
+            assert_eq!(
+                (told.leader_id, told.error_code),
+                (before.leader_id, 0),
+                "{told:?}"
+            );
+            assert!(
+                told.leader_epoch > before.leader_epoch,
+                "{told:?} after {before:?}"
+            );
         }
     }
     cluster.stop().await;
@@ -295,10 +381,16 @@ async fn isolated_broker_answers_metadata_without_waiting_for_leaders() {
     let all = async {
         for _ in 0..3 {
             let told = cluster.connect(1).await.described("t").await;
-            assert_eq!((told.error_code, told.partitions[0].leader_id.0), (0, -1), "{told:?}");
+            assert_eq!(
+                (told.error_code, told.partitions[0].leader_id.0),
+                (0, -1),
+                "{told:?}"
+            );
         }
     };
-    timeout(Duration::from_secs(5), all).await.expect("it does not wait any more");
+    timeout(Duration::from_secs(5), all)
+        .await
+        .expect("it does not wait any more");
     cluster.stop().await;
 }
 
@@ -309,8 +401,13 @@ async fn restarted_broker_learns_leader_epochs_from_its_peers() {
     cluster.create("alone", 3, 1).await;
     cluster.stop_one(3).await;
     cluster.start_one(3).await;
-    let led = cluster.agreed("alone", |partition| partition.leader_id.0 > 0).await;
-    let on_third = led.iter().find(|led| ids(&led.replica_nodes) == [3]).expect("broker 3 has one");
+    let led = cluster
+        .agreed("alone", |partition| partition.leader_id.0 > 0)
+        .await;
+    let on_third = led
+        .iter()
+        .find(|led| ids(&led.replica_nodes) == [3])
+        .expect("broker 3 has one");
     cluster.stop_one(3).await;
     cluster.stop_one(1).await;
     cluster.start_one(1).await;
@@ -320,8 +417,15 @@ async fn restarted_broker_learns_leader_epochs_from_its_peers() {
             || partition.leader_epoch == on_third.leader_epoch
     });
     let told = told.await;
-    for told in told.iter().filter(|told| told.partition_index == on_third.partition_index) {
-        assert_eq!((told.leader_id.0, told.error_code, told.isr_nodes.len()), (-1, 5, 0), "{told:?}");
+    for told in told
+        .iter()
+        .filter(|told| told.partition_index == on_third.partition_index)
+    {
+        assert_eq!(
+            (told.leader_id.0, told.error_code, told.isr_nodes.len()),
+            (-1, 5, 0),
+            "{told:?}"
+        );
     }
     cluster.stop().await;
 }
@@ -335,7 +439,10 @@ async fn clients_are_directed_to_a_majority_that_is_cut_off_from_the_other_broke
     // Cut off the two followers. They form a majority, so the old leader has to step down.
     let led = &all[0];
     let leader = usize::try_from(led.leader_id.0).unwrap();
-    let side: BTreeSet<usize> = ids(&led.replica_nodes).into_iter().filter(|node| *node != leader).collect();
+    let side: BTreeSet<usize> = ids(&led.replica_nodes)
+        .into_iter()
+        .filter(|node| *node != leader)
+        .collect();
     assert_eq!(side.len(), 2, "{led:?}");
     cluster.cut(&side);
     let others: Vec<usize> = (1..=5).filter(|node| !side.contains(node)).collect();
@@ -344,12 +451,26 @@ async fn clients_are_directed_to_a_majority_that_is_cut_off_from_the_other_broke
     let led_there = async {
         loop {
             for by in &others {
-                let told = cluster.connect(*by).await.described("t").await.partitions.remove(0);
-                let before = epochs.insert(*by, told.leader_epoch).unwrap_or(led.leader_epoch);
-                assert!(told.leader_epoch >= before, "broker {by} reported epoch {before}, then {told:?}");
-                let Ok(leader) = usize::try_from(told.leader_id.0) else { continue };
+                let told = cluster
+                    .connect(*by)
+                    .await
+                    .described("t")
+                    .await
+                    .partitions
+                    .remove(0);
+                let before = epochs
+                    .insert(*by, told.leader_epoch)
+                    .unwrap_or(led.leader_epoch);
+                assert!(
+                    told.leader_epoch >= before,
+                    "broker {by} reported epoch {before}, then {told:?}"
+                );
+                let Ok(leader) = usize::try_from(told.leader_id.0) else {
+                    continue;
+                };
                 let mut connection = cluster.connect(leader).await;
-                let request = produce(-1, "t", led.partition_index, batch(0, &["a"])).with_timeout_ms(500);
+                let request =
+                    produce(-1, "t", led.partition_index, batch(0, &["a"])).with_timeout_ms(500);
                 let answer = only_produced(connection.ask::<ProduceRequest>(10, &request).await);
                 if answer.error_code == 0 {
                     assert!(side.contains(&leader), "{leader} has a majority");
@@ -363,13 +484,17 @@ async fn clients_are_directed_to_a_majority_that_is_cut_off_from_the_other_broke
             }
         }
     };
-    timeout(TEST_TIMEOUT, led_there).await.expect("the client is led to the majority");
+    timeout(TEST_TIMEOUT, led_there)
+        .await
+        .expect("the client is led to the majority");
     // Idempotent producers can start on both sides, although only one side can reach the controller.
     let mut given = BTreeSet::new();
     for node in 1..=5 {
         let request = InitProducerIdRequest::default().with_transactional_id(None);
         let mut connection = cluster.connect(node).await;
-        let answer = timeout(Duration::from_secs(2), connection.ask(4, &request)).await.expect("at once");
+        let answer = timeout(Duration::from_secs(2), connection.ask(4, &request))
+            .await
+            .expect("at once");
         assert_eq!(answer.error_code, 0, "at broker {node}");
         assert!(given.insert(answer.producer_id.0), "an id is given once");
     }
@@ -378,10 +503,16 @@ async fn clients_are_directed_to_a_majority_that_is_cut_off_from_the_other_broke
         loop {
             for by in &others {
                 let mut connection = cluster.connect(*by).await;
-                let answer = connection.ask(12, &MetadataRequest::default().with_topics(None)).await;
-                let told: Vec<BrokerId> = answer.brokers.iter().map(|broker| broker.node_id).collect();
+                let answer = connection
+                    .ask(12, &MetadataRequest::default().with_topics(None))
+                    .await;
+                let told: Vec<BrokerId> =
+                    answer.brokers.iter().map(|broker| broker.node_id).collect();
                 let told = ids(&told);
-                assert!(side.iter().all(|node| told.contains(node)), "broker {by} advertises {told:?}");
+                assert!(
+                    side.iter().all(|node| told.contains(node)),
+                    "broker {by} advertises {told:?}"
+                );
             }
         }
     };
@@ -419,20 +550,43 @@ async fn acknowledged_admin_change_is_visible_on_every_broker() {
             .with_resource_name(text("t"))
             .with_configuration_keys(Some(vec![text("retention.ms")]));
         let request = DescribeConfigsRequest::default().with_resources(vec![topic]);
-        let told = connections[next].ask(4, &request).await.results.remove(0).configs.remove(0);
+        let told = connections[next]
+            .ask(4, &request)
+            .await
+            .results
+            .remove(0)
+            .configs
+            .remove(0);
         assert_eq!(told.value, Some(text(&retention)), "round {round}");
 
         let made = CreatableTopic::default()
             .with_name(name("gone"))
             .with_num_partitions(1)
             .with_replication_factor(1);
-        let request = CreateTopicsRequest::default().with_topics(vec![made]).with_timeout_ms(10_000);
-        assert_eq!(connections[at].ask(7, &request).await.topics[0].error_code, 0);
-        assert_eq!(connections[next].described("gone").await.error_code, 0, "round {round}: created");
-        let request =
-            DeleteTopicsRequest::default().with_topic_names(vec![name("gone")]).with_timeout_ms(10_000);
-        assert_eq!(connections[at].ask(5, &request).await.responses[0].error_code, 0);
-        assert_eq!(connections[next].described("gone").await.error_code, 3, "round {round}: deleted");
+        let request = CreateTopicsRequest::default()
+            .with_topics(vec![made])
+            .with_timeout_ms(10_000);
+        assert_eq!(
+            connections[at].ask(7, &request).await.topics[0].error_code,
+            0
+        );
+        assert_eq!(
+            connections[next].described("gone").await.error_code,
+            0,
+            "round {round}: created"
+        );
+        let request = DeleteTopicsRequest::default()
+            .with_topic_names(vec![name("gone")])
+            .with_timeout_ms(10_000);
+        assert_eq!(
+            connections[at].ask(5, &request).await.responses[0].error_code,
+            0
+        );
+        assert_eq!(
+            connections[next].described("gone").await.error_code,
+            3,
+            "round {round}: deleted"
+        );
 
         if round % 10 == 0 {
             partitions += 1;
@@ -440,8 +594,13 @@ async fn acknowledged_admin_change_is_visible_on_every_broker() {
                 .with_name(name("t"))
                 .with_count(partitions)
                 .with_assignments(None);
-            let request = CreatePartitionsRequest::default().with_topics(vec![more]).with_timeout_ms(10_000);
-            assert_eq!(connections[at].ask(3, &request).await.results[0].error_code, 0);
+            let request = CreatePartitionsRequest::default()
+                .with_topics(vec![more])
+                .with_timeout_ms(10_000);
+            assert_eq!(
+                connections[at].ask(3, &request).await.results[0].error_code,
+                0
+            );
             let told = connections[next].described("t").await.partitions.len();
             assert_eq!(i32::try_from(told), Ok(partitions), "round {round}: grown");
         }
@@ -462,29 +621,67 @@ async fn restarted_broker_knows_the_topics_created_while_it_was_down() {
             .with_name(name(&topic))
             .with_num_partitions(1)
             .with_replication_factor(-1);
-        let request = CreateTopicsRequest::default().with_topics(vec![wanted]).with_timeout_ms(10_000);
-        let made = cluster.connect(away % 3 + 1).await.ask(7, &request).await.topics.remove(0);
+        let request = CreateTopicsRequest::default()
+            .with_topics(vec![wanted])
+            .with_timeout_ms(10_000);
+        let made = cluster
+            .connect(away % 3 + 1)
+            .await
+            .ask(7, &request)
+            .await
+            .topics
+            .remove(0);
         assert_eq!(made.error_code, 0, "{made:?}");
         cluster.start_one(away).await;
         // Ask immediately after the start. Rounds alternate between describing the topic and committing an offset for
         // it.
         if round % 2 == 0 {
             let told = cluster.connect(away).await.described(&topic).await;
-            assert_ne!(told.error_code, 3, "round {round}: unknown to broker {away}");
-            let request = api::MetadataRequest { topics: vec![topic], auto_create: false, consistency: 0 };
+            assert_ne!(
+                told.error_code, 3,
+                "round {round}: unknown to broker {away}"
+            );
+            let request = api::MetadataRequest {
+                topics: vec![topic],
+                auto_create: false,
+                consistency: 0,
+            };
             let broker = cluster.brokers[away - 1].as_mut().unwrap();
-            let told = broker.client.metadata(request).await.unwrap().into_inner().topics.remove(0);
+            let told = broker
+                .client
+                .metadata(request)
+                .await
+                .unwrap()
+                .into_inner()
+                .topics
+                .remove(0);
             assert_eq!(told.error, None, "round {round}");
             continue;
         }
-        let offset = api::CommittedOffset { topic, offset: Some(1), ..<_>::default() };
+        let offset = api::CommittedOffset {
+            topic,
+            offset: Some(1),
+            ..<_>::default()
+        };
         let (group, offsets) = ("g".to_owned(), vec![offset]);
-        let request = api::CommitOffsetsRequest { group, offsets, ..api::CommitOffsetsRequest::default() };
+        let request = api::CommitOffsetsRequest {
+            group,
+            offsets,
+            ..api::CommitOffsetsRequest::default()
+        };
         let client = &mut cluster.brokers[away - 1].as_mut().unwrap().client;
         let committed = async {
             loop {
-                let committed = client.commit_offsets(request.clone()).await.unwrap().into_inner();
-                assert_eq!(committed.failures, [], "round {round}: unknown to broker {away}");
+                let committed = client
+                    .commit_offsets(request.clone())
+                    .await
+                    .unwrap()
+                    .into_inner();
+                assert_eq!(
+                    committed.failures,
+                    [],
+                    "round {round}: unknown to broker {away}"
+                );
                 // The group's coordinator may still be starting.
                 match committed.error.map(|error| error.code()) {
                     None => return,
@@ -492,7 +689,9 @@ async fn restarted_broker_knows_the_topics_created_while_it_was_down() {
                 }
             }
         };
-        timeout(TEST_TIMEOUT, committed).await.expect("it is committed");
+        timeout(TEST_TIMEOUT, committed)
+            .await
+            .expect("it is committed");
     }
     cluster.stop().await;
 }

@@ -14,7 +14,9 @@ const CODECS: [Codec; 4] = [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd]
 fn zeros(codec: Codec, count: usize, size: usize) -> Bytes {
     let mut builder = Builder::new(codec);
     for _ in 0..count {
-        builder.push(Timestamp(0), Some(b"k"), Some(&vec![0; size]), &[]).unwrap();
+        builder
+            .push(Timestamp(0), Some(b"k"), Some(&vec![0; size]), &[])
+            .unwrap();
     }
     builder.build()
 }
@@ -31,8 +33,9 @@ fn with_body(batch: &[u8], body: &[u8]) -> Bytes {
 
 /// Encodes a zstd frame: `prefix` as a raw block, then `runs` blocks of 128 KiB of zeros.
 fn zstd_frame(prefix: &[u8], runs: u32) -> Vec<u8> {
-    let block_header =
-        |size: u32, kind: u32, is_last: bool| (size << 3 | kind << 1 | u32::from(is_last)).to_le_bytes();
+    let block_header = |size: u32, kind: u32, is_last: bool| {
+        (size << 3 | kind << 1 | u32::from(is_last)).to_le_bytes()
+    };
     let mut frame = vec![0x28, 0xb5, 0x2f, 0xfd, 0, 0x38];
     frame.extend(&block_header(u32::try_from(prefix.len()).unwrap(), 0, runs == 0)[..3]);
     frame.extend(prefix);
@@ -45,7 +48,10 @@ fn zstd_frame(prefix: &[u8], runs: u32) -> Vec<u8> {
 
 /// A zstd batch of 2 KB whose only record announces 128 MiB and decompresses to 65 MiB.
 fn bomb() -> Bytes {
-    with_body(&zeros(Codec::Zstd, 1, 500), &zstd_frame(&[0x80, 0x80, 0x80, 0x80, 1], 65 * 8))
+    with_body(
+        &zeros(Codec::Zstd, 1, 500),
+        &zstd_frame(&[0x80, 0x80, 0x80, 0x80, 1], 65 * 8),
+    )
 }
 
 fn malformed_batches() -> Vec<(String, Bytes)> {
@@ -54,13 +60,25 @@ fn malformed_batches() -> Vec<(String, Bytes)> {
         // The first size is validated inline, the second on the pool.
         for size in [200, 200_000] {
             let (one, three) = (zeros(codec, 1, size), zeros(codec, 3, size));
-            batches.push((format!("{codec}: extra records"), with_body(&one, &three[HEADER_BYTES..])));
-            batches.push((format!("{codec}: missing records"), with_body(&three, &one[HEADER_BYTES..])));
+            batches.push((
+                format!("{codec}: extra records"),
+                with_body(&one, &three[HEADER_BYTES..]),
+            ));
+            batches.push((
+                format!("{codec}: missing records"),
+                with_body(&three, &one[HEADER_BYTES..]),
+            ));
         }
-        batches.push((format!("{codec}: garbage"), with_body(&zeros(codec, 1, 200), b"this is not gzip")));
+        batches.push((
+            format!("{codec}: garbage"),
+            with_body(&zeros(codec, 1, 200), b"this is not gzip"),
+        ));
     }
     let offset_delta_1000 = [14, 0, 0, 0xd0, 0x0f, 1, 1, 0];
-    let skipping = with_body(&zeros(Codec::Zstd, 1, 200), &zstd_frame(&offset_delta_1000, 0));
+    let skipping = with_body(
+        &zeros(Codec::Zstd, 1, 200),
+        &zstd_frame(&offset_delta_1000, 0),
+    );
     batches.push(("offset delta 1000".to_owned(), skipping));
     batches
 }
@@ -68,15 +86,29 @@ fn malformed_batches() -> Vec<(String, Bytes)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn malformed_compressed_batches_are_rejected_on_both_apis() {
     let mut lone = SingleBroker::with_topic("t", 1).await;
-    let (mut kafka, mut grpc) = (lone.connect().await, ProduceStream::open(&mut lone.broker.client).await);
+    let (mut kafka, mut grpc) = (
+        lone.connect().await,
+        ProduceStream::open(&mut lone.broker.client).await,
+    );
     for (case, batch) in malformed_batches() {
         let answer = kafka.produce(7, "t", 0, batch.clone()).await;
         assert_eq!(answer.error_code, ErrorCode::InvalidRecord.code(), "{case}");
-        let error =
-            grpc.produce_error(api::ProduceRequest { topic: "t".into(), batch, ..<_>::default() }).await;
+        let error = grpc
+            .produce_error(api::ProduceRequest {
+                topic: "t".into(),
+                batch,
+                ..<_>::default()
+            })
+            .await;
         assert_eq!(error.code(), api::ErrorCode::InvalidBatch, "{case}");
     }
-    assert_eq!(kafka.produce(7, "t", 0, zeros(Codec::Gzip, 1, 200)).await.base_offset, 0);
+    assert_eq!(
+        kafka
+            .produce(7, "t", 0, zeros(Codec::Gzip, 1, 200))
+            .await
+            .base_offset,
+        0
+    );
     drop(grpc);
     lone.stop().await;
 }
@@ -86,10 +118,22 @@ async fn compressed_validation_can_be_disabled_except_on_compacted_topics() {
     let mut lone = SingleBroker::start().await;
     let trusting = ("raftline.validate.compressed", "false");
     create(&mut lone.broker.client, "trusting", 1, &[trusting]).await;
-    create(&mut lone.broker.client, "compacted", 1, &[trusting, ("cleanup.policy", "compact")]).await;
+    create(
+        &mut lone.broker.client,
+        "compacted",
+        1,
+        &[trusting, ("cleanup.policy", "compact")],
+    )
+    .await;
     let mut kafka = lone.connect().await;
     let garbage = |codec| with_body(&zeros(codec, 1, 200), b"this is not gzip");
-    assert_eq!(kafka.produce(7, "trusting", 0, garbage(Codec::Gzip)).await.error_code, 0);
+    assert_eq!(
+        kafka
+            .produce(7, "trusting", 0, garbage(Codec::Gzip))
+            .await
+            .error_code,
+        0
+    );
     for (topic, codec) in [("trusting", Codec::None), ("compacted", Codec::Gzip)] {
         assert_eq!(
             kafka.produce(7, topic, 0, garbage(codec)).await.error_code,
@@ -102,41 +146,78 @@ async fn compressed_validation_can_be_disabled_except_on_compacted_topics() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_request_decompresses_a_bounded_amount() {
     let mut lone = SingleBroker::start().await;
-    create(&mut lone.broker.client, "t", 10, &[("cleanup.policy", "compact")]).await;
+    create(
+        &mut lone.broker.client,
+        "t",
+        10,
+        &[("cleanup.policy", "compact")],
+    )
+    .await;
     let mut kafka = lone.connect().await;
     let mut errors = async |partitions: Vec<i32>| {
         let mut request = produce(-1, "t", 0, bomb());
         let entry = request.topic_data[0].partition_data.remove(0);
-        request.topic_data[0].partition_data =
-            partitions.iter().map(|index| entry.clone().with_index(*index)).collect();
-        let answers = kafka.ask(9, &request).await.responses.remove(0).partition_responses;
-        answers.iter().map(|answer| answer.error_code).collect::<Vec<_>>()
+        request.topic_data[0].partition_data = partitions
+            .iter()
+            .map(|index| entry.clone().with_index(*index))
+            .collect();
+        let answers = kafka
+            .ask(9, &request)
+            .await
+            .responses
+            .remove(0)
+            .partition_responses;
+        answers
+            .iter()
+            .map(|answer| answer.error_code)
+            .collect::<Vec<_>>()
     };
     let too_large = ErrorCode::MessageTooLarge.code();
     let repeated = [vec![too_large], vec![ErrorCode::InvalidRequest.code(); 99]].concat();
     assert_eq!(errors(vec![0; 100]).await, repeated);
-    let retriable = [vec![too_large; 2], vec![ErrorCode::NotEnoughReplicas.code(); 8]].concat();
+    let retriable = [
+        vec![too_large; 2],
+        vec![ErrorCode::NotEnoughReplicas.code(); 8],
+    ]
+    .concat();
     assert_eq!(errors((0..10).collect()).await, retriable);
-    assert_eq!(kafka.produce(9, "t", 9, zeros(Codec::Zstd, 3, 1 << 20)).await.error_code, 0);
+    assert_eq!(
+        kafka
+            .produce(9, "t", 9, zeros(Codec::Zstd, 3, 1 << 20))
+            .await
+            .error_code,
+        0
+    );
     lone.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pipelined_batches_keep_their_order_wherever_they_are_validated() {
     let mut lone = SingleBroker::with_topic("t", 2).await;
-    let batches = [zeros(Codec::Zstd, 1, 4 << 20), zeros(Codec::None, 1, 10), zeros(Codec::Lz4, 1, 200)];
+    let batches = [
+        zeros(Codec::Zstd, 1, 4 << 20),
+        zeros(Codec::None, 1, 10),
+        zeros(Codec::Lz4, 1, 200),
+    ];
     let batches = || (0..12).zip(batches.iter().cycle().cloned());
-    let (mut kafka, mut grpc) = (lone.connect().await, ProduceStream::open(&mut lone.broker.client).await);
+    let (mut kafka, mut grpc) = (
+        lone.connect().await,
+        ProduceStream::open(&mut lone.broker.client).await,
+    );
     let mut sent = Vec::new();
     for (number, batch) in batches() {
         sent.push(kafka.send(9, &produce(-1, "t", 0, batch.clone())).await);
         grpc.send(number, "t", 1, batch).await;
     }
     for (offset, id) in (0..).zip(sent) {
-        let answer = kafka.answer::<kafka_protocol::messages::ProduceRequest>(9, id).await;
+        let answer = kafka
+            .answer::<kafka_protocol::messages::ProduceRequest>(9, id)
+            .await;
         assert_eq!(only_produced(answer).base_offset, offset);
         let reply = grpc.reply().await;
-        let Some(api::produce_reply::Result::Produced(produced)) = reply.result else { panic!("{reply:?}") };
+        let Some(api::produce_reply::Result::Produced(produced)) = reply.result else {
+            panic!("{reply:?}")
+        };
         assert_eq!(produced.base_offset, reply.correlation_id);
     }
     drop(grpc);

@@ -24,7 +24,10 @@ impl HealthyConnection {
         let produced = self.0.produce(9, "t", 0, batch(0, &["unharmed"])).await;
         assert_eq!(produced.error_code, 0);
         let found = self.0.fetch(11, "t", 0, produced.base_offset).await;
-        assert_eq!((found.error_code, found.high_watermark), (0, produced.base_offset + 1));
+        assert_eq!(
+            (found.error_code, found.high_watermark),
+            (0, produced.base_offset + 1)
+        );
     }
 }
 
@@ -57,9 +60,24 @@ async fn responses_are_in_request_order() {
             "appended in their order"
         );
         let fetched = connection.answer::<FetchRequest>(12, third).await;
-        let ends: Vec<_> = fetched.responses[0].partitions.iter().map(|found| found.high_watermark).collect();
-        assert_eq!(ends, [round * 3 + 3, round * 6 + 6], "a fetch sees what was acknowledged before it");
-        assert_eq!(connection.answer::<MetadataRequest>(9, fourth).await.topics.len(), 1);
+        let ends: Vec<_> = fetched.responses[0]
+            .partitions
+            .iter()
+            .map(|found| found.high_watermark)
+            .collect();
+        assert_eq!(
+            ends,
+            [round * 3 + 3, round * 6 + 6],
+            "a fetch sees what was acknowledged before it"
+        );
+        assert_eq!(
+            connection
+                .answer::<MetadataRequest>(9, fourth)
+                .await
+                .topics
+                .len(),
+            1
+        );
     }
     lone.stop().await;
 }
@@ -70,11 +88,18 @@ async fn many_produces_can_be_pipelined() {
     let mut connection = lone.connect().await;
     let mut numbers = Vec::new();
     for _ in 0..200 {
-        numbers.push(connection.send(9, &produce(-1, "t", 0, batch(0, &["a"]))).await);
+        numbers.push(
+            connection
+                .send(9, &produce(-1, "t", 0, batch(0, &["a"])))
+                .await,
+        );
     }
     for (number, offset) in numbers.into_iter().zip(0..) {
         let produced = connection.answer::<ProduceRequest>(9, number).await;
-        assert_eq!(produced.responses[0].partition_responses[0].base_offset, offset);
+        assert_eq!(
+            produced.responses[0].partition_responses[0].base_offset,
+            offset
+        );
     }
     lone.stop().await;
 }
@@ -87,7 +112,13 @@ async fn request_may_arrive_byte_by_byte() {
         connection.send_bytes(&[byte]).await;
         tokio::task::yield_now().await;
     }
-    assert_eq!(connection.answer::<ApiVersionsRequest>(0, 7).await.error_code, 0);
+    assert_eq!(
+        connection
+            .answer::<ApiVersionsRequest>(0, 7)
+            .await
+            .error_code,
+        0
+    );
     lone.stop().await;
 }
 
@@ -96,7 +127,17 @@ async fn unsupported_api_or_version_closes_the_connection() {
     let lone = SingleBroker::with_topic("t", 1).await;
     let mut other = HealthyConnection::open(&lone).await;
     // Unknown APIs, an inter-broker API, and supported APIs in versions that are too new or too old.
-    for (key, version) in [(999, 0), (-1, 0), (4, 0), (3, 14), (3, -1), (0, 2), (0, 14), (1, 3), (1, 19)] {
+    for (key, version) in [
+        (999, 0),
+        (-1, 0),
+        (4, 0),
+        (3, 14),
+        (3, -1),
+        (0, 2),
+        (0, 14),
+        (1, 3),
+        (1, 19),
+    ] {
         let mut connection = lone.connect().await;
         let number = connection.send(0, &ApiVersionsRequest::default()).await;
         let mut request = BytesMut::new();
@@ -104,7 +145,13 @@ async fn unsupported_api_or_version_closes_the_connection() {
         request.put_i16(version);
         request.put_slice(&[0, 0, 0, 8, 0xff, 0xff, 0, 0, 0, 0]);
         connection.send_bytes(&sized(&request)).await;
-        assert_eq!(connection.answer::<ApiVersionsRequest>(0, number).await.error_code, 0);
+        assert_eq!(
+            connection
+                .answer::<ApiVersionsRequest>(0, number)
+                .await
+                .error_code,
+            0
+        );
         connection.assert_closed().await;
         other.assert_unharmed().await;
     }
@@ -116,7 +163,13 @@ async fn invalid_frame_size_closes_the_connection() {
     let lone = SingleBroker::with_topic("t", 1).await;
     let mut other = HealthyConnection::open(&lone).await;
     let too_large = i32::try_from(FRAME_BYTES_MAX).unwrap() + 1;
-    for size in [-1, i32::MIN, too_large, i32::MAX, i32::from_be_bytes(*b"GET ")] {
+    for size in [
+        -1,
+        i32::MIN,
+        too_large,
+        i32::MAX,
+        i32::from_be_bytes(*b"GET "),
+    ] {
         let mut connection = lone.connect().await;
         connection.send_bytes(&size.to_be_bytes()).await;
         connection.send_bytes(b"and something after it").await;
@@ -133,7 +186,12 @@ async fn truncated_request_closes_the_connection() {
     let metadata = frame(9, 7, &MetadataRequest::default().with_topics(None));
     let list = frame(1, 7, &ListOffsetsRequest::default());
     let shorter = sized(&metadata[4..metadata.len() - 1]);
-    for request in [sized(&[]), sized(&[0]), shorter, sized(&list[4..list.len() - 2])] {
+    for request in [
+        sized(&[]),
+        sized(&[0]),
+        shorter,
+        sized(&list[4..list.len() - 2]),
+    ] {
         let mut connection = lone.connect().await;
         connection.send_bytes(&request).await;
         connection.assert_closed().await;
@@ -148,8 +206,17 @@ async fn trailing_bytes_in_a_frame_are_ignored() {
     let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let metadata = frame(13, 7, &MetadataRequest::default().with_topics(None));
-    connection.send_bytes(&sized(&[&metadata[4..], &[1, 0, 0]].concat())).await;
-    assert_eq!(connection.answer::<MetadataRequest>(13, 7).await.topics.len(), 1);
+    connection
+        .send_bytes(&sized(&[&metadata[4..], &[1, 0, 0]].concat()))
+        .await;
+    assert_eq!(
+        connection
+            .answer::<MetadataRequest>(13, 7)
+            .await
+            .topics
+            .len(),
+        1
+    );
     lone.stop().await;
 }
 
@@ -165,7 +232,13 @@ async fn absurd_counts_and_lengths_close_the_connection() {
         request
     };
     let mut requests = Vec::new();
-    for count in [i32::MAX, i32::MIN, -2, i32::try_from(REQUEST_ELEMENTS_MAX).unwrap() + 1, 1000] {
+    for count in [
+        i32::MAX,
+        i32::MIN,
+        -2,
+        i32::try_from(REQUEST_ELEMENTS_MAX).unwrap() + 1,
+        1000,
+    ] {
         // Metadata with `count` topics.
         let mut request = header(3, 1);
         request.put_i32(count);
@@ -185,12 +258,18 @@ async fn absurd_counts_and_lengths_close_the_connection() {
         requests.push(deepest);
         // Fetch with `count` topics.
         let mut request = header(1, 4);
-        request.put_slice(&[0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0]);
+        request.put_slice(&[
+            0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0,
+        ]);
         request.put_i32(count);
         requests.push(request);
     }
     // Flexible versions: a varint that never ends, a huge compact count, and a tagged field longer than the frame.
-    for rest in [&[0xff; 12][..], &[0xff, 0xff, 0xff, 0xff, 0x0f], &[1, 0, 0, 0, 1, 9, 0xff, 0xff, 0x03]] {
+    for rest in [
+        &[0xff; 12][..],
+        &[0xff, 0xff, 0xff, 0xff, 0x0f],
+        &[1, 0, 0, 0, 1, 9, 0xff, 0xff, 0x03],
+    ] {
         let mut request = header(3, 9);
         request.put_u8(0);
         request.put_slice(rest);
@@ -226,7 +305,11 @@ async fn stalled_partial_frames_do_not_block_other_clients() {
     other.assert_unharmed().await;
     let large = "x".repeat(500_000);
     let produced = other.0.produce(9, "t", 0, batch(0, &[&large])).await;
-    assert_eq!((produced.error_code, produced.base_offset), (0, 1), "a large request waits for none of them");
+    assert_eq!(
+        (produced.error_code, produced.base_offset),
+        (0, 1),
+        "a large request waits for none of them"
+    );
     for connection in &mut silent {
         assert!(
             connection.is_silent_for(Duration::from_millis(1)).await,
@@ -244,7 +327,12 @@ async fn disconnects_during_long_polls_do_not_affect_other_clients() {
     let mut other = HealthyConnection::open(&lone).await;
     for _ in 0..50 {
         let mut connection = lone.connect().await;
-        connection.send(11, &fetch("t", &[(0, 0, i32::MAX)]).with_max_wait_ms(600_000)).await;
+        connection
+            .send(
+                11,
+                &fetch("t", &[(0, 0, i32::MAX)]).with_max_wait_ms(600_000),
+            )
+            .await;
         drop(connection);
     }
     other.assert_unharmed().await;
@@ -258,12 +346,18 @@ async fn multi_topic_change_completes_after_its_client_disconnects() {
     for topic in &topics {
         create(&mut lone.broker.client, topic, 1, &[]).await;
     }
-    let states = topics.iter().map(|topic| DeleteTopicState::default().with_name(Some(name(topic))));
-    let request = DeleteTopicsRequest::default().with_topics(states.collect()).with_timeout_ms(10_000);
+    let states = topics
+        .iter()
+        .map(|topic| DeleteTopicState::default().with_name(Some(name(topic))));
+    let request = DeleteTopicsRequest::default()
+        .with_topics(states.collect())
+        .with_timeout_ms(10_000);
     let mut leaving = lone.connect().await;
     // These responses cannot be written, so the connection's writer ends before the deletion finishes.
     for _ in 0..5 {
-        leaving.send(9, &produce(-1, "t7", 0, batch(0, &["a"]))).await;
+        leaving
+            .send(9, &produce(-1, "t7", 0, batch(0, &["a"])))
+            .await;
     }
     leaving.send(6, &request).await;
     drop(leaving);
@@ -272,10 +366,14 @@ async fn multi_topic_change_completes_after_its_client_disconnects() {
         let all = MetadataRequest::default().with_topics(None);
         while !connection.ask(9, &all).await.topics.is_empty() {}
     };
-    tokio::time::timeout(TEST_TIMEOUT, all_gone).await.expect("every topic of the request is deleted");
+    tokio::time::timeout(TEST_TIMEOUT, all_gone)
+        .await
+        .expect("every topic of the request is deleted");
 
     // The same applies to topics that a Metadata request auto-creates.
-    let wanted = topics.iter().map(|topic| MetadataRequestTopic::default().with_name(Some(name(topic))));
+    let wanted = topics
+        .iter()
+        .map(|topic| MetadataRequestTopic::default().with_name(Some(name(topic))));
     let request = MetadataRequest::default().with_topics(Some(wanted.collect()));
     let mut leaving = lone.connect().await;
     leaving.send(9, &request).await;
@@ -284,7 +382,9 @@ async fn multi_topic_change_completes_after_its_client_disconnects() {
         let all = MetadataRequest::default().with_topics(None);
         while connection.ask(9, &all).await.topics.len() < topics.len() {}
     };
-    tokio::time::timeout(TEST_TIMEOUT, all_there).await.expect("every topic of the request is created");
+    tokio::time::timeout(TEST_TIMEOUT, all_there)
+        .await
+        .expect("every topic of the request is created");
     lone.stop().await;
 }
 
@@ -313,7 +413,10 @@ async fn clients_that_do_not_read_responses_do_not_hold_the_produce_budget() {
         other.produce(9, "t", 0, large).await.error_code
     };
     // Shorter than the one-minute timeout that disconnects such clients.
-    assert_eq!(tokio::time::timeout(Duration::from_secs(45), all_is_taken).await, Ok(0));
+    assert_eq!(
+        tokio::time::timeout(Duration::from_secs(45), all_is_taken).await,
+        Ok(0)
+    );
     drop(deaf);
     lone.stop().await;
 }

@@ -32,7 +32,13 @@ struct Member {
 
 impl Member {
     fn of(connection: Connection, group: GroupId, round: i16) -> Self {
-        Self { connection, round, group, id: StrBytes::default(), generation: 0 }
+        Self {
+            connection,
+            round,
+            group,
+            id: StrBytes::default(),
+            generation: 0,
+        }
     }
 
     /// Returns the version of an API to use in this run of the test. The runs together cover every version.
@@ -56,15 +62,25 @@ impl Member {
                     Some(found) => (found.error_code, found.node_id, found.port),
                     None => (answer.error_code, answer.node_id, answer.port),
                 };
-                assert_eq!(answer.coordinators.len(), usize::from(version >= 4), "version {version}");
+                assert_eq!(
+                    answer.coordinators.len(),
+                    usize::from(version >= 4),
+                    "version {version}"
+                );
                 // Right after startup, no coordinator is available yet.
                 if error != 15 {
-                    assert_eq!((error, node, port > 0), (0, BrokerId(1), true), "version {version}");
+                    assert_eq!(
+                        (error, node, port > 0),
+                        (0, BrokerId(1), true),
+                        "version {version}"
+                    );
                     return;
                 }
             }
         };
-        timeout(TEST_TIMEOUT, found).await.expect("the group gets a coordinator");
+        timeout(TEST_TIMEOUT, found)
+            .await
+            .expect("the group gets a coordinator");
     }
 
     /// Retries a request until the coordinator is available and has loaded its log.
@@ -82,7 +98,9 @@ impl Member {
                 }
             }
         };
-        timeout(TEST_TIMEOUT, answered).await.expect("the coordinator becomes available")
+        timeout(TEST_TIMEOUT, answered)
+            .await
+            .expect("the coordinator becomes available")
     }
 
     async fn join(&mut self) {
@@ -98,18 +116,33 @@ impl Member {
         if version >= 1 {
             request = request.with_rebalance_timeout_ms(10_000);
         }
-        let mut answer = self.ask_until_available(version, &request, |answer| answer.error_code).await;
+        let mut answer = self
+            .ask_until_available(version, &request, |answer| answer.error_code)
+            .await;
         if version >= 4 {
-            assert_eq!(answer.error_code, 79, "version {version}: first a member's id is given");
+            assert_eq!(
+                answer.error_code, 79,
+                "version {version}: first a member's id is given"
+            );
             assert!(!answer.member_id.is_empty());
             let request = request.with_member_id(answer.member_id);
             answer = self.connection.ask(version, &request).await;
         }
-        assert_eq!((answer.error_code, answer.members.len()), (0, 1), "version {version}: {answer:?}");
+        assert_eq!(
+            (answer.error_code, answer.members.len()),
+            (0, 1),
+            "version {version}: {answer:?}"
+        );
         assert_eq!(answer.leader, answer.member_id);
         assert_eq!(answer.protocol_name, Some(text("range")));
-        assert!(version < 7 || answer.protocol_type == Some(text("consumer")), "version {version}");
-        assert_eq!(answer.members[0].metadata, Bytes::from_static(b"subscription"));
+        assert!(
+            version < 7 || answer.protocol_type == Some(text("consumer")),
+            "version {version}"
+        );
+        assert_eq!(
+            answer.members[0].metadata,
+            Bytes::from_static(b"subscription")
+        );
         (self.id, self.generation) = (answer.member_id, answer.generation_id);
     }
 
@@ -124,8 +157,9 @@ impl Member {
             .with_member_id(self.id.clone())
             .with_assignments(vec![assignment]);
         if version >= 5 {
-            request =
-                request.with_protocol_type(Some(text("consumer"))).with_protocol_name(Some(text("range")));
+            request = request
+                .with_protocol_type(Some(text("consumer")))
+                .with_protocol_name(Some(text("range")));
         }
         let answer = self.connection.ask(version, &request).await;
         assert_eq!(answer.error_code, 0, "version {version}");
@@ -139,7 +173,10 @@ impl Member {
                 .with_group_id(self.group.clone())
                 .with_generation_id(generation)
                 .with_member_id(self.id.clone());
-            assert_eq!(self.connection.ask(version, &request).await.error_code, expected);
+            assert_eq!(
+                self.connection.ask(version, &request).await.error_code,
+                expected
+            );
         }
     }
 
@@ -153,7 +190,9 @@ impl Member {
                     .with_committed_metadata(Some(text("why not")))
             };
             let topic = |topic, partitions| {
-                OffsetCommitRequestTopic::default().with_name(name(topic)).with_partitions(partitions)
+                OffsetCommitRequestTopic::default()
+                    .with_name(name(topic))
+                    .with_partitions(partitions)
             };
             let topics = vec![
                 topic("unknown", vec![partition(0)]),
@@ -217,7 +256,11 @@ impl Member {
                 }
             }
             let expected = [(0, 7, Some(text("why not"))), (0, -1, Some(text("")))];
-            assert_eq!(found, expected[..if all { 1 } else { 2 }], "version {version}");
+            assert_eq!(
+                found,
+                expected[..if all { 1 } else { 2 }],
+                "version {version}"
+            );
         }
     }
 
@@ -228,7 +271,9 @@ impl Member {
             .with_include_authorized_operations(version >= 3);
         // The unknown group belongs to another partition of the internal topic, whose coordinator may still be
         // starting.
-        let answer = self.ask_until_available(version, &request, |answer| answer.groups[1].error_code).await;
+        let answer = self
+            .ask_until_available(version, &request, |answer| answer.groups[1].error_code)
+            .await;
         let found = &answer.groups[0];
         assert_eq!(
             (found.error_code, &*found.group_state, found.members.len()),
@@ -246,10 +291,15 @@ impl Member {
     async fn listed(&mut self) -> bool {
         let version = self.version(ApiKey::ListGroups).await;
         let answer = self
-            .ask_until_available(version, &ListGroupsRequest::default(), |answer| answer.error_code)
+            .ask_until_available(version, &ListGroupsRequest::default(), |answer| {
+                answer.error_code
+            })
             .await;
         assert_eq!(answer.error_code, 0, "version {version}");
-        let found = answer.groups.iter().find(|found| found.group_id == self.group);
+        let found = answer
+            .groups
+            .iter()
+            .find(|found| found.group_id == self.group);
         assert!(found.is_none_or(|found| version < 4 || !found.group_state.is_empty()));
         found.is_some()
     }
@@ -260,30 +310,53 @@ impl Member {
         if version < 3 {
             request = request.with_member_id(self.id.clone());
         } else {
-            request = request.with_members(vec![MemberIdentity::default().with_member_id(self.id.clone())]);
+            request = request.with_members(vec![
+                MemberIdentity::default().with_member_id(self.id.clone()),
+            ]);
         }
         let answer = self.connection.ask(version, &request).await;
-        assert_eq!((answer.error_code, answer.members.len()), (0, usize::from(version >= 3)));
-        assert!(answer.members.iter().all(|member| member.error_code == 0), "version {version}");
+        assert_eq!(
+            (answer.error_code, answer.members.len()),
+            (0, usize::from(version >= 3))
+        );
+        assert!(
+            answer.members.iter().all(|member| member.error_code == 0),
+            "version {version}"
+        );
     }
 
     async fn delete(&mut self) {
         let partition = |index| OffsetDeleteRequestPartition::default().with_partition_index(index);
         let partitions = vec![partition(2), partition(0)];
-        let topic = OffsetDeleteRequestTopic::default().with_name(name("t")).with_partitions(partitions);
-        let request =
-            OffsetDeleteRequest::default().with_group_id(self.group.clone()).with_topics(vec![topic]);
+        let topic = OffsetDeleteRequestTopic::default()
+            .with_name(name("t"))
+            .with_partitions(partitions);
+        let request = OffsetDeleteRequest::default()
+            .with_group_id(self.group.clone())
+            .with_topics(vec![topic]);
         let answer = self.connection.ask(0, &request).await;
-        let codes: Vec<_> =
-            answer.topics[0].partitions.iter().map(|partition| partition.error_code).collect();
+        let codes: Vec<_> = answer.topics[0]
+            .partitions
+            .iter()
+            .map(|partition| partition.error_code)
+            .collect();
         assert_eq!((answer.error_code, codes), (0, vec![3, 0]));
 
         let version = self.version(ApiKey::DeleteGroups).await;
         let names = vec![self.group.clone(), GroupId(text("unknown"))];
         let request = DeleteGroupsRequest::default().with_groups_names(names);
-        let answer = self.ask_until_available(version, &request, |answer| answer.results[1].error_code).await;
-        let codes: Vec<_> = answer.results.iter().map(|result| result.error_code).collect();
-        assert!(matches!(codes[..], [0 | 69, 69]), "version {version}: {codes:?}");
+        let answer = self
+            .ask_until_available(version, &request, |answer| answer.results[1].error_code)
+            .await;
+        let codes: Vec<_> = answer
+            .results
+            .iter()
+            .map(|result| result.error_code)
+            .collect();
+        assert!(
+            matches!(codes[..], [0 | 69, 69]),
+            "version {version}: {codes:?}"
+        );
     }
 }
 
@@ -320,24 +393,43 @@ async fn consumer_protocol_apis_work_in_every_version() {
         member.find_coordinator().await;
         let request = ConsumerGroupHeartbeatRequest::default()
             .with_group_id(group.clone())
-            .with_member_id(text(if version >= 1 { "AAAAAAAAAAAAAAAAAAAAAQ" } else { "" }))
+            .with_member_id(text(if version >= 1 {
+                "AAAAAAAAAAAAAAAAAAAAAQ"
+            } else {
+                ""
+            }))
             .with_member_epoch(0)
             .with_rebalance_timeout_ms(10_000)
             .with_subscribed_topic_names(Some(vec![name("t")]))
             .with_topic_partitions(Some(Vec::new()));
-        let answer = member.ask_until_available(version, &request, |answer| answer.error_code).await;
-        assert_eq!(answer.error_code, 0, "version {version}: {:?}", answer.error_message);
+        let answer = member
+            .ask_until_available(version, &request, |answer| answer.error_code)
+            .await;
+        assert_eq!(
+            answer.error_code, 0,
+            "version {version}: {:?}",
+            answer.error_message
+        );
         let member_id = answer.member_id.clone().unwrap();
         let assigned = answer.assignment.unwrap();
-        assert_eq!(assigned.topic_partitions[0].partitions.len(), 2, "version {version}");
+        assert_eq!(
+            assigned.topic_partitions[0].partitions.len(),
+            2,
+            "version {version}"
+        );
 
         for described in served(&mut connection, ApiKey::ConsumerGroupDescribe).await {
             let request = ConsumerGroupDescribeRequest::default()
                 .with_group_ids(vec![group.clone(), GroupId(text("unknown"))]);
-            let answer =
-                member.ask_until_available(described, &request, |answer| answer.groups[1].error_code).await;
+            let answer = member
+                .ask_until_available(described, &request, |answer| answer.groups[1].error_code)
+                .await;
             let found = &answer.groups[0];
-            assert_eq!((found.error_code, found.members.len()), (0, 1), "version {described}");
+            assert_eq!(
+                (found.error_code, found.members.len()),
+                (0, 1),
+                "version {described}"
+            );
             assert_eq!(found.members[0].member_id, member_id);
             assert_eq!(answer.groups[1].error_code, 69, "version {described}");
         }
@@ -345,7 +437,11 @@ async fn consumer_protocol_apis_work_in_every_version() {
             .with_group_id(group)
             .with_member_id(member_id)
             .with_member_epoch(-1);
-        assert_eq!(connection.ask(version, &leaving).await.error_code, 0, "version {version}");
+        assert_eq!(
+            connection.ask(version, &leaving).await.error_code,
+            0,
+            "version {version}"
+        );
     }
     lone.stop().await;
 }
@@ -367,15 +463,26 @@ async fn commit_may_use_the_epoch_before_a_concurrent_heartbeat() {
         .with_rebalance_timeout_ms(10_000)
         .with_subscribed_topic_names(Some(vec![name("t"), name("u")]))
         .with_topic_partitions(Some(Vec::new()));
-    let answer = member.ask_until_available(1, &joining, |answer| answer.error_code).await;
+    let answer = member
+        .ask_until_available(1, &joining, |answer| answer.error_code)
+        .await;
     assert_eq!((answer.error_code, answer.member_epoch), (0, 1));
     create(&mut lone.broker.client, "u", 1, &[]).await;
     let moved = async {
-        while member.ask_until_available(1, &beat(1), |answer| answer.error_code).await.member_epoch == 1 {}
+        while member
+            .ask_until_available(1, &beat(1), |answer| answer.error_code)
+            .await
+            .member_epoch
+            == 1
+        {}
     };
-    timeout(TEST_TIMEOUT, moved).await.expect("the new topic advances the epoch");
+    timeout(TEST_TIMEOUT, moved)
+        .await
+        .expect("the new topic advances the epoch");
     member.id = text("AAAAAAAAAAAAAAAAAAAAAQ");
-    let one = OffsetCommitRequestPartition::default().with_partition_index(0).with_committed_offset(7);
+    let one = OffsetCommitRequestPartition::default()
+        .with_partition_index(0)
+        .with_committed_offset(7);
     // Each case is the topics, the commit's epoch and the expected code. The member had `t` in epoch 1, and got `u` in
     // epoch 2.
     let cases: [(&[&str], i32, i16); 6] = [
@@ -389,7 +496,9 @@ async fn commit_may_use_the_epoch_before_a_concurrent_heartbeat() {
     for version in [8, 9] {
         for (topics, epoch, expected) in cases {
             let topics = topics.iter().map(|topic| {
-                OffsetCommitRequestTopic::default().with_name(name(topic)).with_partitions(vec![one.clone()])
+                OffsetCommitRequestTopic::default()
+                    .with_name(name(topic))
+                    .with_partitions(vec![one.clone()])
             });
             let request = OffsetCommitRequest::default()
                 .with_group_id(group.clone())
@@ -399,7 +508,11 @@ async fn commit_may_use_the_epoch_before_a_concurrent_heartbeat() {
             let answer = member.connection.ask(version, &request).await;
             let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
             let codes: Vec<_> = partitions.map(|partition| partition.error_code).collect();
-            assert_eq!(codes, vec![expected; answer.topics.len()], "version {version}, epoch {epoch}");
+            assert_eq!(
+                codes,
+                vec![expected; answer.topics.len()],
+                "version {version}, epoch {epoch}"
+            );
         }
     }
     lone.stop().await;

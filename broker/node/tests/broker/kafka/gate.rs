@@ -26,8 +26,15 @@ struct DenyAll {
 impl Gate for DenyAll {
     fn authorize(&self, request: &RequestContext) -> Result<(), Denied> {
         assert_eq!(&*request.principal, ANONYMOUS);
-        assert!(request.address.is_some_and(|address| address.ip().is_loopback()));
-        self.asked.lock().unwrap().insert((request.listener.to_string(), request.api));
+        assert!(
+            request
+                .address
+                .is_some_and(|address| address.ip().is_loopback())
+        );
+        self.asked
+            .lock()
+            .unwrap()
+            .insert((request.listener.to_string(), request.api));
         Err(Denied)
     }
 
@@ -48,15 +55,30 @@ impl Gate for DenyAll {
 impl DenyAll {
     fn asked_by(&self, listener: &str) -> BTreeSet<&'static str> {
         let asked = self.asked.lock().unwrap();
-        asked.iter().filter(|(by, _)| by == listener).map(|(_, api)| *api).collect()
+        asked
+            .iter()
+            .filter(|(by, _)| by == listener)
+            .map(|(_, api)| *api)
+            .collect()
     }
 }
 
 async fn start_denying_all(directory: &std::path::Path) -> (Arc<DenyAll>, RunningBroker) {
     let data_dir = directory.to_str().unwrap();
-    let args = ["--dev", "--data-dir", data_dir, "--grpc", ANY, "--kafka", ANY, "--http", ANY];
+    let args = [
+        "--dev",
+        "--data-dir",
+        data_dir,
+        "--grpc",
+        ANY,
+        "--kafka",
+        ANY,
+        "--http",
+        ANY,
+    ];
     let gate = Arc::new(DenyAll::default());
-    let running = RunningBroker::start_with_gate(Arc::<DenyAll>::clone(&gate), configured(&args)).await;
+    let running =
+        RunningBroker::start_with_gate(Arc::<DenyAll>::clone(&gate), configured(&args)).await;
     (gate, running)
 }
 
@@ -69,15 +91,26 @@ async fn every_kafka_api_passes_the_gate() {
 
     for sample in samples(Uuid::from_u128(7)) {
         let said = sample.ask(connection).await.unwrap();
-        let is_denied = [29, 30, 31, 53].iter().any(|code| said.contains(&format!("error_code: {code}")));
-        assert!(is_denied, "{} version {}: {said}", sample.api, sample.version);
+        let is_denied = [29, 30, 31, 53]
+            .iter()
+            .any(|code| said.contains(&format!("error_code: {code}")));
+        assert!(
+            is_denied,
+            "{} version {}: {said}",
+            sample.api, sample.version
+        );
     }
     let asked = gate.asked_by("PLAINTEXT");
     for api in Api::all() {
-        assert!(asked.contains(&*api.to_string()), "{api} did not pass the gate");
+        assert!(
+            asked.contains(&*api.to_string()),
+            "{api} did not pass the gate"
+        );
     }
     // With `acks=0` there is no response, so the connection is closed.
-    connection.send(9, &produce(0, "t", 0, batch(0, &["a"]))).await;
+    connection
+        .send(9, &produce(0, "t", 0, batch(0, &["a"])))
+        .await;
     connection.assert_closed().await;
     assert!(*gate.heard.lock().unwrap() > Api::all().count());
     running.stop().await.unwrap();
@@ -87,29 +120,50 @@ async fn every_kafka_api_passes_the_gate() {
 async fn every_grpc_method_passes_the_gate() {
     let directory = tempfile::tempdir().unwrap();
     let (gate, running) = start_denying_all(directory.path()).await;
-    let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{}", running.address)).unwrap();
+    let endpoint =
+        tonic::transport::Endpoint::from_shared(format!("http://{}", running.address)).unwrap();
     let mut channel = endpoint.connect().await.unwrap();
     let (clients, brokers) = (
         include_str!("../../../../../proto/proto/api.proto"),
         include_str!("../../../../../proto/proto/peer.proto"),
     );
     let (mut clients, brokers) = (methods(clients), methods(brokers));
-    clients.extend(methods(include_str!("../../../../../proto/proto/queues.proto")));
+    clients.extend(methods(include_str!(
+        "../../../../../proto/proto/queues.proto"
+    )));
     clients.extend(["Check", "Watch"].map(|method| format!("grpc.health.v1.Health/{method}")));
-    assert!(clients.len() > 20 && brokers.len() > 6, "{clients:?} {brokers:?}");
+    assert!(
+        clients.len() > 20 && brokers.len() > 6,
+        "{clients:?} {brokers:?}"
+    );
     for method in clients.iter().chain(&brokers) {
         let uri = format!("http://{}/{method}", running.address);
         let request = http::Request::post(uri).header("content-type", "application/grpc");
-        std::future::poll_fn(|context| channel.poll_ready(context)).await.unwrap();
-        let answer = channel.call(request.body(tonic::body::Body::empty()).unwrap()).await.unwrap();
-        let status = answer.headers().get("grpc-status").map(|status| status.to_str().unwrap().to_owned());
+        std::future::poll_fn(|context| channel.poll_ready(context))
+            .await
+            .unwrap();
+        let answer = channel
+            .call(request.body(tonic::body::Body::empty()).unwrap())
+            .await
+            .unwrap();
+        let status = answer
+            .headers()
+            .get("grpc-status")
+            .map(|status| status.to_str().unwrap().to_owned());
         assert_eq!(status.as_deref(), Some("7"), "{method}: permission denied");
     }
     let names = |methods: &[String]| -> BTreeSet<String> {
-        methods.iter().filter_map(|method| Some(method.split('/').nth(1)?.to_owned())).collect()
+        methods
+            .iter()
+            .filter_map(|method| Some(method.split('/').nth(1)?.to_owned()))
+            .collect()
     };
-    let asked =
-        |listener| -> BTreeSet<String> { gate.asked_by(listener).into_iter().map(str::to_owned).collect() };
+    let asked = |listener| -> BTreeSet<String> {
+        gate.asked_by(listener)
+            .into_iter()
+            .map(str::to_owned)
+            .collect()
+    };
     assert_eq!(asked(GRPC), names(&clients));
     assert_eq!(asked(BROKERS), names(&brokers));
     running.stop().await.unwrap();
@@ -125,7 +179,10 @@ async fn cross_origin_changes_are_rejected() {
         ("Host: localhost\r\nSec-Fetch-Site: same-site", "403"),
         ("Host: 127.0.0.1:1\r\nOrigin: http://127.0.0.1:2", "403"),
         ("Host: localhost\r\nOrigin: null", "403"),
-        ("Host: rebound.example\r\nOrigin: http://rebound.example", "403"),
+        (
+            "Host: rebound.example\r\nOrigin: http://rebound.example",
+            "403",
+        ),
         ("Host: localhost:1\r\nOrigin: http://localhost:1", "200"),
         ("Host: registry.example", "200"),
     ] {
@@ -135,7 +192,11 @@ async fn cross_origin_changes_are_rejected() {
             body.len()
         );
         let answer = door.raw(request.as_bytes()).await;
-        assert_eq!(answer.split(' ').nth(1), Some(status), "{headers}: {answer}");
+        assert_eq!(
+            answer.split(' ').nth(1),
+            Some(status),
+            "{headers}: {answer}"
+        );
     }
     let counted = door.get("/metrics").await.body;
     assert!(
@@ -145,9 +206,22 @@ async fn cross_origin_changes_are_rejected() {
 
     let address = format!("http://{}", running.address);
     let request = http::Request::post(format!("{address}/raftline.api.v1.Broker/DeleteTopic"));
-    let mut channel = tonic::transport::Endpoint::from_shared(address).unwrap().connect().await.unwrap();
-    std::future::poll_fn(|context| channel.poll_ready(context)).await.unwrap();
-    assert_eq!(channel.call(request.body(tonic::body::Body::empty()).unwrap()).await.unwrap().status(), 415);
+    let mut channel = tonic::transport::Endpoint::from_shared(address)
+        .unwrap()
+        .connect()
+        .await
+        .unwrap();
+    std::future::poll_fn(|context| channel.poll_ready(context))
+        .await
+        .unwrap();
+    assert_eq!(
+        channel
+            .call(request.body(tonic::body::Body::empty()).unwrap())
+            .await
+            .unwrap()
+            .status(),
+        415
+    );
     running.stop().await.unwrap();
 }
 
@@ -178,11 +252,20 @@ impl Gate for Revoking {
         }
         let mut produced = self.produced.lock().unwrap();
         *produced += 1;
-        if *produced > 1 + ALLOWED { Err(Denied) } else { Ok(()) }
+        if *produced > 1 + ALLOWED {
+            Err(Denied)
+        } else {
+            Ok(())
+        }
     }
 
     fn measure(&self, request: &RequestContext, _: Duration) {
-        *self.measured.lock().unwrap().entry(request.api).or_default() += 1;
+        *self
+            .measured
+            .lock()
+            .unwrap()
+            .entry(request.api)
+            .or_default() += 1;
     }
 }
 
@@ -204,19 +287,38 @@ async fn each_message_of_a_stream_passes_the_gate() {
         ANY,
     ];
     let gate = Arc::new(Revoking::default());
-    let mut running = RunningBroker::start_with_gate(Arc::<Revoking>::clone(&gate), configured(&args)).await;
+    let mut running =
+        RunningBroker::start_with_gate(Arc::<Revoking>::clone(&gate), configured(&args)).await;
     let client = &mut running.client;
     create(client, "t", 1, &[]).await;
     let from = Some(api::fetch_request::From::Start(true));
-    let request = api::FetchRequest { topic: "t".to_owned(), from, ..api::FetchRequest::default() };
+    let request = api::FetchRequest {
+        topic: "t".to_owned(),
+        from,
+        ..api::FetchRequest::default()
+    };
     let mut subscription = client.subscribe(request).await.unwrap().into_inner();
-    assert!(subscription.message().await.unwrap().unwrap().batches.is_empty());
+    assert!(
+        subscription
+            .message()
+            .await
+            .unwrap()
+            .unwrap()
+            .batches
+            .is_empty()
+    );
     let mut producing = ProduceStream::open(client).await;
     for offset in 0..ALLOWED as u64 {
         assert_eq!(producing.produce("t", 0, batch(0, &["a"])).await, offset);
-        assert_eq!(values(&subscription.message().await.unwrap().unwrap()), ["a"]);
+        assert_eq!(
+            values(&subscription.message().await.unwrap().unwrap()),
+            ["a"]
+        );
     }
-    let request = api::ProduceRequest { topic: "t".to_owned(), ..api::ProduceRequest::default() };
+    let request = api::ProduceRequest {
+        topic: "t".to_owned(),
+        ..api::ProduceRequest::default()
+    };
     let denied = producing.produce_error(request).await;
     assert_eq!(denied.code(), api::ErrorCode::NotAuthorized, "{denied:?}");
     drop((subscription, producing));
@@ -239,14 +341,36 @@ impl Gate for Slow {
 async fn responses_report_the_gates_throttle_time() {
     let directory = tempfile::tempdir().unwrap();
     let data_dir = directory.path().to_str().unwrap();
-    let args = ["--dev", "--data-dir", data_dir, "--grpc", ANY, "--kafka", ANY, "--http", ANY];
+    let args = [
+        "--dev",
+        "--data-dir",
+        data_dir,
+        "--grpc",
+        ANY,
+        "--kafka",
+        ANY,
+        "--http",
+        ANY,
+    ];
     let running = RunningBroker::start_with_gate(Arc::new(Slow), configured(&args)).await;
     let mut connection = Connection::open(&kafka_address(directory.path())).await;
     let told = [
-        connection.ask(3, &ApiVersionsRequest::default()).await.throttle_time_ms,
-        connection.ask(9, &MetadataRequest::default()).await.throttle_time_ms,
-        connection.ask(9, &produce(-1, "t", 0, batch(0, &["a"]))).await.throttle_time_ms,
-        connection.ask(12, &fetch("t", &[(0, 0, 100)])).await.throttle_time_ms,
+        connection
+            .ask(3, &ApiVersionsRequest::default())
+            .await
+            .throttle_time_ms,
+        connection
+            .ask(9, &MetadataRequest::default())
+            .await
+            .throttle_time_ms,
+        connection
+            .ask(9, &produce(-1, "t", 0, batch(0, &["a"])))
+            .await
+            .throttle_time_ms,
+        connection
+            .ask(12, &fetch("t", &[(0, 0, 100)]))
+            .await
+            .throttle_time_ms,
     ];
     assert_eq!(told, [3; 4]);
     running.stop().await.unwrap();
@@ -257,7 +381,11 @@ struct ReadOnly;
 
 impl Gate for ReadOnly {
     fn authorize(&self, request: &RequestContext) -> Result<(), Denied> {
-        if request.work == Work::Alter { Err(Denied) } else { Ok(()) }
+        if request.work == Work::Alter {
+            Err(Denied)
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -265,16 +393,35 @@ impl Gate for ReadOnly {
 async fn read_only_client_cannot_auto_create_a_topic() {
     let directory = tempfile::tempdir().unwrap();
     let data_dir = directory.path().to_str().unwrap();
-    let args = ["--dev", "--data-dir", data_dir, "--grpc", ANY, "--kafka", ANY, "--http", ANY];
+    let args = [
+        "--dev",
+        "--data-dir",
+        data_dir,
+        "--grpc",
+        ANY,
+        "--kafka",
+        ANY,
+        "--http",
+        ANY,
+    ];
     let mut running = RunningBroker::start_with_gate(Arc::new(ReadOnly), configured(&args)).await;
     let mut connection = Connection::open(&kafka_address(directory.path())).await;
     let topic = MetadataRequestTopic::default().with_name(Some(name("t")));
     let request = MetadataRequest::default().with_topics(Some(vec![topic]));
     assert_eq!(connection.ask(9, &request).await.topics[0].error_code, 29);
-    let request = api::MetadataRequest { topics: vec!["t".to_owned()], auto_create: true, consistency: 0 };
+    let request = api::MetadataRequest {
+        topics: vec!["t".to_owned()],
+        auto_create: true,
+        consistency: 0,
+    };
     let told = running.client.metadata(request).await.unwrap().into_inner();
     assert!(
-        told.topics[0].error.as_ref().unwrap().message.contains("you lack permission to create it"),
+        told.topics[0]
+            .error
+            .as_ref()
+            .unwrap()
+            .message
+            .contains("you lack permission to create it"),
         "{told:?}"
     );
     let all = MetadataRequest::default().with_topics(None);
@@ -287,9 +434,15 @@ async fn peer_frame_connections_pass_the_gate() {
     let directory = tempfile::tempdir().unwrap();
     let (gate, running) = start_denying_all(directory.path()).await;
     for preface in [b"\xb7RAFTL1B", b"\xb7RAFTL1C"] {
-        let mut stream = tokio::net::TcpStream::connect(running.address.to_string()).await.unwrap();
+        let mut stream = tokio::net::TcpStream::connect(running.address.to_string())
+            .await
+            .unwrap();
         stream.write_all(preface).await.unwrap();
-        assert_eq!(stream.read(&mut [0]).await.unwrap(), 0, "the connection is closed without a reply");
+        assert_eq!(
+            stream.read(&mut [0]).await.unwrap(),
+            0,
+            "the connection is closed without a reply"
+        );
     }
     assert!(gate.asked_by(BROKERS).into_iter().eq(["Bulk", "Control"]));
     running.stop().await.unwrap();

@@ -21,14 +21,24 @@ pub struct ThreeBrokers {
 impl ThreeBrokers {
     pub async fn start(directory: &Path) -> Self {
         let addresses = free_addresses(3).unwrap();
-        let peers: Vec<String> =
-            addresses.iter().zip(1..).map(|(address, node)| format!("--peer={node}={address}")).collect();
-        let directories: Vec<PathBuf> = (1..=3).map(|node| directory.join(format!("n{node}"))).collect();
+        let peers: Vec<String> = addresses
+            .iter()
+            .zip(1..)
+            .map(|(address, node)| format!("--peer={node}={address}"))
+            .collect();
+        let directories: Vec<PathBuf> = (1..=3)
+            .map(|node| directory.join(format!("n{node}")))
+            .collect();
         let (mut brokers, mut kafka) = (Vec::new(), Vec::new());
         for (data_dir, node) in directories.iter().zip(1..) {
             let id = i32::to_string(&node);
             let mut args = vec!["--cluster", "test", "--node-id", &id, "--workers", "1"];
-            args.extend(["--kafka", "127.0.0.1:0", "--data-dir", data_dir.to_str().unwrap()]);
+            args.extend([
+                "--kafka",
+                "127.0.0.1:0",
+                "--data-dir",
+                data_dir.to_str().unwrap(),
+            ]);
             args.extend(peers.iter().map(String::as_str));
             brokers.push(RunningBroker::start(configured(&args)).await);
             kafka.push(kafka_address(data_dir));
@@ -45,7 +55,9 @@ impl ThreeBrokers {
                 for address in &self.kafka {
                     let topic = Connection::open(address).await.described("t").await;
                     let partition = topic.partitions.first();
-                    seen.push(partition.map(|led| (led.leader_id.0, led.leader_epoch, topic.topic_id)));
+                    seen.push(
+                        partition.map(|led| (led.leader_id.0, led.leader_epoch, topic.topic_id)),
+                    );
                 }
                 if let Some(leader) = seen[0]
                     && leader.0 > 0
@@ -55,7 +67,9 @@ impl ThreeBrokers {
                 }
             }
         };
-        timeout(TEST_TIMEOUT, agreed).await.expect("all agree on a leader")
+        timeout(TEST_TIMEOUT, agreed)
+            .await
+            .expect("all agree on a leader")
     }
 
     /// Opens a Kafka connection to a broker.
@@ -90,9 +104,16 @@ async fn follower_names_the_leader_and_its_endpoint() {
                 .collect();
             let refused = only_produced(answer);
             assert_eq!(refused.error_code, 6, "version {version}");
-            let said = (refused.current_leader.leader_id, refused.current_leader.leader_epoch);
+            let said = (
+                refused.current_leader.leader_id,
+                refused.current_leader.leader_epoch,
+            );
             let is_told = version >= 10;
-            assert_eq!(said, if is_told { led } else { (BrokerId(-1), -1) }, "version {version}");
+            assert_eq!(
+                said,
+                if is_told { led } else { (BrokerId(-1), -1) },
+                "version {version}"
+            );
             assert_eq!(told, expected(&three, leader, is_told), "version {version}");
         }
         for version in [11, 12, 13, 15, 16, 18] {
@@ -104,9 +125,15 @@ async fn follower_names_the_leader_and_its_endpoint() {
 
     // A client with an old leader epoch gets the current epoch from the new leader.
     let to = leader % 3 + 1;
-    let transfer =
-        TransferRequest { topic: "t".to_owned(), partition: 0, to_node: Some(u32::try_from(to).unwrap()) };
-    assert_eq!(client.transfer(transfer).await.unwrap().into_inner().error, None);
+    let transfer = TransferRequest {
+        topic: "t".to_owned(),
+        partition: 0,
+        to_node: Some(u32::try_from(to).unwrap()),
+    };
+    assert_eq!(
+        client.transfer(transfer).await.unwrap().into_inner().error,
+        None
+    );
     let moved = async {
         loop {
             let (leader, later, _) = three.leader().await;
@@ -115,7 +142,9 @@ async fn follower_names_the_leader_and_its_endpoint() {
             }
         }
     };
-    let later = timeout(TEST_TIMEOUT, moved).await.expect("it is handed over");
+    let later = timeout(TEST_TIMEOUT, moved)
+        .await
+        .expect("it is handed over");
     assert!(later > epoch);
     let mut connection = three.connect(to).await;
     for version in [12, 16, 18] {
@@ -148,24 +177,39 @@ async fn partition_without_a_majority_has_no_leader() {
         }
     };
     let partition = timeout(TEST_TIMEOUT, unled).await.expect("it notices");
-    assert_eq!((partition.error_code, partition.replica_nodes.len()), (5, 3));
+    assert_eq!(
+        (partition.error_code, partition.replica_nodes.len()),
+        (5, 3)
+    );
     for version in [9, 13] {
         let request = produce_by_id(produce(-1, "t", 0, batch(0, &["a"])), id);
         let refused = only_produced(connection.ask::<ProduceRequest>(version, &request).await);
-        assert_eq!((refused.error_code, refused.current_leader.leader_id.0), (6, -1), "version {version}");
+        assert_eq!(
+            (refused.error_code, refused.current_leader.leader_id.0),
+            (6, -1),
+            "version {version}"
+        );
     }
     for version in [11, 18] {
         let request = fetch_by_id(fetch("t", &[(0, 0, i32::MAX)]), id);
         let answer = connection.ask::<FetchRequest>(version, &request).await;
         let refused = &answer.responses[0].partitions[0];
-        assert_eq!((refused.error_code, refused.current_leader.leader_id.0), (6, -1), "version {version}");
+        assert_eq!(
+            (refused.error_code, refused.current_leader.leader_id.0),
+            (6, -1),
+            "version {version}"
+        );
     }
     three.stop().await;
 }
 
 fn expected(three: &ThreeBrokers, leader: i32, is_told: bool) -> Vec<String> {
     let address = &three.kafka[usize::try_from(leader).unwrap() - 1];
-    if is_told { vec![format!("{leader}={address}")] } else { Vec::new() }
+    if is_told {
+        vec![format!("{leader}={address}")]
+    } else {
+        Vec::new()
+    }
 }
 
 fn assert_refused(
@@ -180,11 +224,26 @@ fn assert_refused(
         .iter()
         .map(|node| format!("{}={}:{}", node.node_id.0, &*node.host, node.port))
         .collect();
-    assert_eq!(told, expected(three, led.0.0, version >= 16), "version {version}");
+    assert_eq!(
+        told,
+        expected(three, led.0.0, version >= 16),
+        "version {version}"
+    );
     let refused = &answer.responses[0].partitions[0];
     assert_eq!(refused.error_code, error, "version {version}");
-    let said = (refused.current_leader.leader_id, refused.current_leader.leader_epoch);
-    assert_eq!(said, if version >= 12 { led } else { (BrokerId(-1), -1) }, "version {version}");
+    let said = (
+        refused.current_leader.leader_id,
+        refused.current_leader.leader_epoch,
+    );
+    assert_eq!(
+        said,
+        if version >= 12 {
+            led
+        } else {
+            (BrokerId(-1), -1)
+        },
+        "version {version}"
+    );
 }
 
 /// The leader reports an out-of-range offset only after a majority has confirmed its leadership. The other partition's
@@ -195,10 +254,22 @@ async fn out_of_range_error_is_returned_together_with_available_records() {
     let three = ThreeBrokers::start(directory.path()).await;
     create(&mut three.brokers[0].client.clone(), "t", 1, &[]).await;
     let mut connection = three.connect(three.leader().await.0).await;
-    assert_eq!(connection.produce(9, "t", 0, batch(0, &["a"])).await.error_code, 0);
+    assert_eq!(
+        connection
+            .produce(9, "t", 0, batch(0, &["a"]))
+            .await
+            .error_code,
+        0
+    );
     for _ in 0..20 {
-        let answer = connection.ask(4, &fetch("t", &[(0, 0, i32::MAX), (0, 99, i32::MAX)])).await;
-        let codes: Vec<_> = answer.responses[0].partitions.iter().map(|found| found.error_code).collect();
+        let answer = connection
+            .ask(4, &fetch("t", &[(0, 0, i32::MAX), (0, 99, i32::MAX)]))
+            .await;
+        let codes: Vec<_> = answer.responses[0]
+            .partitions
+            .iter()
+            .map(|found| found.error_code)
+            .collect();
         assert_eq!(codes, [0, 1]);
     }
     three.stop().await;
@@ -210,9 +281,19 @@ async fn any_broker_serves_offset_fetch() {
     let mut three = ThreeBrokers::start(directory.path()).await;
     create(&mut three.brokers[0].client, "t", 1, &[]).await;
     three.leader().await;
-    let offsets = vec![CommittedOffset { topic: "t".into(), offset: Some(7), ..<_>::default() }];
-    let commit = CommitOffsetsRequest { group: "g".into(), offsets, ..<_>::default() };
-    let fetch = OffsetFetchRequest::default().with_group_id(text("g").into()).with_topics(None);
+    let offsets = vec![CommittedOffset {
+        topic: "t".into(),
+        offset: Some(7),
+        ..<_>::default()
+    }];
+    let commit = CommitOffsetsRequest {
+        group: "g".into(),
+        offsets,
+        ..<_>::default()
+    };
+    let fetch = OffsetFetchRequest::default()
+        .with_group_id(text("g").into())
+        .with_topics(None);
     let told = async {
         while three.brokers[0]
             .client

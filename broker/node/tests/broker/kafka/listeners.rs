@@ -3,7 +3,8 @@
 use crate::common::{RunningBroker, TEST_TIMEOUT, batch, configured, create};
 use crate::kafka::client::{Connection, only_produced, produce, text};
 use kafka_protocol::messages::{
-    DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest, MetadataResponse, ProduceRequest,
+    DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest, MetadataResponse,
+    ProduceRequest,
 };
 use raftline_broker::free_addresses::free_addresses;
 use raftline_proto::api::TransferRequest;
@@ -23,12 +24,20 @@ const OUTSIDE_ALSO: [usize; 2] = [1, 2];
 impl TwoListenerCluster {
     async fn start(directory: &Path) -> Self {
         let addresses = free_addresses(3).unwrap();
-        let peers: Vec<String> =
-            addresses.iter().zip(1..).map(|(address, node)| format!("--peer={node}={address}")).collect();
-        let directories: Vec<PathBuf> = (1..=3).map(|node| directory.join(format!("n{node}"))).collect();
+        let peers: Vec<String> = addresses
+            .iter()
+            .zip(1..)
+            .map(|(address, node)| format!("--peer={node}={address}"))
+            .collect();
+        let directories: Vec<PathBuf> = (1..=3)
+            .map(|node| directory.join(format!("n{node}")))
+            .collect();
         let mut brokers = Vec::new();
         for (data_dir, node) in directories.iter().zip(1_usize..) {
-            let (id, told) = (node.to_string(), format!("outside=node{node}.example:1{node}092"));
+            let (id, told) = (
+                node.to_string(),
+                format!("outside=node{node}.example:1{node}092"),
+            );
             let mut args = vec!["--cluster", "test", "--node-id", &id, "--workers", "1"];
             args.extend(["--data-dir", data_dir.to_str().unwrap()]);
             if OUTSIDE_ALSO.contains(&node) {
@@ -40,14 +49,23 @@ impl TwoListenerCluster {
             args.extend(peers.iter().map(String::as_str));
             brokers.push(RunningBroker::start(configured(&args)).await);
         }
-        Self { brokers, directories }
+        Self {
+            brokers,
+            directories,
+        }
     }
 
     /// Returns the address that a broker's listener is bound to.
     fn bound(&self, node: usize, listener: &str) -> String {
-        let file =
-            if OUTSIDE_ALSO.contains(&node) { format!("kafka-{listener}.addr") } else { "kafka.addr".into() };
-        std::fs::read_to_string(self.directories[node - 1].join(file)).unwrap().trim().to_owned()
+        let file = if OUTSIDE_ALSO.contains(&node) {
+            format!("kafka-{listener}.addr")
+        } else {
+            "kafka.addr".into()
+        };
+        std::fs::read_to_string(self.directories[node - 1].join(file))
+            .unwrap()
+            .trim()
+            .to_owned()
     }
 
     async fn connect(&self, node: usize, listener: &str) -> Connection {
@@ -57,19 +75,28 @@ impl TwoListenerCluster {
     /// Returns the brokers that the listener should advertise.
     fn all(&self, listener: &str) -> BTreeSet<String> {
         match listener {
-            "inside" => (1..=3).map(|node| format!("{node}={}", self.bound(node, "inside"))).collect(),
-            _ => OUTSIDE_ALSO.iter().map(|node| format!("{node}=node{node}.example:1{node}092")).collect(),
+            "inside" => (1..=3)
+                .map(|node| format!("{node}={}", self.bound(node, "inside")))
+                .collect(),
+            _ => OUTSIDE_ALSO
+                .iter()
+                .map(|node| format!("{node}=node{node}.example:1{node}092"))
+                .collect(),
         }
     }
 }
 
 async fn metadata(connection: &mut Connection, version: i16) -> MetadataResponse {
-    connection.ask(version, &MetadataRequest::default().with_topics(None)).await
+    connection
+        .ask(version, &MetadataRequest::default().with_topics(None))
+        .await
 }
 
 fn advertised(answer: &MetadataResponse) -> BTreeSet<String> {
     let brokers = answer.brokers.iter();
-    brokers.map(|broker| format!("{}={}:{}", broker.node_id.0, &*broker.host, broker.port)).collect()
+    brokers
+        .map(|broker| format!("{}={}:{}", broker.node_id.0, &*broker.host, broker.port))
+        .collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -78,7 +105,13 @@ async fn client_gets_the_addresses_of_the_listener_that_it_used() {
     let three = TwoListenerCluster::start(directory.path()).await;
     let mut client = three.brokers[0].client.clone();
     create(&mut client, "t", 1, &[]).await;
-    for (node, listener) in [(1, "inside"), (2, "inside"), (3, "inside"), (1, "outside"), (2, "outside")] {
+    for (node, listener) in [
+        (1, "inside"),
+        (2, "inside"),
+        (3, "inside"),
+        (1, "outside"),
+        (2, "outside"),
+    ] {
         let all = three.all(listener);
         let mut connection = three.connect(node, listener).await;
         let complete = async {
@@ -89,8 +122,12 @@ async fn client_gets_the_addresses_of_the_listener_that_it_used() {
                 }
             }
         };
-        timeout(TEST_TIMEOUT, complete).await.unwrap_or_else(|_| panic!("{node} {listener}: never {all:?}"));
-        let described = connection.ask(1, &DescribeClusterRequest::default().with_endpoint_type(1)).await;
+        timeout(TEST_TIMEOUT, complete)
+            .await
+            .unwrap_or_else(|_| panic!("{node} {listener}: never {all:?}"));
+        let described = connection
+            .ask(1, &DescribeClusterRequest::default().with_endpoint_type(1))
+            .await;
         let described: BTreeSet<String> = described
             .brokers
             .iter()
@@ -99,7 +136,8 @@ async fn client_gets_the_addresses_of_the_listener_that_it_used() {
         assert_eq!(described, all, "{node} {listener}");
         let found = async {
             loop {
-                let request = FindCoordinatorRequest::default().with_coordinator_keys(vec![text("g")]);
+                let request =
+                    FindCoordinatorRequest::default().with_coordinator_keys(vec![text("g")]);
                 let found = connection.ask(4, &request).await.coordinators.remove(0);
                 if found.error_code == 0 {
                     let found = format!("{}={}:{}", found.node_id.0, &*found.host, found.port);
@@ -114,7 +152,9 @@ async fn client_gets_the_addresses_of_the_listener_that_it_used() {
                 }
             }
         };
-        timeout(TEST_TIMEOUT, found).await.expect("a coordinator is found");
+        timeout(TEST_TIMEOUT, found)
+            .await
+            .expect("a coordinator is found");
     }
     check_leader_visibility(&three).await;
     for broker in three.brokers {
@@ -132,15 +172,22 @@ async fn check_leader_visibility(three: &TwoListenerCluster) {
             let is_reached = listener == "inside" || OUTSIDE_ALSO.contains(&to);
             for version in [5, 6, 12] {
                 let answer = metadata(&mut connection, version).await;
-                let topic =
-                    answer.topics.iter().find(|topic| &*topic.name.as_ref().unwrap().0 == "t").unwrap();
+                let topic = answer
+                    .topics
+                    .iter()
+                    .find(|topic| &*topic.name.as_ref().unwrap().0 == "t")
+                    .unwrap();
                 let partition = &topic.partitions[0];
                 let expected = match (is_reached, version) {
                     (true, _) => (0, i32::try_from(to).unwrap()),
                     (false, 5) => (5, -1),
                     (false, _) => (72, -1),
                 };
-                assert_eq!((partition.error_code, partition.leader_id.0), expected, "{listener} {version}");
+                assert_eq!(
+                    (partition.error_code, partition.leader_id.0),
+                    expected,
+                    "{listener} {version}"
+                );
             }
             let request = produce(-1, "t", 0, batch(0, &["a"]));
             let answer = connection.ask::<ProduceRequest>(10, &request).await;
@@ -150,7 +197,10 @@ async fn check_leader_visibility(three: &TwoListenerCluster) {
                 .map(|node| format!("{}={}:{}", node.node_id.0, &*node.host, node.port))
                 .collect();
             assert_eq!(only_produced(answer).error_code, 6, "it is not the leader");
-            let expected = three.all(listener).into_iter().filter(|one| one.starts_with(&format!("{to}=")));
+            let expected = three
+                .all(listener)
+                .into_iter()
+                .filter(|one| one.starts_with(&format!("{to}=")));
             assert_eq!(told, expected.collect::<Vec<_>>(), "{listener}");
         }
     }
@@ -163,7 +213,11 @@ async fn lead(three: &TwoListenerCluster, to: usize) {
     let moved = async {
         loop {
             for broker in &three.brokers {
-                let request = TransferRequest { topic: "t".to_owned(), partition: 0, to_node };
+                let request = TransferRequest {
+                    topic: "t".to_owned(),
+                    partition: 0,
+                    to_node,
+                };
                 drop(broker.client.clone().transfer(request).await.unwrap());
             }
             if inside.described("t").await.partitions[0].leader_id.0 == i32::try_from(to).unwrap() {
@@ -171,5 +225,7 @@ async fn lead(three: &TwoListenerCluster, to: usize) {
             }
         }
     };
-    timeout(TEST_TIMEOUT, moved).await.expect("the leadership moves");
+    timeout(TEST_TIMEOUT, moved)
+        .await
+        .expect("the leadership moves");
 }

@@ -40,7 +40,9 @@ async fn acks_0_gets_no_response_and_a_failure_closes_the_connection() {
     let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     for _ in 0..3 {
-        connection.send(9, &produce(0, "t", 0, batch(0, &["a"]))).await;
+        connection
+            .send(9, &produce(0, "t", 0, batch(0, &["a"])))
+            .await;
     }
     assert!(connection.is_silent_for(Duration::from_millis(50)).await);
     let produced = connection.produce(9, "t", 0, batch(0, &["b"])).await;
@@ -66,8 +68,13 @@ async fn invalid_acks_values_are_rejected() {
     let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     for acks in [2, -2, i16::MAX] {
-        let answer = connection.ask(9, &produce(acks, "t", 0, batch(0, &["a"]))).await;
-        assert_eq!(answer.responses[0].partition_responses[0].error_code, 21, "acks {acks}");
+        let answer = connection
+            .ask(9, &produce(acks, "t", 0, batch(0, &["a"])))
+            .await;
+        assert_eq!(
+            answer.responses[0].partition_responses[0].error_code, 21,
+            "acks {acks}"
+        );
     }
     assert_eq!(end(&mut connection).await, 0);
     lone.stop().await;
@@ -85,16 +92,47 @@ async fn malformed_batches_are_rejected_and_nothing_is_appended() {
         ("a byte of a record", damaged.into(), 2),
         ("nothing", Bytes::new(), 2),
         ("half of it", good.slice(..good.len() / 2), 2),
-        ("a length of 2 GiB", changed(&good, &[(8, &number(i32::MAX))]), 10),
+        (
+            "a length of 2 GiB",
+            changed(&good, &[(8, &number(i32::MAX))]),
+            10,
+        ),
         ("a length of -1", changed(&good, &[(8, &number(-1))]), 2),
         ("a count of 4", changed(&good, &[(57, &number(4))]), 87),
-        ("a count of 2, but the last delta", changed(&good, &[(57, &number(2))]), 87),
-        ("one record fewer", changed(&good, &[(57, &number(2)), (23, &number(1))]), 87),
-        ("one record more", changed(&good, &[(57, &number(4)), (23, &number(3))]), 87),
-        ("no record", changed(&good, &[(57, &number(0)), (23, &number(-1))]), 87),
-        ("2 billion records", changed(&good, &[(57, &number(i32::MAX)), (23, &number(i32::MAX - 1))]), 87),
+        (
+            "a count of 2, but the last delta",
+            changed(&good, &[(57, &number(2))]),
+            87,
+        ),
+        (
+            "one record fewer",
+            changed(&good, &[(57, &number(2)), (23, &number(1))]),
+            87,
+        ),
+        (
+            "one record more",
+            changed(&good, &[(57, &number(4)), (23, &number(3))]),
+            87,
+        ),
+        (
+            "no record",
+            changed(&good, &[(57, &number(0)), (23, &number(-1))]),
+            87,
+        ),
+        (
+            "2 billion records",
+            changed(
+                &good,
+                &[(57, &number(i32::MAX)), (23, &number(i32::MAX - 1))],
+            ),
+            87,
+        ),
         ("a count of -1", changed(&good, &[(57, &number(-1))]), 87),
-        ("a base offset", changed(&good, &[(0, &5_i64.to_be_bytes())]), 87),
+        (
+            "a base offset",
+            changed(&good, &[(0, &5_i64.to_be_bytes())]),
+            87,
+        ),
         ("magic 1", changed(&good, &[(16, &[1])]), 87),
         ("magic 0", changed(&good, &[(16, &[0])]), 87),
         ("a control batch", changed(&good, &[(21, &[0, 0x20])]), 87),
@@ -108,7 +146,11 @@ async fn malformed_batches_are_rejected_and_nothing_is_appended() {
     ];
     for (what, bad, expected) in cases {
         assert_eq!(answer(&mut connection, bad).await, expected, "{what}");
-        assert_eq!(end(&mut connection).await, 0, "{what}: nothing was appended");
+        assert_eq!(
+            end(&mut connection).await,
+            0,
+            "{what}: nothing was appended"
+        );
     }
     assert_eq!(answer(&mut connection, good).await, 0);
     assert_eq!(end(&mut connection).await, 3);
@@ -118,7 +160,13 @@ async fn malformed_batches_are_rejected_and_nothing_is_appended() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn batch_over_max_message_bytes_is_rejected() {
     let mut lone = SingleBroker::start().await;
-    create(&mut lone.broker.client, "t", 1, &[("max.message.bytes", "1000")]).await;
+    create(
+        &mut lone.broker.client,
+        "t",
+        1,
+        &[("max.message.bytes", "1000")],
+    )
+    .await;
     let mut connection = lone.connect().await;
     let value = "x".repeat(1000);
     assert_eq!(answer(&mut connection, batch(0, &[&value])).await, 10);
@@ -130,22 +178,41 @@ async fn batch_over_max_message_bytes_is_rejected() {
 async fn zstd_needs_produce_version_7() {
     let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
-    for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+    for codec in [
+        Codec::None,
+        Codec::Gzip,
+        Codec::Snappy,
+        Codec::Lz4,
+        Codec::Zstd,
+    ] {
         let mut builder = Builder::new(codec);
         let value = "pack me ".repeat(100);
-        builder.push(Timestamp(0), None, Some(value.as_bytes()), &[]).unwrap();
+        builder
+            .push(Timestamp(0), None, Some(value.as_bytes()), &[])
+            .unwrap();
         let batch = builder.build();
         for version in [6, 7] {
             let produced = connection.produce(version, "t", 0, batch.clone()).await;
-            let expected = if codec == Codec::Zstd && version == 6 { 76 } else { 0 };
-            assert_eq!(produced.error_code, expected, "{codec:?}, version {version}");
+            let expected = if codec == Codec::Zstd && version == 6 {
+                76
+            } else {
+                0
+            };
+            assert_eq!(
+                produced.error_code, expected,
+                "{codec:?}, version {version}"
+            );
         }
     }
     // Kafka rejects old Fetch versions only if the topic's config specifies zstd, which no topic does here. Some
     // consumers support zstd but use version 4 (aiokafka, rskafka).
     for version in [4, 9, 10] {
         let found = connection.fetch(version, "t", 0, 7).await;
-        assert_eq!((found.error_code, batches(&found)), (0, vec![(7, 1), (8, 1)]), "version {version}");
+        assert_eq!(
+            (found.error_code, batches(&found)),
+            (0, vec![(7, 1), (8, 1)]),
+            "version {version}"
+        );
     }
     lone.stop().await;
 }
@@ -154,9 +221,15 @@ async fn zstd_needs_produce_version_7() {
 fn idempotent(producer_id: i64, epoch: u16, base_sequence: u32, values: &[&str]) -> Bytes {
     let mut builder = Builder::new(Codec::None);
     let id = ProducerId(u64::try_from(producer_id).unwrap());
-    builder.set_producer(ProducerBatch { id, epoch, base_sequence });
+    builder.set_producer(ProducerBatch {
+        id,
+        epoch,
+        base_sequence,
+    });
     for value in values {
-        builder.push(Timestamp(0), None, Some(value.as_bytes()), &[]).unwrap();
+        builder
+            .push(Timestamp(0), None, Some(value.as_bytes()), &[])
+            .unwrap();
     }
     builder.build()
 }
@@ -169,20 +242,37 @@ async fn idempotent_retry_gets_the_original_offset_after_a_restart() {
     let id = connection.ask(4, &request).await.producer_id.0;
     let mut offsets = Vec::new();
     for sequence in 0..8 {
-        let produced = connection.produce(9, "t", 0, idempotent(id, 0, sequence * 2, &["a", "b"])).await;
+        let produced = connection
+            .produce(9, "t", 0, idempotent(id, 0, sequence * 2, &["a", "b"]))
+            .await;
         offsets.push((produced.error_code, produced.base_offset));
     }
     assert_eq!(offsets, (0..8).map(|nth| (0, nth * 2)).collect::<Vec<_>>());
     let lone = lone.restart("t").await;
     let mut connection = lone.connect().await;
     for sequence in 3..8 {
-        let again = connection.produce(9, "t", 0, idempotent(id, 0, sequence * 2, &["a", "b"])).await;
+        let again = connection
+            .produce(9, "t", 0, idempotent(id, 0, sequence * 2, &["a", "b"]))
+            .await;
         let expected = (0, i64::from(sequence) * 2);
-        assert_eq!((again.error_code, again.base_offset), expected, "one of the last five");
+        assert_eq!(
+            (again.error_code, again.base_offset),
+            expected,
+            "one of the last five"
+        );
     }
-    assert_eq!(answer(&mut connection, idempotent(id, 0, 18, &["gap"])).await, 45);
-    assert_eq!(answer(&mut connection, idempotent(id, 1, 0, &["next epoch"])).await, 0);
-    assert_eq!(answer(&mut connection, idempotent(id, 0, 16, &["old epoch"])).await, 47);
+    assert_eq!(
+        answer(&mut connection, idempotent(id, 0, 18, &["gap"])).await,
+        45
+    );
+    assert_eq!(
+        answer(&mut connection, idempotent(id, 1, 0, &["next epoch"])).await,
+        0
+    );
+    assert_eq!(
+        answer(&mut connection, idempotent(id, 0, 16, &["old epoch"])).await,
+        47
+    );
     assert_eq!(end(&mut connection).await, 17);
     lone.stop().await;
 }
@@ -193,8 +283,17 @@ async fn each_partition_of_a_request_gets_its_own_result() {
     let mut connection = lone.connect().await;
     let mut request = produce(-1, "t", 0, batch(0, &["a"]));
     let partitions = &mut request.topic_data[0].partition_data;
-    for (index, records) in [(1, Some(batch(0, &["b"]))), (5, Some(batch(0, &["c"]))), (0, None)] {
-        partitions.push(partitions[0].clone().with_index(index).with_records(records));
+    for (index, records) in [
+        (1, Some(batch(0, &["b"]))),
+        (5, Some(batch(0, &["c"]))),
+        (0, None),
+    ] {
+        partitions.push(
+            partitions[0]
+                .clone()
+                .with_index(index)
+                .with_records(records),
+        );
     }
     let answer = connection.ask::<ProduceRequest>(9, &request).await;
     let answers: Vec<_> = answer.responses[0]
@@ -218,11 +317,24 @@ async fn response_identifies_the_invalid_record() {
     let bad = changed(&good, &[(at, &[8])]);
     for version in [7, 8, 9, 12] {
         let refused = connection.produce(version, "t", 0, bad.clone()).await;
-        assert_eq!((refused.error_code, refused.base_offset), (87, -1), "version {version}");
-        let named: Vec<i32> = refused.record_errors.iter().map(|record| record.batch_index).collect();
-        assert_eq!(named, if version >= 8 { vec![1] } else { vec![] }, "version {version}");
+        assert_eq!(
+            (refused.error_code, refused.base_offset),
+            (87, -1),
+            "version {version}"
+        );
+        let named: Vec<i32> = refused
+            .record_errors
+            .iter()
+            .map(|record| record.batch_index)
+            .collect();
+        assert_eq!(
+            named,
+            if version >= 8 { vec![1] } else { vec![] },
+            "version {version}"
+        );
         assert_eq!(refused.error_message.is_some(), version >= 8);
-        let explained = |record: &BatchIndexAndErrorMessage| record.batch_index_error_message.is_some();
+        let explained =
+            |record: &BatchIndexAndErrorMessage| record.batch_index_error_message.is_some();
         assert!(refused.record_errors.iter().all(explained));
     }
     assert_eq!(end(&mut connection).await, 0);
@@ -232,13 +344,27 @@ async fn response_identifies_the_invalid_record() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compacted_topic_rejects_records_without_a_key() {
     let mut lone = SingleBroker::start().await;
-    create(&mut lone.broker.client, "t", 1, &[("cleanup.policy", "compact")]).await;
+    create(
+        &mut lone.broker.client,
+        "t",
+        1,
+        &[("cleanup.policy", "compact")],
+    )
+    .await;
     let mut connection = lone.connect().await;
-    for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+    for codec in [
+        Codec::None,
+        Codec::Gzip,
+        Codec::Snappy,
+        Codec::Lz4,
+        Codec::Zstd,
+    ] {
         let batch = |keys: &[Option<&[u8]>]| {
             let mut builder = Builder::new(codec);
             for key in keys {
-                builder.push(Timestamp(0), *key, Some(b"value"), &[]).unwrap();
+                builder
+                    .push(Timestamp(0), *key, Some(b"value"), &[])
+                    .unwrap();
             }
             builder.build()
         };
@@ -247,12 +373,24 @@ async fn compacted_topic_rejects_records_without_a_key() {
             (&[None, Some(b"a"), Some(b""), None, None], &[0, 3, 4]),
         ] {
             let refused = connection.produce(9, "t", 0, batch(keys)).await;
-            let named: Vec<i32> = refused.record_errors.iter().map(|record| record.batch_index).collect();
+            let named: Vec<i32> = refused
+                .record_errors
+                .iter()
+                .map(|record| record.batch_index)
+                .collect();
             assert_eq!((refused.error_code, &*named), (87, blamed), "{codec:?}");
         }
         let many = connection.produce(9, "t", 0, batch(&[None; 1500])).await;
-        assert_eq!((many.error_code, many.record_errors.len()), (87, 1000), "{codec:?}");
-        assert_eq!(answer(&mut connection, batch(&[Some(b"a"), Some(b"b")])).await, 0, "{codec:?}");
+        assert_eq!(
+            (many.error_code, many.record_errors.len()),
+            (87, 1000),
+            "{codec:?}"
+        );
+        assert_eq!(
+            answer(&mut connection, batch(&[Some(b"a"), Some(b"b")])).await,
+            0,
+            "{codec:?}"
+        );
     }
     lone.stop().await;
 }
@@ -263,13 +401,25 @@ async fn sequence_numbers_wrap_around_to_zero() {
     let mut connection = lone.connect().await;
     let last = u32::try_from(i32::MAX).unwrap();
     // An unknown producer may start at any sequence (KIP-360). This one starts just before the wraparound.
-    for (sequence, values, offset) in
-        [(last - 1, &["a"][..], 0), (last, &["b", "c", "d"], 1), (2, &["e"], 4), (last, &["b", "c", "d"], 1)]
-    {
-        let produced = connection.produce(9, "t", 0, idempotent(7, 0, sequence, values)).await;
-        assert_eq!((produced.error_code, produced.base_offset), (0, offset), "sequence {sequence}");
+    for (sequence, values, offset) in [
+        (last - 1, &["a"][..], 0),
+        (last, &["b", "c", "d"], 1),
+        (2, &["e"], 4),
+        (last, &["b", "c", "d"], 1),
+    ] {
+        let produced = connection
+            .produce(9, "t", 0, idempotent(7, 0, sequence, values))
+            .await;
+        assert_eq!(
+            (produced.error_code, produced.base_offset),
+            (0, offset),
+            "sequence {sequence}"
+        );
     }
-    assert_eq!(answer(&mut connection, idempotent(7, 0, 4, &["gap"])).await, 45);
+    assert_eq!(
+        answer(&mut connection, idempotent(7, 0, 4, &["gap"])).await,
+        45
+    );
     assert_eq!(end(&mut connection).await, 5);
     lone.stop().await;
 }

@@ -12,8 +12,8 @@ use kafka_protocol::messages::describe_topic_partitions_request::{Cursor, TopicR
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, ApiKey, BrokerId, DescribeTopicPartitionsRequest,
-    ElectLeadersRequest, FindCoordinatorRequest, ListPartitionReassignmentsRequest, UnregisterBrokerRequest,
-    elect_leaders_request, elect_leaders_response,
+    ElectLeadersRequest, FindCoordinatorRequest, ListPartitionReassignmentsRequest,
+    UnregisterBrokerRequest, elect_leaders_request, elect_leaders_response,
 };
 use raftline_proto::api::PrioritizeBrokerRequest;
 use tokio::time::timeout;
@@ -27,7 +27,11 @@ async fn unregister_broker_rejects_unknown_brokers_and_brokers_with_replicas() {
             let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(broker));
             let answer = connection.ask(version, &request).await;
             let why = answer.error_message.unwrap_or_default();
-            assert!(answer.error_code == error && why.contains(told), "{}: {why}", answer.error_code);
+            assert!(
+                answer.error_code == error && why.contains(told),
+                "{}: {why}",
+                answer.error_code
+            );
         }
     }
 }
@@ -43,30 +47,47 @@ async fn elect_leaders_works_in_every_version() {
                 .with_partitions(vec![index])
         };
         let request = ElectLeadersRequest::default().with_timeout_ms(10_000);
-        let all = connection.ask(version, &request.clone().with_topic_partitions(None)).await;
+        let all = connection
+            .ask(version, &request.clone().with_topic_partitions(None))
+            .await;
         assert_eq!(
             (all.error_code, all.replica_election_results.len()),
             (0, 0),
             "version {version}: {all:?}"
         );
-        let request = request.with_topic_partitions(Some(vec![topic("t", 1), topic("t", 2), topic("u", 0)]));
+        let request =
+            request.with_topic_partitions(Some(vec![topic("t", 1), topic("t", 2), topic("u", 0)]));
         let mut kinds = vec![request.clone()];
         if version >= 1 {
             kinds.push(request.clone().with_election_type(1));
-            let unknown = connection.ask(version, &request.with_election_type(2)).await;
+            let unknown = connection
+                .ask(version, &request.with_election_type(2))
+                .await;
             assert_eq!(unknown.error_code, 42);
         }
         for request in kinds {
             let answer = connection.ask(version, &request).await;
             let told = answer.replica_election_results.iter().flat_map(|topic| {
                 let told = |partition: &elect_leaders_response::PartitionResult| {
-                    (topic.topic.to_string(), partition.partition_id, partition.error_code)
+                    (
+                        topic.topic.to_string(),
+                        partition.partition_id,
+                        partition.error_code,
+                    )
                 };
                 topic.partition_result.iter().map(told).collect::<Vec<_>>()
             });
             let told: Vec<_> = told.collect();
-            let expected = [("t".to_owned(), 1, 84), ("t".to_owned(), 2, 3), ("u".to_owned(), 0, 3)];
-            assert_eq!((answer.error_code, told), (0, expected.to_vec()), "version {version}");
+            let expected = [
+                ("t".to_owned(), 1, 84),
+                ("t".to_owned(), 2, 3),
+                ("u".to_owned(), 0, 3),
+            ];
+            assert_eq!(
+                (answer.error_code, told),
+                (0, expected.to_vec()),
+                "version {version}"
+            );
         }
     }
     lone.stop().await;
@@ -90,27 +111,47 @@ async fn alter_partition_reassignments_validates_each_partition() {
     ];
     for version in served(&mut connection, ApiKey::AlterPartitionReassignments).await {
         for (topic, index, replicas, expected) in cases.clone() {
-            let partition =
-                ReassignablePartition::default().with_partition_index(index).with_replicas(replicas.clone());
-            let topic = ReassignableTopic::default().with_name(name(topic)).with_partitions(vec![partition]);
+            let partition = ReassignablePartition::default()
+                .with_partition_index(index)
+                .with_replicas(replicas.clone());
+            let topic = ReassignableTopic::default()
+                .with_name(name(topic))
+                .with_partitions(vec![partition]);
             let request = AlterPartitionReassignmentsRequest::default()
                 .with_topics(vec![topic])
                 .with_timeout_ms(10_000);
             let answer = connection.ask(version, &request).await;
             let partition = &answer.responses[0].partitions[0];
-            let found = (answer.error_code, partition.partition_index, partition.error_code);
-            assert_eq!(found, (0, index, expected), "version {version}, {replicas:?}: {partition:?}");
+            let found = (
+                answer.error_code,
+                partition.partition_index,
+                partition.error_code,
+            );
+            assert_eq!(
+                found,
+                (0, index, expected),
+                "version {version}, {replicas:?}: {partition:?}"
+            );
             let why = partition.error_message.as_ref().map(|why| why.len());
-            assert_eq!(why.is_some_and(|length| length > 0), expected != 0, "{partition:?}");
+            assert_eq!(
+                why.is_some_and(|length| length > 0),
+                expected != 0,
+                "{partition:?}"
+            );
         }
     }
     let partition = ReassignablePartition::default().with_replicas(brokers(&[1, 2]));
-    let topic = ReassignableTopic::default().with_name(name("t")).with_partitions(vec![partition]);
+    let topic = ReassignableTopic::default()
+        .with_name(name("t"))
+        .with_partitions(vec![partition]);
     let request = AlterPartitionReassignmentsRequest::default()
         .with_topics(vec![topic])
         .with_allow_replication_factor_change(false);
     let answer = connection.ask(1, &request).await;
-    assert_eq!(answer.responses[0].partitions[0].error_code, 38, "it would have two replicas");
+    assert_eq!(
+        answer.responses[0].partitions[0].error_code, 38,
+        "it would have two replicas"
+    );
     lone.stop().await;
 }
 
@@ -119,8 +160,14 @@ async fn list_partition_reassignments_is_empty_without_reassignments() {
     let lone = SingleBroker::with_topic("t", 2).await;
     let mut connection = lone.connect().await;
     for version in served(&mut connection, ApiKey::ListPartitionReassignments).await {
-        let answer = connection.ask(version, &ListPartitionReassignmentsRequest::default()).await;
-        assert_eq!((answer.error_code, answer.topics.len()), (0, 0), "version {version}");
+        let answer = connection
+            .ask(version, &ListPartitionReassignmentsRequest::default())
+            .await;
+        assert_eq!(
+            (answer.error_code, answer.topics.len()),
+            (0, 0),
+            "version {version}"
+        );
     }
     lone.stop().await;
 }
@@ -138,29 +185,51 @@ async fn describe_topic_partitions_paginates() {
         (vec![], 0, Some(("t", 2)), "t 0 [2]", Some(("u", 0))),
         (vec![], 2, Some(("t", 2)), "t 0 [2], u 0 [0]", None),
         (vec![], 9, Some(("t", 7)), "t 0 [], u 0 [0]", None),
-        (vec!["missing", "?", "u"], 9, None, "? 17 [], missing 3 [], u 0 [0]", None),
+        (
+            vec!["missing", "?", "u"],
+            9,
+            None,
+            "? 17 [], missing 3 [], u 0 [0]",
+            None,
+        ),
         (vec!["u"], 9, Some(("t", 0)), "u 42 []", None),
         (vec!["u"], 9, Some(("u", -1)), "u 42 []", None),
     ];
     for version in served(&mut connection, ApiKey::DescribeTopicPartitions).await {
         for (names, limit, cursor, expected, next) in cases.clone() {
             let cursor = cursor.map(|(topic, index)| {
-                Cursor::default().with_topic_name(name(topic)).with_partition_index(index)
+                Cursor::default()
+                    .with_topic_name(name(topic))
+                    .with_partition_index(index)
             });
             let request = DescribeTopicPartitionsRequest::default()
                 .with_topics(
-                    names.iter().map(|topic| TopicRequest::default().with_name(name(topic))).collect(),
+                    names
+                        .iter()
+                        .map(|topic| TopicRequest::default().with_name(name(topic)))
+                        .collect(),
                 )
                 .with_response_partition_limit(limit)
                 .with_cursor(cursor);
             let answer = connection.ask(version, &request).await;
             let told = answer.topics.iter().map(|topic| {
-                let indexes: Vec<i32> = topic.partitions.iter().map(|it| it.partition_index).collect();
-                format!("{} {} {indexes:?}", topic.name.as_ref().unwrap().as_str(), topic.error_code)
+                let indexes: Vec<i32> = topic
+                    .partitions
+                    .iter()
+                    .map(|it| it.partition_index)
+                    .collect();
+                format!(
+                    "{} {} {indexes:?}",
+                    topic.name.as_ref().unwrap().as_str(),
+                    topic.error_code
+                )
             });
             assert_eq!(told.collect::<Vec<_>>().join(", "), expected, "{request:?}");
             assert_eq!(
-                answer.next_cursor.as_ref().map(|at| (at.topic_name.as_str(), at.partition_index)),
+                answer
+                    .next_cursor
+                    .as_ref()
+                    .map(|at| (at.topic_name.as_str(), at.partition_index)),
                 next
             );
         }
@@ -172,13 +241,21 @@ async fn describe_topic_partitions_paginates() {
 async fn move_to(connection: &mut Connection, topic: &str, partitions: i32, replicas: &[i32]) {
     let wanted: Vec<BrokerId> = replicas.iter().copied().map(BrokerId).collect();
     let to = |index| {
-        ReassignablePartition::default().with_partition_index(index).with_replicas(Some(wanted.clone()))
+        ReassignablePartition::default()
+            .with_partition_index(index)
+            .with_replicas(Some(wanted.clone()))
     };
     let asked = ReassignableTopic::default().with_name(name(topic));
     let asked = asked.with_partitions((0..partitions).map(to).collect());
     let request = AlterPartitionReassignmentsRequest::default().with_topics(vec![asked]);
     let answer = connection.ask(1, &request.with_timeout_ms(10_000)).await;
-    assert!(answer.responses[0].partitions.iter().all(|partition| partition.error_code == 0), "{answer:?}");
+    assert!(
+        answer.responses[0]
+            .partitions
+            .iter()
+            .all(|partition| partition.error_code == 0),
+        "{answer:?}"
+    );
     let moved = async {
         let request = ListPartitionReassignmentsRequest::default().with_topics(None);
         while !connection.ask(0, &request).await.topics.is_empty() {}
@@ -189,9 +266,17 @@ async fn move_to(connection: &mut Connection, topic: &str, partitions: i32, repl
     }
     let request = DescribeTopicPartitionsRequest::default()
         .with_topics(vec![TopicRequest::default().with_name(name(topic))]);
-    let paged = connection.ask(0, &request).await.topics.remove(0).partitions;
+    let paged = connection
+        .ask(0, &request)
+        .await
+        .topics
+        .remove(0)
+        .partitions;
     assert!(
-        !paged.is_empty() && paged.iter().all(|partition| partition.replica_nodes == wanted),
+        !paged.is_empty()
+            && paged
+                .iter()
+                .all(|partition| partition.replica_nodes == wanted),
         "{paged:?}"
     );
 }
@@ -206,9 +291,15 @@ async fn elect_leaders_picks_the_preferred_replica_after_each_reassignment() {
     let others: Vec<i32> = (1..=3).filter(|node| *node != leader).collect();
 
     // The first leader moves to the end of the list and is then removed, so another replica must take over first.
-    for replicas in [vec![others[0], others[1], leader], vec![others[1], others[0]], vec![others[0]]] {
+    for replicas in [
+        vec![others[0], others[1], leader],
+        vec![others[1], others[0]],
+        vec![others[0]],
+    ] {
         move_to(&mut connection, "t", 1, &replicas).await;
-        let topic = TopicPartitions::default().with_topic(name("t")).with_partitions(vec![0]);
+        let topic = TopicPartitions::default()
+            .with_topic(name("t"))
+            .with_partitions(vec![0]);
         let request = ElectLeadersRequest::default().with_topic_partitions(Some(vec![topic]));
         let elected = async {
             loop {
@@ -221,8 +312,14 @@ async fn elect_leaders_picks_the_preferred_replica_after_each_reassignment() {
                 }
             }
         };
-        timeout(TEST_TIMEOUT, elected).await.expect("the preferred replica leads");
-        assert_eq!(three.leader().await.0, replicas[0], "and every broker knows, with a replica or without");
+        timeout(TEST_TIMEOUT, elected)
+            .await
+            .expect("the preferred replica leads");
+        assert_eq!(
+            three.leader().await.0,
+            replicas[0],
+            "and every broker knows, with a replica or without"
+        );
     }
     three.stop().await;
 }
@@ -235,19 +332,33 @@ async fn elect_leaders_skips_a_broker_with_leader_priority_zero() {
     create(&mut client, "t", 1, &[]).await;
     let mut connection = three.connect(1).await;
     move_to(&mut connection, "t", 1, &[1, 2, 3]).await;
-    client.prioritize_broker(PrioritizeBrokerRequest { node: 1, leader_priority: 0 }).await.unwrap();
-    let topic = TopicPartitions::default().with_topic(name("t")).with_partitions(vec![0]);
+    client
+        .prioritize_broker(PrioritizeBrokerRequest {
+            node: 1,
+            leader_priority: 0,
+        })
+        .await
+        .unwrap();
+    let topic = TopicPartitions::default()
+        .with_topic(name("t"))
+        .with_partitions(vec![0]);
     let request = ElectLeadersRequest::default().with_topic_partitions(Some(vec![topic]));
     let elected = async {
         loop {
             let answer = connection.ask(2, &request).await;
             let leader = connection.described("t").await.partitions[0].leader_id.0;
-            if (answer.replica_election_results[0].partition_result[0].error_code, leader) == (84, 2) {
+            if (
+                answer.replica_election_results[0].partition_result[0].error_code,
+                leader,
+            ) == (84, 2)
+            {
                 return;
             }
         }
     };
-    timeout(TEST_TIMEOUT, elected).await.expect("the next replica is the preferred one");
+    timeout(TEST_TIMEOUT, elected)
+        .await
+        .expect("the next replica is the preferred one");
     three.stop().await;
 }
 
@@ -263,7 +374,9 @@ async fn coordinator(connection: &mut Connection, group: &str) -> i32 {
             assert_eq!(answer.error_code, 15, "{answer:?}");
         }
     };
-    timeout(TEST_TIMEOUT, found).await.expect("it has a coordinator")
+    timeout(TEST_TIMEOUT, found)
+        .await
+        .expect("it has a coordinator")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -281,11 +394,15 @@ async fn group_coordinator_moves_with_its_offsets_partition() {
         let before = coordinator(&mut any, GROUP).await;
         let mut at = three.connect(before).await;
         let committing = async { while commit(&mut at, GROUP, offset + 1).await != 0 {} };
-        timeout(TEST_TIMEOUT, committing).await.expect("the coordinator takes it");
+        timeout(TEST_TIMEOUT, committing)
+            .await
+            .expect("the coordinator takes it");
         offset += 1;
         move_to(&mut any, INTERNAL, partitions, &[node]).await;
         let moved = async { while coordinator(&mut any, GROUP).await != node {} };
-        timeout(TEST_TIMEOUT, moved).await.expect("the coordinator is where the partition is");
+        timeout(TEST_TIMEOUT, moved)
+            .await
+            .expect("the coordinator is where the partition is");
         let mut there = three.connect(node).await;
         let read = async {
             loop {
@@ -296,7 +413,10 @@ async fn group_coordinator_moves_with_its_offsets_partition() {
                 }
             }
         };
-        assert_eq!(timeout(TEST_TIMEOUT, read).await.expect("it answers"), offset);
+        assert_eq!(
+            timeout(TEST_TIMEOUT, read).await.expect("it answers"),
+            offset
+        );
     }
     three.stop().await;
 }

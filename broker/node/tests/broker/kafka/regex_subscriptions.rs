@@ -34,15 +34,26 @@ impl Member {
     async fn over(mut connection: Connection, group: &str) -> Self {
         let group = GroupId(text(group));
         // This creates the offsets topic.
-        let request = FindCoordinatorRequest::default().with_coordinator_keys(vec![group.0.clone()]);
-        let found = async { while connection.ask(4, &request).await.coordinators[0].error_code == 15 {} };
-        timeout(TEST_TIMEOUT, found).await.expect("the group gets a coordinator");
-        Self { connection, group, epoch: 0, owned: BTreeMap::new() }
+        let request =
+            FindCoordinatorRequest::default().with_coordinator_keys(vec![group.0.clone()]);
+        let found =
+            async { while connection.ask(4, &request).await.coordinators[0].error_code == 15 {} };
+        timeout(TEST_TIMEOUT, found)
+            .await
+            .expect("the group gets a coordinator");
+        Self {
+            connection,
+            group,
+            epoch: 0,
+            owned: BTreeMap::new(),
+        }
     }
 
     fn request(&self) -> ConsumerGroupHeartbeatRequest {
         let owned = self.owned.iter().map(|(id, partitions)| {
-            TopicPartitions::default().with_topic_id(*id).with_partitions(partitions.clone())
+            TopicPartitions::default()
+                .with_topic_id(*id)
+                .with_partitions(partitions.clone())
         });
         ConsumerGroupHeartbeatRequest::default()
             .with_group_id(self.group.clone())
@@ -60,7 +71,10 @@ impl Member {
     }
 
     /// Sends a heartbeat, and retries while the coordinator is unavailable.
-    async fn ask(&mut self, request: &ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse {
+    async fn ask(
+        &mut self,
+        request: &ConsumerGroupHeartbeatRequest,
+    ) -> ConsumerGroupHeartbeatResponse {
         let connection = &mut self.connection;
         let answered = async {
             loop {
@@ -70,7 +84,9 @@ impl Member {
                 }
             }
         };
-        timeout(TEST_TIMEOUT, answered).await.expect("the coordinator becomes available")
+        timeout(TEST_TIMEOUT, answered)
+            .await
+            .expect("the coordinator becomes available")
     }
 
     /// Sends a heartbeat that must succeed, and applies its response.
@@ -80,14 +96,18 @@ impl Member {
         self.epoch = answer.member_epoch;
         if let Some(assignment) = answer.assignment {
             let topics = assignment.topic_partitions.into_iter();
-            self.owned = topics.map(|topic| (topic.topic_id, topic.partitions)).collect();
+            self.owned = topics
+                .map(|topic| (topic.topic_id, topic.partitions))
+                .collect();
         }
     }
 
     /// Sends heartbeats until the member owns exactly the expected number of partitions of each topic.
     async fn owns(&mut self, expected: &[(&str, usize)]) {
-        let expected: BTreeMap<String, usize> =
-            expected.iter().map(|(topic, count)| ((*topic).to_owned(), *count)).collect();
+        let expected: BTreeMap<String, usize> = expected
+            .iter()
+            .map(|(topic, count)| ((*topic).to_owned(), *count))
+            .collect();
         let owned = async {
             loop {
                 let request = self.request();
@@ -97,7 +117,9 @@ impl Member {
                 }
             }
         };
-        timeout(TEST_TIMEOUT, owned).await.expect("the member gets what it is subscribed to");
+        timeout(TEST_TIMEOUT, owned)
+            .await
+            .expect("the member gets what it is subscribed to");
     }
 
     /// Returns the number of partitions that the member owns, by topic name.
@@ -106,18 +128,31 @@ impl Member {
         let topics = self.connection.ask(12, &request).await.topics;
         let name = |id: &Uuid| {
             let found = topics.iter().find(|topic| topic.topic_id == *id);
-            found.and_then(|topic| topic.name.as_ref()).map_or(id.to_string(), |name| name.to_string())
+            found
+                .and_then(|topic| topic.name.as_ref())
+                .map_or(id.to_string(), |name| name.to_string())
         };
-        self.owned.iter().map(|(id, partitions)| (name(id), partitions.len())).collect()
+        self.owned
+            .iter()
+            .map(|(id, partitions)| (name(id), partitions.len()))
+            .collect()
     }
 
     /// Returns the member's subscribed topics and regex, from ConsumerGroupDescribe.
     async fn described(&mut self) -> (Vec<String>, Option<String>) {
-        let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![self.group.clone()]);
+        let request =
+            ConsumerGroupDescribeRequest::default().with_group_ids(vec![self.group.clone()]);
         let mut answer = self.connection.ask(1, &request).await;
         let member = answer.groups.remove(0).members.remove(0);
-        let names = member.subscribed_topic_names.iter().map(|name| name.to_string()).collect();
-        (names, member.subscribed_topic_regex.map(|regex| regex.to_string()))
+        let names = member
+            .subscribed_topic_names
+            .iter()
+            .map(|name| name.to_string())
+            .collect();
+        (
+            names,
+            member.subscribed_topic_regex.map(|regex| regex.to_string()),
+        )
     }
 }
 
@@ -136,13 +171,27 @@ async fn regex_subscription_follows_topic_creation_and_deletion() {
     let joining = member.joining(&[], Some("orders.*"));
     member.heartbeat(&joining).await;
     let expected = [("orders".to_owned(), 2), ("orders-v2".to_owned(), 1)];
-    assert_eq!(member.named().await, expected.into(), "the whole name is matched, in the first heartbeat");
-    assert_eq!(member.described().await, (vec![], Some("orders.*".to_owned())));
+    assert_eq!(
+        member.named().await,
+        expected.into(),
+        "the whole name is matched, in the first heartbeat"
+    );
+    assert_eq!(
+        member.described().await,
+        (vec![], Some("orders.*".to_owned()))
+    );
     create(&mut lone.broker.client, "orders-v3", 1, &[]).await;
-    member.owns(&[("orders", 2), ("orders-v2", 1), ("orders-v3", 1)]).await;
+    member
+        .owns(&[("orders", 2), ("orders-v2", 1), ("orders-v3", 1)])
+        .await;
     let gone = DeleteTopicState::default().with_name(Some(name("orders-v2")));
-    let request = DeleteTopicsRequest::default().with_topics(vec![gone]).with_timeout_ms(10_000);
-    assert_eq!(member.connection.ask(6, &request).await.responses[0].error_code, 0);
+    let request = DeleteTopicsRequest::default()
+        .with_topics(vec![gone])
+        .with_timeout_ms(10_000);
+    assert_eq!(
+        member.connection.ask(6, &request).await.responses[0].error_code,
+        0
+    );
     member.owns(&[("orders", 2), ("orders-v3", 1)]).await;
     lone.stop().await;
 }
@@ -153,11 +202,20 @@ async fn names_and_regex_are_combined_until_the_regex_is_cleared() {
     let mut member = Member::of(&lone, "g").await;
     let joining = member.joining(&["reorders"], Some("orders-.*"));
     member.heartbeat(&joining).await;
-    assert_eq!(member.named().await, [("reorders".to_owned(), 1)].into(), "names come first");
+    assert_eq!(
+        member.named().await,
+        [("reorders".to_owned(), 1)].into(),
+        "names come first"
+    );
     member.owns(&[("reorders", 1), ("orders-v2", 1)]).await;
-    assert_eq!(member.described().await, (vec!["reorders".to_owned()], Some("orders-.*".to_owned())));
+    assert_eq!(
+        member.described().await,
+        (vec!["reorders".to_owned()], Some("orders-.*".to_owned()))
+    );
     // Changing the names without sending a regex keeps the regex.
-    let renaming = member.request().with_subscribed_topic_names(Some(vec![name("orders")]));
+    let renaming = member
+        .request()
+        .with_subscribed_topic_names(Some(vec![name("orders")]));
     member.heartbeat(&renaming).await;
     member.owns(&[("orders", 2), ("orders-v2", 1)]).await;
     let dropping = member.request().with_subscribed_topic_regex(Some(text("")));
@@ -177,8 +235,13 @@ async fn regex_subscription_survives_a_coordinator_restart() {
     let mut lone = lone.restart("orders").await;
     member.connection = lone.connect().await;
     create(&mut lone.broker.client, "recycled", 1, &[]).await;
-    member.owns(&[("reorders", 1), ("orders-v2", 1), ("recycled", 1)]).await;
-    assert_eq!(member.described().await.1.as_deref(), Some("re.*|orders-.*"));
+    member
+        .owns(&[("reorders", 1), ("orders-v2", 1), ("recycled", 1)])
+        .await;
+    assert_eq!(
+        member.described().await.1.as_deref(),
+        Some("re.*|orders-.*")
+    );
     lone.stop().await;
 }
 
@@ -208,16 +271,25 @@ async fn invalid_regex_is_rejected_with_the_reason() {
     ] {
         let joining = member.joining(&["orders"], Some(regex));
         let answer = member.ask(&joining).await;
-        let said = answer.error_message.map(|message| message.to_string()).unwrap_or_default();
+        let said = answer
+            .error_message
+            .map(|message| message.to_string())
+            .unwrap_or_default();
         assert_eq!(answer.error_code, 128, "{said}");
         assert!(said.contains(reason) && said.len() < 400, "{said}");
     }
     let joining = member.joining(&["orders"], Some("re.*"));
     member.heartbeat(&joining).await;
     member.owns(&[("orders", 2), ("reorders", 1)]).await;
-    let spoiling = member.request().with_subscribed_topic_regex(Some(text("re.*)")));
+    let spoiling = member
+        .request()
+        .with_subscribed_topic_regex(Some(text("re.*)")));
     assert_eq!(member.ask(&spoiling).await.error_code, 128);
-    assert_eq!(member.described().await.1.as_deref(), Some("re.*"), "it stays as it was");
+    assert_eq!(
+        member.described().await.1.as_deref(),
+        Some("re.*"),
+        "it stays as it was"
+    );
     lone.stop().await;
 }
 
@@ -225,11 +297,15 @@ async fn invalid_regex_is_rejected_with_the_reason() {
 async fn regex_subscription_follows_permission_changes() {
     let secured = SecuredBroker::start("").await;
     secured.create("t2").await;
-    secured.grant(Permission::Allow, "ann", "read group:g, read topic:t").await;
+    secured
+        .grant(Permission::Allow, "ann", "read group:g, read topic:t")
+        .await;
     let mut member = Member::over(secured.connect("ann").await, "g").await;
     member.heartbeat(&member.joining(&[], Some("t.*"))).await;
     member.owns(&[("t", 1)]).await;
-    secured.grant(Permission::Allow, "ann", "read topic:t2").await;
+    secured
+        .grant(Permission::Allow, "ann", "read topic:t2")
+        .await;
     member.owns(&[("t", 1), ("t2", 1)]).await;
     secured.grant(Permission::Deny, "ann", "all topic:t").await;
     member.owns(&[("t2", 1)]).await;

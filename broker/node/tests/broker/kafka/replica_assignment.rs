@@ -21,7 +21,9 @@ fn topic(called: &str, counts: (i32, i16), partitions: Placed<'_>) -> CreateTopi
         .with_num_partitions(counts.0)
         .with_replication_factor(counts.1)
         .with_assignments(assignment.collect());
-    CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(10_000)
+    CreateTopicsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(10_000)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -46,10 +48,29 @@ async fn replica_assignments_are_validated_and_applied() {
         }
     }
     let wanted = topic("t", none, &[(1, &[1]), (0, &[1])]);
-    let validated = connection.ask(7, &wanted.clone().with_validate_only(true)).await.topics.remove(0);
-    assert_eq!((validated.error_code, validated.num_partitions, validated.replication_factor), (0, 2, 1));
+    let validated = connection
+        .ask(7, &wanted.clone().with_validate_only(true))
+        .await
+        .topics
+        .remove(0);
+    assert_eq!(
+        (
+            validated.error_code,
+            validated.num_partitions,
+            validated.replication_factor
+        ),
+        (0, 2, 1)
+    );
     let made = connection.ask(7, &wanted).await.topics.remove(0);
-    assert_eq!((made.error_code, made.num_partitions, made.replication_factor), (0, 2, 1), "{made:?}");
+    assert_eq!(
+        (
+            made.error_code,
+            made.num_partitions,
+            made.replication_factor
+        ),
+        (0, 2, 1),
+        "{made:?}"
+    );
     assert_eq!(connection.described("t").await.partitions.len(), 2);
 
     let more = |brokers: &[&[i32]]| {
@@ -61,13 +82,23 @@ async fn replica_assignments_are_validated_and_applied() {
             .with_name(name("t"))
             .with_count(4)
             .with_assignments(Some(assignment.collect()));
-        CreatePartitionsRequest::default().with_topics(vec![topic]).with_timeout_ms(10_000)
+        CreatePartitionsRequest::default()
+            .with_topics(vec![topic])
+            .with_timeout_ms(10_000)
     };
-    for wrong in [&[&[1][..]][..], &[&[1], &[2]], &[&[1], &[1], &[1]], &[&[1, 1], &[1, 1]]] {
+    for wrong in [
+        &[&[1][..]][..],
+        &[&[1], &[2]],
+        &[&[1], &[1], &[1]],
+        &[&[1, 1], &[1, 1]],
+    ] {
         let answer = connection.ask(3, &more(wrong)).await.results.remove(0);
         assert_eq!(answer.error_code, 39, "{wrong:?}: {answer:?}");
     }
-    assert_eq!(connection.ask(3, &more(&[&[1], &[1]])).await.results[0].error_code, 0);
+    assert_eq!(
+        connection.ask(3, &more(&[&[1], &[1]])).await.results[0].error_code,
+        0
+    );
     assert_eq!(connection.described("t").await.partitions.len(), 4);
     lone.stop().await;
 }

@@ -39,21 +39,39 @@ impl Capped {
     async fn start(flags: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let child = Command::new("sh")
-            .args(["-c", &format!("ulimit -d {} && exec \"$@\"", CAP_MIB << 10), "sh"])
-            .args([env!("CARGO_BIN_EXE_raftlined"), "--dev", "--shards", "1", "--log-level", "error"])
+            .args([
+                "-c",
+                &format!("ulimit -d {} && exec \"$@\"", CAP_MIB << 10),
+                "sh",
+            ])
+            .args([
+                env!("CARGO_BIN_EXE_raftlined"),
+                "--dev",
+                "--shards",
+                "1",
+                "--log-level",
+                "error",
+            ])
             .args(["--grpc", ANY, "--kafka", ANY, "--http", ANY, "--data-dir"])
             .arg(directory.path())
             .args(flags)
             .stdout(Stdio::null())
             .spawn()
             .unwrap();
-        let mut broker = Self { child, directory, grpc: String::new() };
+        let mut broker = Self {
+            child,
+            directory,
+            grpc: String::new(),
+        };
         broker.grpc = broker.address(ADDRESS_FILE).await;
         broker
     }
 
     async fn address(&self, file: &str) -> String {
-        until(async || std::fs::read_to_string(self.directory.path().join(file)).ok()).await.trim().to_owned()
+        until(async || std::fs::read_to_string(self.directory.path().join(file)).ok())
+            .await
+            .trim()
+            .to_owned()
     }
 
     async fn kafka(&self) -> Connection {
@@ -64,7 +82,10 @@ impl Capped {
     async fn assert_peak_below(&self, mib: usize) {
         assert!(self.kafka().await.is_served().await);
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
-        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+        let line = status
+            .lines()
+            .find_map(|line| line.strip_prefix("VmHWM:"))
+            .unwrap();
         let peak = line.trim_end_matches("kB").trim().parse::<usize>().unwrap() >> 10;
         println!("peak resident memory: {peak} MiB");
         assert!(peak < mib, "the broker used {peak} MiB");
@@ -81,17 +102,23 @@ impl Drop for Capped {
 /// Announces a message of `mib` MiB, sends all but the last MiB, and returns the status with which the call fails.
 async fn stall(channel: Channel, method: &str, mib: usize) -> Code {
     let prefix = [&[0][..], &u32::try_from(mib * MIB).unwrap().to_be_bytes()].concat();
-    let chunks =
-        std::iter::once(prefix.into()).chain(std::iter::repeat_n(Bytes::from_static(&ZEROS), mib - 1));
+    let chunks = std::iter::once(prefix.into())
+        .chain(std::iter::repeat_n(Bytes::from_static(&ZEROS), mib - 1));
     let frames = tokio_stream::iter(chunks).chain(tokio_stream::pending());
     let body = StreamBody::new(frames.map(|chunk| Ok::<_, Status>(Frame::data(chunk))));
     let request = hyper::Request::post(format!("/raftline.api.v1.Broker/{method}"))
         .header("content-type", "application/grpc")
         .body(tonic::body::Body::new(body));
-    let (head, body) = channel.oneshot(request.unwrap()).await.unwrap().into_parts();
+    let (head, body) = channel
+        .oneshot(request.unwrap())
+        .await
+        .unwrap()
+        .into_parts();
     match Status::from_header_map(&head.headers) {
         Some(status) => status.code(),
-        None => Status::from_header_map(body.collect().await.unwrap().trailers().unwrap()).unwrap().code(),
+        None => Status::from_header_map(body.collect().await.unwrap().trailers().unwrap())
+            .unwrap()
+            .code(),
     }
 }
 
@@ -100,16 +127,26 @@ async fn unfinished_grpc_messages_share_a_budget() {
     let broker = Capped::start(&["--acls", "enforce"]).await;
     let mut calls = JoinSet::new();
     for connection in 0..12 {
-        let channel =
-            Endpoint::from_shared(format!("http://{}", broker.grpc)).unwrap().connect().await.unwrap();
-        let (method, mib) = if connection % 2 == 0 { ("Produce", 31) } else { ("Metadata", 4) };
+        let channel = Endpoint::from_shared(format!("http://{}", broker.grpc))
+            .unwrap()
+            .connect()
+            .await
+            .unwrap();
+        let (method, mib) = if connection % 2 == 0 {
+            ("Produce", 31)
+        } else {
+            ("Metadata", 4)
+        };
         for _ in 0..32 {
             calls.spawn(stall(channel.clone(), method, mib));
         }
     }
     // One principal's share holds at most 16 of these messages. Failed waiters may pass their turn to a few more.
     for _ in 0..100 {
-        let failed = timeout(TEST_TIMEOUT, calls.join_next()).await.unwrap().unwrap();
+        let failed = timeout(TEST_TIMEOUT, calls.join_next())
+            .await
+            .unwrap()
+            .unwrap();
         assert_eq!(failed.unwrap(), Code::ResourceExhausted);
     }
     broker.assert_peak_below(400).await;
@@ -121,9 +158,17 @@ async fn idle_streams_and_connections_do_not_keep_their_largest_request() {
     let (mut client, batch) = (connect(&broker.grpc).await, Bytes::from(vec![1; 24 * MIB]));
     let mut idle = Vec::new();
     for _ in 0..16 {
-        let (mut stream, mut kafka) = (ProduceStream::open(&mut client).await, broker.kafka().await);
-        let request = api::ProduceRequest { topic: "t".into(), batch: batch.clone(), ..<_>::default() };
-        assert_eq!(stream.produce_error(request).await.code(), api::ErrorCode::NotAuthorized);
+        let (mut stream, mut kafka) =
+            (ProduceStream::open(&mut client).await, broker.kafka().await);
+        let request = api::ProduceRequest {
+            topic: "t".into(),
+            batch: batch.clone(),
+            ..<_>::default()
+        };
+        assert_eq!(
+            stream.produce_error(request).await.code(),
+            api::ErrorCode::NotAuthorized
+        );
         assert_eq!(kafka.produce(9, "t", 0, batch.clone()).await.error_code, 29);
         idle.push((stream, kafka));
     }
@@ -133,7 +178,10 @@ async fn idle_streams_and_connections_do_not_keep_their_largest_request() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unfinished_http_bodies_share_a_budget() {
     let broker = Capped::start(&[]).await;
-    let (http, mut uploads) = (HttpClient(broker.address(HTTP_ADDRESS_FILE).await), JoinSet::new());
+    let (http, mut uploads) = (
+        HttpClient(broker.address(HTTP_ADDRESS_FILE).await),
+        JoinSet::new(),
+    );
     let head = format!(
         "POST /subjects/s/versions HTTP/1.1\r\nHost: {}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n",
         http.0,
@@ -153,7 +201,11 @@ async fn unfinished_http_bodies_share_a_budget() {
         let line = format!("raftline_memory_budget_used_bytes{{budget=\"http_bodies\"}} {bytes}");
         let scrape = b"GET /metrics HTTP/1.1\r\nConnection: close\r\n\r\n";
         until(async || {
-            http.raw(scrape).await.lines().any(|found| found.trim_end_matches(".0") == line).then_some(())
+            http.raw(scrape)
+                .await
+                .lines()
+                .any(|found| found.trim_end_matches(".0") == line)
+                .then_some(())
         })
         .await;
     };
@@ -168,7 +220,9 @@ async fn many_connections_decompress_only_a_few_batches_at_a_time() {
     let broker = Capped::start(&[]).await;
     create(&mut connect(&broker.grpc).await, "t", 1, &[]).await;
     let mut builder = Builder::new(Codec::Zstd);
-    builder.push(Timestamp(0), None, Some(&vec![0; 15 * MIB]), &[]).unwrap();
+    builder
+        .push(Timestamp(0), None, Some(&vec![0; 15 * MIB]), &[])
+        .unwrap();
     let (request, mut producers) = (produce(-1, "t", 0, builder.build()), JoinSet::new());
     for _ in 0..64 {
         let (mut kafka, request) = (broker.kafka().await, request.clone());
@@ -184,7 +238,14 @@ async fn many_connections_decompress_only_a_few_batches_at_a_time() {
 async fn max_connections_can_exceed_the_default() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
+    setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: limit.maximum,
+            ..limit
+        },
+    )
+    .unwrap();
     let broker = Capped::start(&["--max-connections", "2200"]).await;
     let mut open = Vec::new();
     for number in 0..2200 {
@@ -192,5 +253,8 @@ async fn max_connections_can_exceed_the_default() {
         assert!(open[number].is_served().await, "connection {number}");
     }
     assert!(!broker.kafka().await.is_served().await);
-    assert!(open[0].is_served().await, "the oldest connection was not evicted");
+    assert!(
+        open[0].is_served().await,
+        "the oldest connection was not evicted"
+    );
 }

@@ -12,7 +12,9 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
-use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use kafka_protocol::messages::delete_records_request::{
+    DeleteRecordsPartition, DeleteRecordsTopic,
+};
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
@@ -22,7 +24,9 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopic};
+use kafka_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopic,
+};
 use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
@@ -52,7 +56,12 @@ fn sample<R: Request<Response: Debug>>(request: impl Fn(i16) -> R) -> Vec<Sample
     let read = |version, answer| format!("{:?}", decode::<R>(version, 0, answer).unwrap());
     // The crate cannot encode ApiVersions v5, which `handshake.rs` sends by hand.
     (api.first_version()..=api.last_version().min(R::VERSIONS.max))
-        .map(|version| Sample { api, version, frame: frame(version, 0, &request(version)), read })
+        .map(|version| Sample {
+            api,
+            version,
+            frame: frame(version, 0, &request(version)),
+            read,
+        })
         .collect()
 }
 
@@ -83,7 +92,8 @@ pub fn samples(id: Uuid) -> Vec<Sample> {
             MetadataRequest::default().with_topics(Some(vec![topic]))
         }),
         sample(|_| {
-            CreateTopicsRequest::default().with_topics(vec![CreatableTopic::default().with_name(topic())])
+            CreateTopicsRequest::default()
+                .with_topics(vec![CreatableTopic::default().with_name(topic())])
         }),
         sample(|version| match version {
             ..6 => DeleteTopicsRequest::default().with_topic_names(vec![name("gone")]),
@@ -98,42 +108,55 @@ pub fn samples(id: Uuid) -> Vec<Sample> {
         }),
         sample(|_| {
             DescribeConfigsRequest::default().with_resources(vec![
-                DescribeConfigsResource::default().with_resource_type(2).with_resource_name(text("t")),
+                DescribeConfigsResource::default()
+                    .with_resource_type(2)
+                    .with_resource_name(text("t")),
             ])
         }),
         sample(|_| {
             AlterConfigsRequest::default().with_resources(vec![
-                AlterConfigsResource::default().with_resource_type(2).with_resource_name(text("t")),
+                AlterConfigsResource::default()
+                    .with_resource_type(2)
+                    .with_resource_name(text("t")),
             ])
         }),
         sample(|_| {
             IncrementalAlterConfigsRequest::default().with_resources(vec![
-                IncrementalResource::default().with_resource_type(2).with_resource_name(text("t")),
+                IncrementalResource::default()
+                    .with_resource_type(2)
+                    .with_resource_name(text("t")),
             ])
         }),
         sample(|_| DescribeLogDirsRequest::default()),
         sample(|_| DescribeClusterRequest::default()),
         sample(|_| UnregisterBrokerRequest::default()),
         sample(|_| {
-            let topic = TopicPartitions::default().with_topic(topic()).with_partitions(vec![0]);
+            let topic = TopicPartitions::default()
+                .with_topic(topic())
+                .with_partitions(vec![0]);
             ElectLeadersRequest::default().with_topic_partitions(Some(vec![topic]))
         }),
         sample(|_| AlterPartitionReassignmentsRequest::default()),
         sample(|_| ListPartitionReassignmentsRequest::default()),
         sample(|_| {
-            let topic = describe_topic_partitions_request::TopicRequest::default().with_name(topic());
+            let topic =
+                describe_topic_partitions_request::TopicRequest::default().with_name(topic());
             DescribeTopicPartitionsRequest::default().with_topics(vec![topic])
         }),
         sample(|_| InitProducerIdRequest::default().with_transactional_id(None)),
         sample(|_| crate::kafka::transactions::add_request("x", (0, 0), &["t"])),
         sample(|_| {
-            AddOffsetsToTxnRequest::default().with_transactional_id(text("x").into()).with_group_id(group())
+            AddOffsetsToTxnRequest::default()
+                .with_transactional_id(text("x").into())
+                .with_group_id(group())
         }),
         sample(|_| EndTxnRequest::default().with_transactional_id(text("x").into())),
         sample(|_| crate::kafka::transactions::marker_request((0, 0), false)),
         sample(|_| crate::kafka::transactions::offsets_request("x", (0, 0), 0)),
         sample(|_| crate::kafka::transactions::producers_request()),
-        sample(|_| DescribeTransactionsRequest::default().with_transactional_ids(vec![text("x").into()])),
+        sample(|_| {
+            DescribeTransactionsRequest::default().with_transactional_ids(vec![text("x").into()])
+        }),
         sample(|_| ListTransactionsRequest::default()),
         sample(|_| DescribeAclsRequest::default()),
         sample(|_| CreateAclsRequest::default().with_creations(vec![AclCreation::default()])),
@@ -141,20 +164,26 @@ pub fn samples(id: Uuid) -> Vec<Sample> {
         sample(|_| {
             let topic = OffsetCommitRequestTopic::default().with_name(topic());
             let topic = topic.with_partitions(vec![OffsetCommitRequestPartition::default()]);
-            OffsetCommitRequest::default().with_group_id(group()).with_topics(vec![topic])
+            OffsetCommitRequest::default()
+                .with_group_id(group())
+                .with_topics(vec![topic])
         }),
         sample(|version| match version {
             ..8 => {
-                let topic =
-                    OffsetFetchRequestTopic::default().with_name(topic()).with_partition_indexes(vec![0]);
-                OffsetFetchRequest::default().with_group_id(group()).with_topics(Some(vec![topic]))
+                let topic = OffsetFetchRequestTopic::default()
+                    .with_name(topic())
+                    .with_partition_indexes(vec![0]);
+                OffsetFetchRequest::default()
+                    .with_group_id(group())
+                    .with_topics(Some(vec![topic]))
             }
             8.. => {
                 let topic = offset_fetch_request::OffsetFetchRequestTopics::default()
                     .with_name(topic())
                     .with_partition_indexes(vec![0]);
-                let group =
-                    OffsetFetchRequestGroup::default().with_group_id(group()).with_topics(Some(vec![topic]));
+                let group = OffsetFetchRequestGroup::default()
+                    .with_group_id(group())
+                    .with_topics(Some(vec![topic]));
                 OffsetFetchRequest::default().with_groups(vec![group])
             }
         }),
@@ -170,7 +199,8 @@ pub fn samples(id: Uuid) -> Vec<Sample> {
         sample(|_| ListGroupsRequest::default()),
         sample(|_| DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text("gone"))])),
         sample(|_| {
-            let topic = offset_delete_request::OffsetDeleteRequestTopic::default().with_name(topic());
+            let topic =
+                offset_delete_request::OffsetDeleteRequestTopic::default().with_name(topic());
             OffsetDeleteRequest::default()
                 .with_group_id(group())
                 .with_topics(vec![topic.with_partitions(vec![<_>::default()])])
@@ -195,10 +225,16 @@ pub fn samples(id: Uuid) -> Vec<Sample> {
         sample(|_| DescribeClientQuotasRequest::default()),
         sample(|_| AlterClientQuotasRequest::default().with_entries(vec![<_>::default()])),
         sample(|_| DescribeUserScramCredentialsRequest::default()),
-        sample(|_| AlterUserScramCredentialsRequest::default().with_deletions(vec![<_>::default()])),
+        sample(|_| {
+            AlterUserScramCredentialsRequest::default().with_deletions(vec![<_>::default()])
+        }),
     ];
     let all: Vec<_> = all.into_iter().flatten().collect();
-    Api::all()
-        .for_each(|api| assert!(all.iter().any(|sample| sample.api == api), "there is no sample of {api}"));
+    Api::all().for_each(|api| {
+        assert!(
+            all.iter().any(|sample| sample.api == api),
+            "there is no sample of {api}"
+        )
+    });
     all
 }

@@ -11,10 +11,14 @@ mod tls;
 use crate::common::{RunningBroker, TEST_TIMEOUT, configured};
 use crate::kafka::client::{Connection, text};
 use bytes::Bytes;
-use kafka_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
+use kafka_protocol::messages::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+};
 use raftline_broker::clock::Clock;
 use raftline_broker::config::Config;
-use raftline_proto::access::{Acl, CLUSTER_NAME, Operation, Permission, ResourceType, ScramMechanism};
+use raftline_proto::access::{
+    Acl, CLUSTER_NAME, Operation, Permission, ResourceType, ScramMechanism,
+};
 use raftline_proto::api;
 use raftline_proto::ids::NodeId;
 use raftline_security::dev::{Authority, TokenIssuer};
@@ -43,7 +47,11 @@ impl SecuredBroker {
         certificates(&directory.path().join("other"), 3);
         std::fs::write(directory.path().join("jwks"), issuer.jwks()).unwrap();
         let broker = RunningBroker::start(config(directory.path(), flags)).await;
-        let secured = Self { broker, issuer, directory };
+        let secured = Self {
+            broker,
+            issuer,
+            directory,
+        };
         secured.create("t").await;
         secured.set_password("pencil").await;
         secured
@@ -58,7 +66,10 @@ impl SecuredBroker {
     }
 
     pub fn kafka(&self, listener: &str) -> String {
-        std::fs::read_to_string(self.path(&format!("data/kafka-{listener}.addr"))).unwrap().trim().to_owned()
+        std::fs::read_to_string(self.path(&format!("data/kafka-{listener}.addr")))
+            .unwrap()
+            .trim()
+            .to_owned()
     }
 
     /// Returns an `Authorization` header value that is valid for an hour.
@@ -76,7 +87,13 @@ impl SecuredBroker {
 
     pub async fn connect(&self, user: &str) -> Connection {
         let mut connection = Connection::open(&self.kafka("sasl")).await;
-        assert_eq!(connection.log_in_with_token(&self.bearer(user)).await.error_code, 0);
+        assert_eq!(
+            connection
+                .log_in_with_token(&self.bearer(user))
+                .await
+                .error_code,
+            0
+        );
         connection
     }
 
@@ -92,21 +109,40 @@ impl SecuredBroker {
             "{line} HTTP/1.1\r\n{header}Connection: close\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
         );
-        self.broker.http.as_ref().unwrap().raw(request.as_bytes()).await
+        self.broker
+            .http
+            .as_ref()
+            .unwrap()
+            .raw(request.as_bytes())
+            .await
     }
 
     pub async fn metric(&self, name: &str) -> f64 {
         let all = self.http(&self.bearer("root"), "GET /metrics", "").await;
         all.lines()
-            .find_map(|line| line.strip_prefix("raftline_")?.strip_prefix(name)?.trim().parse().ok())
+            .find_map(|line| {
+                line.strip_prefix("raftline_")?
+                    .strip_prefix(name)?
+                    .trim()
+                    .parse()
+                    .ok()
+            })
             .expect(name)
     }
 
     pub async fn create(&self, topic: &str) {
-        let request = api::CreateTopicRequest { name: topic.into(), partitions: 1, ..<_>::default() };
-        let made =
-            until(async || self.grpc().create_topic(self.request_as("root", request.clone())).await.ok())
-                .await;
+        let request = api::CreateTopicRequest {
+            name: topic.into(),
+            partitions: 1,
+            ..<_>::default()
+        };
+        let made = until(async || {
+            self.grpc()
+                .create_topic(self.request_as("root", request.clone()))
+                .await
+                .ok()
+        })
+        .await;
         assert_eq!(made.into_inner().error, None);
     }
 
@@ -116,12 +152,24 @@ impl SecuredBroker {
                 scram::salted_password(*mechanism, &Secret::new(password), b"salt", 4096).into();
             (
                 mechanism.to_string(),
-                api::SaltedPassword { iterations: 4096, salt: "salt".into(), salted_password },
+                api::SaltedPassword {
+                    iterations: 4096,
+                    salt: "salt".into(),
+                    salted_password,
+                },
             )
         });
-        let request = api::SetUserRequest { name: "ann".into(), credentials: credentials.collect() };
+        let request = api::SetUserRequest {
+            name: "ann".into(),
+            credentials: credentials.collect(),
+        };
         assert_eq!(
-            self.grpc().set_user(self.request_as("root", request)).await.unwrap().into_inner().error,
+            self.grpc()
+                .set_user(self.request_as("root", request))
+                .await
+                .unwrap()
+                .into_inner()
+                .error,
             None
         );
     }
@@ -130,7 +178,8 @@ impl SecuredBroker {
     pub async fn grant(&self, permission: Permission, user: &str, rights: &str) {
         let create = rights.split_terminator(", ").map(|right| {
             let (operation, resource) = right.split_once(' ').unwrap();
-            let (resource_type, name) = resource.split_once(':').unwrap_or((resource, CLUSTER_NAME));
+            let (resource_type, name) =
+                resource.split_once(':').unwrap_or((resource, CLUSTER_NAME));
             let codes = [
                 resource_type.parse::<ResourceType>().unwrap().code(),
                 3,
@@ -138,13 +187,24 @@ impl SecuredBroker {
                 permission.code(),
             ];
             api::Acl::from(
-                &Acl::from_parts(codes.map(i32::from), [name, &format!("User:{user}"), "127.0.0.0/31"])
-                    .unwrap(),
+                &Acl::from_parts(
+                    codes.map(i32::from),
+                    [name, &format!("User:{user}"), "127.0.0.0/31"],
+                )
+                .unwrap(),
             )
         });
-        let request = api::AlterAclsRequest { create: create.collect(), delete: Vec::new() };
+        let request = api::AlterAclsRequest {
+            create: create.collect(),
+            delete: Vec::new(),
+        };
         assert_eq!(
-            self.grpc().alter_acls(self.request_as("root", request)).await.unwrap().into_inner().error,
+            self.grpc()
+                .alter_acls(self.request_as("root", request))
+                .await
+                .unwrap()
+                .into_inner()
+                .error,
             None
         );
     }
@@ -155,11 +215,18 @@ impl Connection {
     pub async fn open_from(ip: &str, address: &str) -> Self {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.bind(format!("{ip}:0").parse().unwrap()).unwrap();
-        Self::over(Box::<TcpStream>::new(socket.connect(address.parse().unwrap()).await.unwrap()))
+        Self::over(Box::<TcpStream>::new(
+            socket.connect(address.parse().unwrap()).await.unwrap(),
+        ))
     }
 
     pub async fn handshake(&mut self, version: i16, mechanism: &str) -> i16 {
-        self.ask(version, &SaslHandshakeRequest::default().with_mechanism(text(mechanism))).await.error_code
+        self.ask(
+            version,
+            &SaslHandshakeRequest::default().with_mechanism(text(mechanism)),
+        )
+        .await
+        .error_code
     }
 
     pub async fn authenticate(&mut self, version: i16, message: &str) -> SaslAuthenticateResponse {
@@ -172,17 +239,23 @@ impl Connection {
 
     pub async fn log_in_with_token(&mut self, bearer: &str) -> SaslAuthenticateResponse {
         assert_eq!(self.handshake(1, "OAUTHBEARER").await, 0);
-        self.authenticate(2, &format!("n,,\x01auth={bearer}\x01\x01")).await
+        self.authenticate(2, &format!("n,,\x01auth={bearer}\x01\x01"))
+            .await
     }
 
-    pub async fn log_in_with_password(&mut self, user: &str, password: &str) -> SaslAuthenticateResponse {
+    pub async fn log_in_with_password(
+        &mut self,
+        user: &str,
+        password: &str,
+    ) -> SaslAuthenticateResponse {
         assert_eq!(self.handshake(1, "PLAIN").await, 0);
         self.authenticate(2, &format!("\0{user}\0{password}")).await
     }
 
     /// Returns true if a Metadata request gets any response.
     pub async fn is_served(&mut self) -> bool {
-        self.send(9, &kafka_protocol::messages::MetadataRequest::default()).await;
+        self.send(9, &kafka_protocol::messages::MetadataRequest::default())
+            .await;
         self.frame().await.is_some()
     }
 }
@@ -192,16 +265,28 @@ pub fn config(directory: &Path, flags: &str) -> Config {
                  --kafka=sasl=sasl://#,open=#,tls=sasl+tls://#,mtls=mtls://#,optional=optional+sasl+tls://# \
                  --tls-ca=@/ca.pem --tls-cert=@/node-1.pem --tls-key=@/node-1.key --peer-tls=required \
                  --oauth-jwks=@/jwks --oauth-issuer=i --oauth-audience=a --oauth-clock-skew-ms=0";
-    let kept = usual.split(' ').filter(|flag| !flags.contains(flag.split_inclusive('=').next().unwrap()));
-    let all = kept
-        .chain(flags.split_whitespace())
-        .map(|flag| flag.replace('#', "127.0.0.1:0").replace('@', directory.to_str().unwrap()));
-    configured(&all.collect::<Vec<_>>().iter().map(String::as_str).collect::<Vec<_>>())
+    let kept = usual
+        .split(' ')
+        .filter(|flag| !flags.contains(flag.split_inclusive('=').next().unwrap()));
+    let all = kept.chain(flags.split_whitespace()).map(|flag| {
+        flag.replace('#', "127.0.0.1:0")
+            .replace('@', directory.to_str().unwrap())
+    });
+    configured(
+        &all.collect::<Vec<_>>()
+            .iter()
+            .map(String::as_str)
+            .collect::<Vec<_>>(),
+    )
 }
 
 fn certificates(directory: &Path, days: u16) {
     let authority = Authority::create(directory, Clock::start().now().wall, days).unwrap();
-    (1..=3).for_each(|node| authority.issue_node("dev", NodeId(node), &["127.0.0.1".into()]).unwrap());
+    (1..=3).for_each(|node| {
+        authority
+            .issue_node("dev", NodeId(node), &["127.0.0.1".into()])
+            .unwrap()
+    });
     authority.issue_client("Ann").unwrap();
 }
 
@@ -212,18 +297,26 @@ pub fn bearer(issuer: &TokenIssuer, user: &str, seconds: f64) -> String {
 
 pub fn with_header<T>(authorization: &str, message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
-    request.metadata_mut().insert("authorization", authorization.parse().unwrap());
+    request
+        .metadata_mut()
+        .insert("authorization", authorization.parse().unwrap());
     request
 }
 
 /// Polls `ask` until it returns a value.
 pub async fn until<T>(mut ask: impl AsyncFnMut() -> Option<T>) -> T {
-    let (began, mut ticks) = (tokio::time::Instant::now(), tokio::time::interval(Duration::from_millis(20)));
+    let (began, mut ticks) = (
+        tokio::time::Instant::now(),
+        tokio::time::interval(Duration::from_millis(20)),
+    );
     loop {
         if let Some(answer) = ask().await {
             return answer;
         }
         ticks.tick().await;
-        assert!(began.elapsed() < TEST_TIMEOUT, "the condition was not met in time");
+        assert!(
+            began.elapsed() < TEST_TIMEOUT,
+            "the condition was not met in time"
+        );
     }
 }

@@ -4,7 +4,9 @@
 use crate::common::batch;
 use crate::kafka::client::{Connection, SingleBroker, name, text};
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use kafka_protocol::messages::*;
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::batch::{BatchView, Builder, Codec, Header, next};
@@ -27,10 +29,19 @@ impl Consumer {
     async fn join(broker: &SingleBroker, member: &'static str, topic: &str) -> Self {
         let mut connection = broker.connect().await;
         let joined = connection.ask(1, &heartbeat(member, 0, topic)).await;
-        assert_eq!((joined.error_code, joined.heartbeat_interval_ms), (0, 5000), "{joined:?}");
+        assert_eq!(
+            (joined.error_code, joined.heartbeat_interval_ms),
+            (0, 5000),
+            "{joined:?}"
+        );
         let assigned = joined.assignment.unwrap().topic_partitions.remove(0);
         assert_eq!(assigned.partitions, [0]);
-        Self { connection, member, topic: assigned.topic_id, epoch: 0 }
+        Self {
+            connection,
+            member,
+            topic: assigned.topic_id,
+            epoch: 0,
+        }
     }
 
     fn next_epoch(&mut self) -> i32 {
@@ -40,10 +51,14 @@ impl Consumer {
 
     /// Waits for records, and returns each acquired range with its delivery count.
     async fn fetch(&mut self) -> Vec<(i64, i64, i16)> {
-        let request =
-            fetch(self.member, self.topic, self.next_epoch()).with_max_wait_ms(30_000).with_max_records(100);
+        let request = fetch(self.member, self.topic, self.next_epoch())
+            .with_max_wait_ms(30_000)
+            .with_max_records(100);
         let mut answer = self.connection.ask(1, &request).await;
-        assert_eq!((answer.error_code, answer.acquisition_lock_timeout_ms), (0, 30_000));
+        assert_eq!(
+            (answer.error_code, answer.acquisition_lock_timeout_ms),
+            (0, 30_000)
+        );
         let found = answer.responses.remove(0).partitions.remove(0);
         assert_eq!(found.error_code, 0, "{found:?}");
         assert!(found.records.is_some_and(|records| !records.is_empty()));
@@ -56,7 +71,9 @@ impl Consumer {
 
     /// Returns the error code of the request or of its partition.
     async fn acknowledge(&mut self, first: i64, last: i64, types: &[i8]) -> i16 {
-        use share_acknowledge_request::{AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch};
+        use share_acknowledge_request::{
+            AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
+        };
         let batch = AcknowledgementBatch::default()
             .with_first_offset(first)
             .with_last_offset(last)
@@ -67,14 +84,25 @@ impl Consumer {
             .with_member_id(Some(text(self.member)))
             .with_share_session_epoch(self.next_epoch())
             .with_topics(vec![
-                AcknowledgeTopic::default().with_topic_id(self.topic).with_partitions(vec![partition]),
+                AcknowledgeTopic::default()
+                    .with_topic_id(self.topic)
+                    .with_partitions(vec![partition]),
             ]);
         let answer = self.connection.ask(1, &request).await;
-        answer.responses.first().map_or(answer.error_code, |topic| topic.partitions[0].error_code)
+        answer
+            .responses
+            .first()
+            .map_or(answer.error_code, |topic| topic.partitions[0].error_code)
     }
 
     async fn leave(mut self) {
-        assert_eq!(self.connection.ask(1, &heartbeat(self.member, -1, "t")).await.member_epoch, -1);
+        assert_eq!(
+            self.connection
+                .ask(1, &heartbeat(self.member, -1, "t"))
+                .await
+                .member_epoch,
+            -1
+        );
     }
 }
 
@@ -83,42 +111,59 @@ fn group() -> GroupId {
 }
 
 pub fn heartbeat(member: &str, epoch: i32, topic: &str) -> ShareGroupHeartbeatRequest {
-    let request = ShareGroupHeartbeatRequest::default().with_group_id(group()).with_member_id(text(member));
-    request.with_member_epoch(epoch).with_subscribed_topic_names(Some(vec![name(topic)]))
+    let request = ShareGroupHeartbeatRequest::default()
+        .with_group_id(group())
+        .with_member_id(text(member));
+    request
+        .with_member_epoch(epoch)
+        .with_subscribed_topic_names(Some(vec![name(topic)]))
 }
 
 pub fn fetch(member: &str, topic: Uuid, epoch: i32) -> ShareFetchRequest {
-    let topic =
-        share_fetch_request::FetchTopic::default().with_topic_id(topic).with_partitions(vec![<_>::default()]);
-    let request =
-        ShareFetchRequest::default().with_group_id(Some(group())).with_member_id(Some(text(member)));
-    request.with_share_session_epoch(epoch).with_max_bytes(1 << 20).with_topics(vec![topic])
+    let topic = share_fetch_request::FetchTopic::default()
+        .with_topic_id(topic)
+        .with_partitions(vec![<_>::default()]);
+    let request = ShareFetchRequest::default()
+        .with_group_id(Some(group()))
+        .with_member_id(Some(text(member)));
+    request
+        .with_share_session_epoch(epoch)
+        .with_max_bytes(1 << 20)
+        .with_topics(vec![topic])
 }
 
 pub fn reset(offset: i64) -> AlterShareGroupOffsetsRequest {
     use alter_share_group_offsets_request::{
         AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
     };
-    let partitions = vec![AlterShareGroupOffsetsRequestPartition::default().with_start_offset(offset)];
-    let topic =
-        AlterShareGroupOffsetsRequestTopic::default().with_topic_name(name("t")).with_partitions(partitions);
-    AlterShareGroupOffsetsRequest::default().with_group_id(group()).with_topics(vec![topic])
+    let partitions =
+        vec![AlterShareGroupOffsetsRequestPartition::default().with_start_offset(offset)];
+    let topic = AlterShareGroupOffsetsRequestTopic::default()
+        .with_topic_name(name("t"))
+        .with_partitions(partitions);
+    AlterShareGroupOffsetsRequest::default()
+        .with_group_id(group())
+        .with_topics(vec![topic])
 }
 
 pub fn forget() -> DeleteShareGroupOffsetsRequest {
     let topic = delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic::default()
         .with_topic_name(name("t"));
-    DeleteShareGroupOffsetsRequest::default().with_group_id(group()).with_topics(vec![topic])
+    DeleteShareGroupOffsetsRequest::default()
+        .with_group_id(group())
+        .with_topics(vec![topic])
 }
 
 pub fn offsets(group: GroupId) -> DescribeShareGroupOffsetsRequest {
     use describe_share_group_offsets_request::{
         DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
     };
-    let topic =
-        DescribeShareGroupOffsetsRequestTopic::default().with_topic_name(name("t")).with_partitions(vec![0]);
-    let group =
-        DescribeShareGroupOffsetsRequestGroup::default().with_group_id(group).with_topics(Some(vec![topic]));
+    let topic = DescribeShareGroupOffsetsRequestTopic::default()
+        .with_topic_name(name("t"))
+        .with_partitions(vec![0]);
+    let group = DescribeShareGroupOffsetsRequestGroup::default()
+        .with_group_id(group)
+        .with_topics(Some(vec![topic]));
     DescribeShareGroupOffsetsRequest::default().with_groups(vec![group])
 }
 
@@ -128,26 +173,44 @@ async fn start_offset(connection: &mut Connection) -> i64 {
 
 /// Sets configs of the group, and returns the error message.
 async fn configure(connection: &mut Connection, configs: &[(&str, &str)]) -> Option<String> {
-    let configs = configs
-        .iter()
-        .map(|(name, value)| AlterableConfig::default().with_name(text(name)).with_value(Some(text(value))));
+    let configs = configs.iter().map(|(name, value)| {
+        AlterableConfig::default()
+            .with_name(text(name))
+            .with_value(Some(text(value)))
+    });
     let resource = AlterConfigsResource::default()
         .with_resource_type(32)
         .with_resource_name(text("workers"))
         .with_configs(configs.collect());
-    let mut answer =
-        connection.ask(1, &IncrementalAlterConfigsRequest::default().with_resources(vec![resource])).await;
-    answer.responses.remove(0).error_message.map(|message| message.to_string())
+    let mut answer = connection
+        .ask(
+            1,
+            &IncrementalAlterConfigsRequest::default().with_resources(vec![resource]),
+        )
+        .await;
+    answer
+        .responses
+        .remove(0)
+        .error_message
+        .map(|message| message.to_string())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_are_delivered_until_they_are_accepted() {
     let broker = SingleBroker::with_topic("t", 1).await;
     let mut admin = broker.connect().await;
-    admin.produce(9, "t", 0, batch(0, &["before the group"])).await;
+    admin
+        .produce(9, "t", 0, batch(0, &["before the group"]))
+        .await;
     let mut first = Consumer::join(&broker, "first", "t").await;
-    admin.produce(9, "t", 0, batch(0, &["a", "b", "c", "d"])).await;
-    assert_eq!(first.fetch().await, [(1, 4, 1)], "the start offset was fixed before the first fetch");
+    admin
+        .produce(9, "t", 0, batch(0, &["a", "b", "c", "d"]))
+        .await;
+    assert_eq!(
+        first.fetch().await,
+        [(1, 4, 1)],
+        "the start offset was fixed before the first fetch"
+    );
     assert_eq!(first.acknowledge(1, 3, &[ACCEPT, RELEASE, ACCEPT]).await, 0);
     assert_eq!(first.acknowledge(3, 3, &[ACCEPT]).await, 121);
     assert_eq!(first.acknowledge(4, 4, &[9]).await, 42);
@@ -156,7 +219,11 @@ async fn records_are_delivered_until_they_are_accepted() {
     assert_eq!(second.fetch().await, [(2, 2, 2)]);
     assert_eq!(second.acknowledge(4, 4, &[ACCEPT]).await, 121);
     drop(first);
-    assert_eq!(second.fetch().await, [(4, 4, 2)], "a broken connection releases its records");
+    assert_eq!(
+        second.fetch().await,
+        [(4, 4, 2)],
+        "a broken connection releases its records"
+    );
     assert_eq!(second.acknowledge(2, 2, &[ACCEPT]).await, 0);
     second.epoch += 1;
     assert_eq!(second.acknowledge(4, 4, &[ACCEPT]).await, 123);
@@ -178,22 +245,38 @@ async fn operators_describe_reset_and_delete_a_group() {
     let consumer = Consumer::join(&broker, "first", "t").await;
     assert_eq!(start_offset(&mut admin).await, 3);
     let described = admin
-        .ask(1, &ShareGroupDescribeRequest::default().with_group_ids(vec![group()]))
+        .ask(
+            1,
+            &ShareGroupDescribeRequest::default().with_group_ids(vec![group()]),
+        )
         .await
         .groups
         .remove(0);
-    assert_eq!((&*described.group_state, &*described.members[0].member_id), ("Stable", "first"));
+    assert_eq!(
+        (&*described.group_state, &*described.members[0].member_id),
+        ("Stable", "first")
+    );
     let listed = admin.ask(5, &ListGroupsRequest::default()).await.groups;
     assert_eq!(
-        listed.iter().map(|it| (&**it.group_id, &*it.group_type)).collect::<Vec<_>>(),
+        listed
+            .iter()
+            .map(|it| (&**it.group_id, &*it.group_type))
+            .collect::<Vec<_>>(),
         [("workers", "share")]
     );
     let classic = JoinGroupRequest::default().with_group_id(group());
-    assert_eq!(admin.ask(9, &classic).await.error_code, 23, "one id names one kind of group");
+    assert_eq!(
+        admin.ask(9, &classic).await.error_code,
+        23,
+        "one id names one kind of group"
+    );
     assert_eq!(admin.ask(0, &reset(1)).await.error_code, 68);
 
     consumer.leave().await;
-    assert_eq!(admin.ask(0, &reset(1)).await.responses[0].partitions[0].error_code, 0);
+    assert_eq!(
+        admin.ask(0, &reset(1)).await.responses[0].partitions[0].error_code,
+        0
+    );
     let mut consumer = Consumer::join(&broker, "second", "t").await;
     assert_eq!(consumer.fetch().await, [(1, 2, 1)]);
     consumer.leave().await;
@@ -209,7 +292,9 @@ async fn operators_describe_reset_and_delete_a_group() {
 async fn a_delayed_record_is_rejected_and_its_dead_letter_waits_for_the_topic() {
     let broker = SingleBroker::with_topic("t", 1).await;
     let mut admin = broker.connect().await;
-    let refused = configure(&mut admin, &[("errors.deadletterqueue.topic.name", "t")]).await.unwrap();
+    let refused = configure(&mut admin, &[("errors.deadletterqueue.topic.name", "t")])
+        .await
+        .unwrap();
     assert!(refused.contains("must start with `dlq.`"), "{refused}");
     let configs = [
         ("errors.deadletterqueue.topic.name", "dlq.t"),
@@ -226,7 +311,10 @@ async fn a_delayed_record_is_rejected_and_its_dead_letter_waits_for_the_topic() 
             Timestamp(0),
             Some(b"key"),
             Some(b"job"),
-            &[Header { name: b"due", value: Some(due.to_string().as_bytes()) }],
+            &[Header {
+                name: b"due",
+                value: Some(due.to_string().as_bytes()),
+            }],
         )
         .unwrap();
     admin.produce(9, "t", 0, delayed.build()).await;
@@ -245,7 +333,12 @@ async fn a_delayed_record_is_rejected_and_its_dead_letter_waits_for_the_topic() 
         .with_configs(vec![enabled]);
     assert_eq!(
         admin
-            .ask(7, &CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(30_000))
+            .ask(
+                7,
+                &CreateTopicsRequest::default()
+                    .with_topics(vec![topic])
+                    .with_timeout_ms(30_000)
+            )
             .await
             .topics[0]
             .error_code,
@@ -256,7 +349,10 @@ async fn a_delayed_record_is_rejected_and_its_dead_letter_waits_for_the_topic() 
     let stored = admin.fetch(12, "dlq.t", 0, 0).await.records.unwrap();
     let view = BatchView::open(&next(&stored).unwrap().unwrap()).unwrap();
     let letter = view.records().next().unwrap().unwrap();
-    assert_eq!((letter.key, letter.value), (Some(&b"key"[..]), Some(&b"job"[..])));
+    assert_eq!(
+        (letter.key, letter.value),
+        (Some(&b"key"[..]), Some(&b"job"[..]))
+    );
     let lossy = String::from_utf8_lossy;
     let headers: Vec<_> = letter
         .headers
@@ -272,7 +368,11 @@ async fn a_delayed_record_is_rejected_and_its_dead_letter_waits_for_the_topic() 
     ];
     assert_eq!(
         headers,
-        [vec![format!("due={due}")], own.map(|header| format!("__dlq.errors.{header}")).into()].concat()
+        [
+            vec![format!("due={due}")],
+            own.map(|header| format!("__dlq.errors.{header}")).into()
+        ]
+        .concat()
     );
 
     // A record of the dead-letter topic is finished by the write that rejects it, so it gets no dead letter.
@@ -280,7 +380,10 @@ async fn a_delayed_record_is_rejected_and_its_dead_letter_waits_for_the_topic() 
     let mut all = offsets(group());
     all.groups[0].topics = None;
     let described = admin.ask(0, &all).await.groups.remove(0).topics.remove(0);
-    assert_eq!((described.topic_name, described.partitions[0].start_offset), (name("dlq.t"), 1));
+    assert_eq!(
+        (described.topic_name, described.partitions[0].start_offset),
+        (name("dlq.t"), 1)
+    );
     assert_eq!(admin.fetch(12, "dlq.t", 0, 0).await.high_watermark, 1);
     broker.stop().await;
 }

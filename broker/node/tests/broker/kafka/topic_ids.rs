@@ -2,8 +2,8 @@
 
 use crate::common::{batch, create};
 use crate::kafka::client::{
-    Connection, SingleBroker, batches, fetch, fetch_by_id, name, only_fetched, only_produced, produce,
-    produce_by_id,
+    Connection, SingleBroker, batches, fetch, fetch_by_id, name, only_fetched, only_produced,
+    produce, produce_by_id,
 };
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -12,19 +12,33 @@ use raftline_kafka::uuid::Uuid;
 
 /// Deletes a topic by id. Returns the error code and the topic's name.
 async fn delete(connection: &mut Connection, id: Uuid) -> (i16, Option<String>) {
-    let topic = DeleteTopicState::default().with_name(None).with_topic_id(id);
-    let request = DeleteTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(10_000);
+    let topic = DeleteTopicState::default()
+        .with_name(None)
+        .with_topic_id(id);
+    let request = DeleteTopicsRequest::default()
+        .with_topics(vec![topic])
+        .with_timeout_ms(10_000);
     let answer = connection.ask(6, &request).await.responses.remove(0);
     assert_eq!(answer.topic_id, id);
     (answer.error_code, answer.name.map(|name| name.to_string()))
 }
 
 /// Looks up an id with Metadata. Returns the error code, the name and the id.
-async fn lookup(connection: &mut Connection, version: i16, id: Uuid) -> (i16, Option<String>, Uuid) {
-    let topic = MetadataRequestTopic::default().with_name(None).with_topic_id(id);
+async fn lookup(
+    connection: &mut Connection,
+    version: i16,
+    id: Uuid,
+) -> (i16, Option<String>, Uuid) {
+    let topic = MetadataRequestTopic::default()
+        .with_name(None)
+        .with_topic_id(id);
     let request = MetadataRequest::default().with_topics(Some(vec![topic]));
     let found = connection.ask(version, &request).await.topics.remove(0);
-    (found.error_code, found.name.map(|name| name.to_string()), found.topic_id)
+    (
+        found.error_code,
+        found.name.map(|name| name.to_string()),
+        found.topic_id,
+    )
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -39,9 +53,15 @@ async fn topic_id_survives_a_restart_and_can_be_looked_up() {
     let mut connection = lone.connect().await;
     assert_eq!(connection.topic_id("t").await, id);
     for version in [12, 13] {
-        assert_eq!(lookup(&mut connection, version, id).await, (0, Some("t".to_owned()), id));
+        assert_eq!(
+            lookup(&mut connection, version, id).await,
+            (0, Some("t".to_owned()), id)
+        );
         let unknown = Uuid::from_u128(7);
-        assert_eq!(lookup(&mut connection, version, unknown).await, (100, None, unknown));
+        assert_eq!(
+            lookup(&mut connection, version, unknown).await,
+            (100, None, unknown)
+        );
     }
     lone.stop().await;
 }
@@ -70,13 +90,22 @@ async fn topic_id_is_never_reused() {
         assert_eq!((produced.error_code, produced.base_offset), (100, -1));
         for version in [13, 18] {
             let request = fetch_by_id(fetch("t", &[(0, 0, i32::MAX)]), former);
-            assert_eq!(only_fetched(connection.ask(version, &request).await).error_code, 100);
+            assert_eq!(
+                only_fetched(connection.ask(version, &request).await).error_code,
+                100
+            );
         }
     }
     let request = produce_by_id(produce(-1, "t", 0, batch(0, &["kept"])), id);
-    assert_eq!(only_produced(connection.ask(13, &request).await).base_offset, 0);
+    assert_eq!(
+        only_produced(connection.ask(13, &request).await).base_offset,
+        0
+    );
     let request = fetch_by_id(fetch("t", &[(0, 0, i32::MAX)]), id);
-    assert_eq!(batches(&only_fetched(connection.ask(18, &request).await)), [(0, 1)]);
+    assert_eq!(
+        batches(&only_fetched(connection.ask(18, &request).await)),
+        [(0, 1)]
+    );
     lone.stop().await;
 }
 
@@ -93,9 +122,15 @@ async fn topics_deleted_by_name_and_by_id_in_one_request() {
         DeleteTopicState::default().with_topic_id(Uuid::from_u128(7)),
         DeleteTopicState::default().with_name(Some(name("unknown"))),
     ];
-    let request = DeleteTopicsRequest::default().with_topics(topics).with_timeout_ms(10_000);
+    let request = DeleteTopicsRequest::default()
+        .with_topics(topics)
+        .with_timeout_ms(10_000);
     let answer = connection.ask(6, &request).await;
-    let codes: Vec<_> = answer.responses.iter().map(|topic| topic.error_code).collect();
+    let codes: Vec<_> = answer
+        .responses
+        .iter()
+        .map(|topic| topic.error_code)
+        .collect();
     assert_eq!(codes, [0, 0, 100, 3]);
     lone.stop().await;
 }

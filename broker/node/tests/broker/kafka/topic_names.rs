@@ -10,7 +10,11 @@ use raftline_kafka::uuid::Uuid;
 async fn ask(connection: &mut Connection, version: i16, topic: &str) -> MetadataResponseTopic {
     let wanted = MetadataRequestTopic::default().with_name(Some(name(topic)));
     let request = MetadataRequest::default().with_topics(Some(vec![wanted]));
-    connection.ask(version, &request.with_allow_auto_topic_creation(true)).await.topics.remove(0)
+    connection
+        .ask(version, &request.with_allow_auto_topic_creation(true))
+        .await
+        .topics
+        .remove(0)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -21,7 +25,11 @@ async fn invalid_topic_names_are_rejected_in_every_version() {
     for version in 0..=13 {
         for illegal in ["", ".", "..", "a/b", "a b", "\u{e4}", &long] {
             let found = ask(&mut connection, version, illegal).await;
-            assert_eq!((found.error_code, found.name), (17, Some(name(illegal))), "version {version}");
+            assert_eq!(
+                (found.error_code, found.name),
+                (17, Some(name(illegal))),
+                "version {version}"
+            );
         }
     }
     let longest = "x".repeat(249);
@@ -34,10 +42,16 @@ async fn lookup_by_id_alone_needs_version_12() {
     let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let id = connection.topic_id("t").await;
-    for (version, id, expected) in
-        [(10, id, 42), (11, id, 42), (12, id, 0), (13, id, 0), (13, Uuid::nil(), 100)]
-    {
-        let wanted = MetadataRequestTopic::default().with_name(None).with_topic_id(id);
+    for (version, id, expected) in [
+        (10, id, 42),
+        (11, id, 42),
+        (12, id, 0),
+        (13, id, 0),
+        (13, Uuid::nil(), 100),
+    ] {
+        let wanted = MetadataRequestTopic::default()
+            .with_name(None)
+            .with_topic_id(id);
         let request = MetadataRequest::default().with_topics(Some(vec![wanted]));
         let found = connection.ask(version, &request).await.topics.remove(0);
         assert_eq!(found.error_code, expected, "version {version}");
@@ -55,14 +69,28 @@ async fn metadata_auto_creates_an_unknown_topic() {
         let found = loop {
             let found = ask(&mut connection, version, &topic).await;
             // A new topic may have no leader yet.
-            if found.error_code == 0 && found.partitions.iter().all(|partition| partition.error_code == 0) {
+            if found.error_code == 0
+                && found
+                    .partitions
+                    .iter()
+                    .all(|partition| partition.error_code == 0)
+            {
                 break found;
             }
-            assert!(matches!(found.error_code, 0 | 3 | 5) && tries < 100, "version {version}: {found:?}");
+            assert!(
+                matches!(found.error_code, 0 | 3 | 5) && tries < 100,
+                "version {version}: {found:?}"
+            );
             tries += 1;
         };
         assert!(!found.partitions.is_empty(), "version {version}");
-        assert_eq!(connection.described(&format!("unmade-{version}")).await.error_code, 3);
+        assert_eq!(
+            connection
+                .described(&format!("unmade-{version}"))
+                .await
+                .error_code,
+            3
+        );
     }
     lone.stop().await;
 }
@@ -80,7 +108,10 @@ async fn an_unknown_kind_of_coordinator_is_rejected() {
                 request = request.with_coordinator_keys(vec![text("x")]);
             }
             let answer = connection.ask(version, &request).await;
-            let error = answer.coordinators.first().map_or(answer.error_code, |found| found.error_code);
+            let error = answer
+                .coordinators
+                .first()
+                .map_or(answer.error_code, |found| found.error_code);
             assert_eq!(error, expected, "version {version}");
         }
     }

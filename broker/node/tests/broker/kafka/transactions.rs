@@ -35,7 +35,9 @@ async fn until<R: Request>(
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(60), asking).await.expect("the broker reaches the state in time")
+    tokio::time::timeout(Duration::from_secs(60), asking)
+        .await
+        .expect("the broker reaches the state in time")
 }
 
 fn is_final(code: i16) -> bool {
@@ -48,15 +50,21 @@ pub async fn init(connection: &mut Connection, id: &str) -> Identity {
 
 async fn init_with_timeout(connection: &mut Connection, id: &str, timeout_ms: i32) -> Identity {
     let request = InitProducerIdRequest::default().with_transactional_id(Some(text(id).into()));
-    let answer = until(connection, (5, &request.with_transaction_timeout_ms(timeout_ms)), |it| {
-        is_final(it.error_code)
-    })
+    let answer = until(
+        connection,
+        (5, &request.with_transaction_timeout_ms(timeout_ms)),
+        |it| is_final(it.error_code),
+    )
     .await;
     assert_eq!(answer.error_code, 0);
     (answer.producer_id.0, answer.producer_epoch)
 }
 
-pub fn add_request(id: &str, (producer, epoch): Identity, topics: &[&str]) -> AddPartitionsToTxnRequest {
+pub fn add_request(
+    id: &str,
+    (producer, epoch): Identity,
+    topics: &[&str],
+) -> AddPartitionsToTxnRequest {
     let topic = |topic: &&str| {
         add_partitions_to_txn_request::AddPartitionsToTxnTopic::default()
             .with_name(name(topic))
@@ -70,7 +78,11 @@ pub fn add_request(id: &str, (producer, epoch): Identity, topics: &[&str]) -> Ad
 }
 
 /// Builds the request that commits an offset of group `g` for partition 0 of topic `t`.
-pub fn offsets_request(id: &str, (producer, epoch): Identity, offset: i64) -> TxnOffsetCommitRequest {
+pub fn offsets_request(
+    id: &str,
+    (producer, epoch): Identity,
+    offset: i64,
+) -> TxnOffsetCommitRequest {
     use txn_offset_commit_request::{TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic};
     let partitions = vec![TxnOffsetCommitRequestPartition::default().with_committed_offset(offset)];
     TxnOffsetCommitRequest::default()
@@ -79,16 +91,25 @@ pub fn offsets_request(id: &str, (producer, epoch): Identity, offset: i64) -> Tx
         .with_producer_id(producer.into())
         .with_producer_epoch(epoch)
         .with_topics(vec![
-            TxnOffsetCommitRequestTopic::default().with_name(name("t")).with_partitions(partitions),
+            TxnOffsetCommitRequestTopic::default()
+                .with_name(name("t"))
+                .with_partitions(partitions),
         ])
 }
 
 pub fn marker_request((producer, epoch): Identity, commits: bool) -> WriteTxnMarkersRequest {
     use write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
-    let topics = vec![WritableTxnMarkerTopic::default().with_name(name("t")).with_partition_indexes(vec![0])];
-    let marker = WritableTxnMarker::default().with_producer_id(producer.into()).with_producer_epoch(epoch);
-    WriteTxnMarkersRequest::default()
-        .with_markers(vec![marker.with_transaction_result(commits).with_topics(topics)])
+    let topics = vec![
+        WritableTxnMarkerTopic::default()
+            .with_name(name("t"))
+            .with_partition_indexes(vec![0]),
+    ];
+    let marker = WritableTxnMarker::default()
+        .with_producer_id(producer.into())
+        .with_producer_epoch(epoch);
+    WriteTxnMarkersRequest::default().with_markers(vec![
+        marker.with_transaction_result(commits).with_topics(topics),
+    ])
 }
 
 pub fn producers_request() -> DescribeProducersRequest {
@@ -109,7 +130,13 @@ impl Writer {
     async fn new(broker: &SingleBroker, id: &'static str, versions: (i16, i16)) -> Self {
         let mut connection = broker.connect().await;
         let identity = init(&mut connection, id).await;
-        Self { connection, id, identity, sequence: 0, versions }
+        Self {
+            connection,
+            id,
+            identity,
+            sequence: 0,
+            versions,
+        }
     }
 
     /// Builds the request for the next record. Its key is the first letter of `value`.
@@ -143,13 +170,22 @@ impl Writer {
                 .collect()
         };
         let request = add_request(self.id, self.identity, topics);
-        codes(&until(&mut self.connection, (3, &request), |it| is_final(codes(it)[0])).await)
+        codes(
+            &until(&mut self.connection, (3, &request), |it| {
+                is_final(codes(it)[0])
+            })
+            .await,
+        )
     }
 
     async fn send(&mut self, request: &ProduceRequest) -> i16 {
         let is_done = |it: &ProduceResponse| only_produced(it.clone()).error_code != 19;
-        let produced = only_produced(until(&mut self.connection, (self.versions.0, request), is_done).await);
-        assert!(produced.error_code == 0 || produced.base_offset == -1, "an error carries no offset");
+        let produced =
+            only_produced(until(&mut self.connection, (self.versions.0, request), is_done).await);
+        assert!(
+            produced.error_code == 0 || produced.base_offset == -1,
+            "an error carries no offset"
+        );
         produced.error_code
     }
 
@@ -166,14 +202,25 @@ impl Writer {
         until(&mut self.connection, (3, &finding), |it| it.error_code == 0).await;
         let code = |answer: &TxnOffsetCommitResponse| answer.topics[0].partitions[0].error_code;
         let request = offsets_request(self.id, identity, offset);
-        code(&until(&mut self.connection, (self.versions.1, &request), |it| is_final(code(it))).await)
+        code(
+            &until(&mut self.connection, (self.versions.1, &request), |it| {
+                is_final(code(it))
+            })
+            .await,
+        )
     }
 
     async fn end_as(&mut self, (producer, epoch): Identity, commits: bool) -> EndTxnResponse {
-        let request =
-            EndTxnRequest::default().with_transactional_id(text(self.id).into()).with_committed(commits);
-        let request = request.with_producer_id(producer.into()).with_producer_epoch(epoch);
-        until(&mut self.connection, (self.versions.1, &request), |it| is_final(it.error_code)).await
+        let request = EndTxnRequest::default()
+            .with_transactional_id(text(self.id).into())
+            .with_committed(commits);
+        let request = request
+            .with_producer_id(producer.into())
+            .with_producer_epoch(epoch);
+        until(&mut self.connection, (self.versions.1, &request), |it| {
+            is_final(it.error_code)
+        })
+        .await
     }
 
     /// Ends the transaction, and waits for its markers.
@@ -187,20 +234,30 @@ impl Writer {
     }
 
     async fn completed(&mut self) {
-        let request =
-            DescribeTransactionsRequest::default().with_transactional_ids(vec![text(self.id).into()]);
+        let request = DescribeTransactionsRequest::default()
+            .with_transactional_ids(vec![text(self.id).into()]);
         until(&mut self.connection, (0, &request), |it| {
-            it.transaction_states[0].transaction_state.starts_with("Complete")
+            it.transaction_states[0]
+                .transaction_state
+                .starts_with("Complete")
         })
         .await;
     }
 
     async fn stable_offset(&mut self) -> (i16, i64) {
         let topic = offset_fetch_request::OffsetFetchRequestTopic::default().with_name(name("t"));
-        let request = OffsetFetchRequest::default().with_group_id(text("g").into()).with_require_stable(true);
+        let request = OffsetFetchRequest::default()
+            .with_group_id(text("g").into())
+            .with_require_stable(true);
         let request = request.with_topics(Some(vec![topic.with_partition_indexes(vec![0])]));
-        let answer = until(&mut self.connection, (7, &request), |it| is_final(it.error_code)).await;
-        (answer.topics[0].partitions[0].error_code, answer.topics[0].partitions[0].committed_offset)
+        let answer = until(&mut self.connection, (7, &request), |it| {
+            is_final(it.error_code)
+        })
+        .await;
+        (
+            answer.topics[0].partitions[0].error_code,
+            answer.topics[0].partitions[0].committed_offset,
+        )
     }
 }
 
@@ -208,9 +265,14 @@ impl Writer {
 async fn read(broker: &SingleBroker, mut from: i64, bytes_max: i32) -> Vec<String> {
     let (mut connection, mut values) = (broker.connect().await, Vec::new());
     loop {
-        let request = fetch("t", &[(0, from, bytes_max)]).with_isolation_level(1).with_max_wait_ms(0);
+        let request = fetch("t", &[(0, from, bytes_max)])
+            .with_isolation_level(1)
+            .with_max_wait_ms(0);
         let found = only_fetched(
-            until(&mut connection, (11, &request), |it| only_fetched(it.clone()).error_code == 0).await,
+            until(&mut connection, (11, &request), |it| {
+                only_fetched(it.clone()).error_code == 0
+            })
+            .await,
         );
         if from >= found.last_stable_offset {
             assert!(found.records.is_none_or(|records| records.is_empty()));
@@ -221,14 +283,22 @@ async fn read(broker: &SingleBroker, mut from: i64, bytes_max: i32) -> Vec<Strin
         assert!(!rest.is_empty(), "a reader must advance from offset {from}");
         while let Some(bytes) = batch::next(&rest).transpose().unwrap() {
             let view = BatchView::open(&rest.split_to(bytes.len())).unwrap();
-            let (header, producer) = (view.header(), view.header().producer.unwrap().id.0.cast_signed());
+            let (header, producer) = (
+                view.header(),
+                view.header().producer.unwrap().id.0.cast_signed(),
+            );
             from = header.next_offset().0.cast_signed();
-            aborted.extend(listed.extract_if(.., |it| it.first_offset < from).map(|it| it.producer_id.0));
+            aborted.extend(
+                listed
+                    .extract_if(.., |it| it.first_offset < from)
+                    .map(|it| it.producer_id.0),
+            );
             if header.attributes.is_control() {
                 aborted.remove(&producer);
             } else if !aborted.contains(&producer) {
                 values.extend(
-                    view.records().map(|it| String::from_utf8(it.unwrap().value.unwrap().into()).unwrap()),
+                    view.records()
+                        .map(|it| String::from_utf8(it.unwrap().value.unwrap().into()).unwrap()),
                 );
             }
         }
@@ -236,23 +306,42 @@ async fn read(broker: &SingleBroker, mut from: i64, bytes_max: i32) -> Vec<Strin
 }
 
 async fn latest(connection: &mut Connection, isolation: i8, timestamp: i64) -> i64 {
-    let partitions = vec![list_offsets_request::ListOffsetsPartition::default().with_timestamp(timestamp)];
-    let topic =
-        list_offsets_request::ListOffsetsTopic::default().with_name(name("t")).with_partitions(partitions);
-    let request = ListOffsetsRequest::default().with_isolation_level(isolation).with_topics(vec![topic]);
+    let partitions =
+        vec![list_offsets_request::ListOffsetsPartition::default().with_timestamp(timestamp)];
+    let topic = list_offsets_request::ListOffsetsTopic::default()
+        .with_name(name("t"))
+        .with_partitions(partitions);
+    let request = ListOffsetsRequest::default()
+        .with_isolation_level(isolation)
+        .with_topics(vec![topic]);
     connection.ask(7, &request).await.topics[0].partitions[0].offset
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn readers_see_exactly_the_committed_records_from_any_offset_and_after_a_restart() {
     let mut lone = SingleBroker::with_topic("t", 1).await;
-    let (mut old, mut new) = (Writer::new(&lone, "old", V1).await, Writer::new(&lone, "new", V2).await);
+    let (mut old, mut new) = (
+        Writer::new(&lone, "old", V1).await,
+        Writer::new(&lone, "new", V2).await,
+    );
     old.write("aborted").await;
-    assert_eq!([latest(&mut old.connection, 1, 0).await, latest(&mut old.connection, 0, 0).await], [-1, 0]);
+    assert_eq!(
+        [
+            latest(&mut old.connection, 1, 0).await,
+            latest(&mut old.connection, 0, 0).await
+        ],
+        [-1, 0]
+    );
     new.write("first").await;
     old.write("aborted").await;
     new.end(true).await;
-    assert_eq!([latest(&mut old.connection, 1, -1).await, latest(&mut old.connection, 0, -1).await], [0, 4]);
+    assert_eq!(
+        [
+            latest(&mut old.connection, 1, -1).await,
+            latest(&mut old.connection, 0, -1).await
+        ],
+        [0, 4]
+    );
     old.end(false).await;
     new.write("aborted").await;
     new.end(false).await;
@@ -262,9 +351,13 @@ async fn readers_see_exactly_the_committed_records_from_any_offset_and_after_a_r
     for _ in 0..2 {
         for bytes_max in [1, 200, i32::MAX] {
             for from in 0..9 {
-                let expected =
-                    [(1, "first"), (7, "second")].into_iter().filter(|(offset, _)| *offset >= from);
-                assert_eq!(read(&lone, from, bytes_max).await, expected.map(|it| it.1).collect::<Vec<_>>());
+                let expected = [(1, "first"), (7, "second")]
+                    .into_iter()
+                    .filter(|(offset, _)| *offset >= from);
+                assert_eq!(
+                    read(&lone, from, bytes_max).await,
+                    expected.map(|it| it.1).collect::<Vec<_>>()
+                );
             }
         }
         lone = lone.restart("t").await;
@@ -285,15 +378,28 @@ async fn delayed_requests_of_version_two_are_rejected() {
     let (delayed, earlier) = (writer.request("delayed"), writer.identity);
     writer.end(false).await;
     writer.sequence = 1;
-    assert_eq!(writer.send(&writer.request("gap")).await, 45, "an unknown producer starts at sequence 0");
+    assert_eq!(
+        writer.send(&writer.request("gap")).await,
+        45,
+        "an unknown producer starts at sequence 0"
+    );
     writer.sequence = 0;
     writer.write("next").await;
     assert_eq!(writer.commit_offset(writer.identity, 1).await, 0);
-    assert_eq!((writer.send(&delayed).await, writer.commit_offset(earlier, 9).await), (47, 47));
+    assert_eq!(
+        (
+            writer.send(&delayed).await,
+            writer.commit_offset(earlier, 9).await
+        ),
+        (47, 47)
+    );
     assert_eq!(writer.end_as(earlier, false).await.error_code, 90);
     assert_eq!(writer.stable_offset().await, (88, -1));
     writer.end(true).await;
-    assert_eq!((read(&lone, 0, i32::MAX).await, writer.stable_offset().await), (vec!["next".into()], (0, 1)));
+    assert_eq!(
+        (read(&lone, 0, i32::MAX).await, writer.stable_offset().await),
+        (vec!["next".into()], (0, 1))
+    );
     lone.stop().await;
 }
 
@@ -301,25 +407,43 @@ async fn delayed_requests_of_version_two_are_rejected() {
 async fn delayed_requests_of_version_one_leave_nothing_hanging() {
     let lone = SingleBroker::with_topic("t", 1).await;
     let mut writer = Writer::new(&lone, "x", V1).await;
-    assert_eq!(writer.add(&["t", "missing", "__transaction_state"]).await, [55, 3, 29]);
+    assert_eq!(
+        writer.add(&["t", "missing", "__transaction_state"]).await,
+        [55, 3, 29]
+    );
     assert_eq!(writer.send(&writer.request("not added")).await, 120);
-    assert_eq!(writer.send(&writer.request("no id").with_transactional_id(None)).await, 87);
+    assert_eq!(
+        writer
+            .send(&writer.request("no id").with_transactional_id(None))
+            .await,
+        87
+    );
     writer.write("first").await;
     writer.end(true).await;
     assert_eq!(
-        (writer.send(&writer.request("delayed")).await, writer.commit_offset(writer.identity, 9).await),
+        (
+            writer.send(&writer.request("delayed")).await,
+            writer.commit_offset(writer.identity, 9).await
+        ),
         (120, 120)
     );
     assert_eq!(writer.stable_offset().await, (0, -1));
     // A delayed AddPartitionsToTxn opens a transaction that no one ends, so its timeout does.
-    (writer.identity, writer.sequence) = (init_with_timeout(&mut writer.connection, "x", 1).await, 0);
+    (writer.identity, writer.sequence) =
+        (init_with_timeout(&mut writer.connection, "x", 1).await, 0);
     assert_eq!(writer.add(&["t"]).await, [0]);
     writer.completed().await;
     assert_eq!(
-        (writer.send(&writer.request("late")).await, writer.end_as(writer.identity, true).await.error_code),
+        (
+            writer.send(&writer.request("late")).await,
+            writer.end_as(writer.identity, true).await.error_code
+        ),
         (47, 90)
     );
-    assert_eq!(latest(&mut writer.connection, 1, -1).await, latest(&mut writer.connection, 0, -1).await);
+    assert_eq!(
+        latest(&mut writer.connection, 1, -1).await,
+        latest(&mut writer.connection, 0, -1).await
+    );
     lone.stop().await;
 }
 
@@ -328,8 +452,13 @@ async fn a_topic_that_is_created_again_gets_no_marker_of_its_predecessor() {
     let mut lone = SingleBroker::with_topic("t", 1).await;
     let mut writer = Writer::new(&lone, "x", V2).await;
     writer.write("deleted").await;
-    let deletion = DeleteTopicsRequest::default().with_topic_names(vec![name("t")]).with_timeout_ms(60_000);
-    assert_eq!(writer.connection.ask(4, &deletion).await.responses[0].error_code, 0);
+    let deletion = DeleteTopicsRequest::default()
+        .with_topic_names(vec![name("t")])
+        .with_timeout_ms(60_000);
+    assert_eq!(
+        writer.connection.ask(4, &deletion).await.responses[0].error_code,
+        0
+    );
     create(&mut lone.broker.client, "t", 1, &[]).await;
     writer.end(true).await;
     assert_eq!(latest(&mut writer.connection, 0, -1).await, 0);
@@ -339,8 +468,11 @@ async fn a_topic_that_is_created_again_gets_no_marker_of_its_predecessor() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn compaction_removes_aborted_records_and_then_markers_but_stays_below_an_open_transaction() {
     let mut lone = SingleBroker::with_flags(&["--cleanup-interval-ms", "100"]).await;
-    let configs =
-        [("cleanup.policy", "compact"), ("max.compaction.lag.ms", "1"), ("delete.retention.ms", "0")];
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("max.compaction.lag.ms", "1"),
+        ("delete.retention.ms", "0"),
+    ];
     create(&mut lone.broker.client, "t", 1, &configs).await;
     let mut writer = Writer::new(&lone, "x", V2).await;
     for (value, commits) in [("a1", true), ("b1", true), ("a2", false), ("b2", true)] {
@@ -355,7 +487,10 @@ async fn compaction_removes_aborted_records_and_then_markers_but_stays_below_an_
             .collect()
     };
     let everything = fetch("t", &[(0, 0, i32::MAX)]).with_max_wait_ms(0);
-    until(&mut writer.connection, (11, &everything), |it| offsets(it) == [0, 1, 6, 7, 8]).await;
+    until(&mut writer.connection, (11, &everything), |it| {
+        offsets(it) == [0, 1, 6, 7, 8]
+    })
+    .await;
     lone = lone.restart("t").await;
     writer.connection = lone.connect().await;
     writer.end(false).await;
@@ -366,31 +501,72 @@ async fn compaction_removes_aborted_records_and_then_markers_but_stays_below_an_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_can_find_and_abort_a_transaction_but_not_commit_it() {
     let lone = SingleBroker::with_topic("t", 1).await;
-    let (mut writer, mut admin) = (Writer::new(&lone, "orders-1", V2).await, lone.connect().await);
+    let (mut writer, mut admin) = (
+        Writer::new(&lone, "orders-1", V2).await,
+        lone.connect().await,
+    );
     init(&mut admin, "idle").await;
     writer.write("open").await;
     let all = ListTransactionsRequest::default();
     for (request, expected) in [
         (all.clone(), &["idle", "orders-1"][..]),
-        (all.clone().with_state_filters(vec![text("Ongoing"), text("Nonsense")]), &["orders-1"]),
-        (all.clone().with_transactional_id_pattern(Some(text("orders|id.*"))), &["idle"]),
-        (all.clone().with_producer_id_filters(vec![writer.identity.0.into()]), &["orders-1"]),
+        (
+            all.clone()
+                .with_state_filters(vec![text("Ongoing"), text("Nonsense")]),
+            &["orders-1"],
+        ),
+        (
+            all.clone()
+                .with_transactional_id_pattern(Some(text("orders|id.*"))),
+            &["idle"],
+        ),
+        (
+            all.clone()
+                .with_producer_id_filters(vec![writer.identity.0.into()]),
+            &["orders-1"],
+        ),
         (all.clone().with_duration_filter(3_600_000), &[]),
     ] {
         let answer = until(&mut admin, (2, &request), |it| is_final(it.error_code)).await;
         assert_eq!(
-            answer.transaction_states.iter().map(|it| &**it.transactional_id).collect::<Vec<_>>(),
+            answer
+                .transaction_states
+                .iter()
+                .map(|it| &**it.transactional_id)
+                .collect::<Vec<_>>(),
             expected
         );
     }
-    assert_eq!(admin.ask(2, &all.with_transactional_id_pattern(Some(text("a)|(b")))).await.error_code, 128);
-    let found = admin.ask(0, &producers_request()).await.topics[0].partitions[0].active_producers[0].clone();
-    assert_eq!((found.producer_id.0, found.current_txn_start_offset), (writer.identity.0, 0));
+    assert_eq!(
+        admin
+            .ask(2, &all.with_transactional_id_pattern(Some(text("a)|(b"))))
+            .await
+            .error_code,
+        128
+    );
+    let found = admin.ask(0, &producers_request()).await.topics[0].partitions[0].active_producers
+        [0]
+    .clone();
+    assert_eq!(
+        (found.producer_id.0, found.current_txn_start_offset),
+        (writer.identity.0, 0)
+    );
     for (commits, expected) in [(true, 42), (false, 0), (false, 48)] {
-        let answer = admin.ask(1, &marker_request(writer.identity, commits)).await;
-        assert_eq!(answer.markers[0].topics[0].partitions[0].error_code, expected);
+        let answer = admin
+            .ask(1, &marker_request(writer.identity, commits))
+            .await;
+        assert_eq!(
+            answer.markers[0].topics[0].partitions[0].error_code,
+            expected
+        );
     }
-    assert_eq!((latest(&mut admin, 1, -1).await, read(&lone, 0, i32::MAX).await), (2, vec![]));
+    assert_eq!(
+        (
+            latest(&mut admin, 1, -1).await,
+            read(&lone, 0, i32::MAX).await
+        ),
+        (2, vec![])
+    );
     lone.stop().await;
 }
 
@@ -398,7 +574,8 @@ async fn an_operator_can_find_and_abort_a_transaction_but_not_commit_it() {
 async fn a_transaction_commits_in_every_version() {
     let lone = SingleBroker::with_topic("t", 1).await;
     let mut writer = Writer::new(&lone, "app", V1).await;
-    let versions = crate::kafka::every_version::served(&mut writer.connection, ApiKey::EndTxn).await;
+    let versions =
+        crate::kafka::every_version::served(&mut writer.connection, ApiKey::EndTxn).await;
     for version in versions.clone() {
         writer.versions = if version == V2.1 { V2 } else { (V1.0, version) };
         let (identity, connection) = (writer.identity, &mut writer.connection);
@@ -408,7 +585,12 @@ async fn a_transaction_commits_in_every_version() {
                 it.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
             };
             assert_eq!(
-                code(&until(connection, (version.min(3), &request), |it| is_final(code(it))).await),
+                code(
+                    &until(connection, (version.min(3), &request), |it| is_final(code(
+                        it
+                    )))
+                    .await
+                ),
                 0
             );
             let request = AddOffsetsToTxnRequest::default()
@@ -417,18 +599,36 @@ async fn a_transaction_commits_in_every_version() {
                 .with_producer_id(identity.0.into())
                 .with_producer_epoch(identity.1);
             assert_eq!(
-                until(connection, (version, &request), |it| is_final(it.error_code)).await.error_code,
+                until(connection, (version, &request), |it| is_final(
+                    it.error_code
+                ))
+                .await
+                .error_code,
                 0
             );
         }
-        assert_eq!(writer.send(&writer.request("record")).await, 0, "version {version}");
+        assert_eq!(
+            writer.send(&writer.request("record")).await,
+            0,
+            "version {version}"
+        );
         writer.sequence += 1;
-        assert_eq!(writer.commit_offset(identity, version.into()).await, 0, "version {version}");
-        let listed = writer.connection.ask(version.min(2), &ListTransactionsRequest::default()).await;
+        assert_eq!(
+            writer.commit_offset(identity, version.into()).await,
+            0,
+            "version {version}"
+        );
+        let listed = writer
+            .connection
+            .ask(version.min(2), &ListTransactionsRequest::default())
+            .await;
         assert_eq!(&*listed.transaction_states[0].transaction_state, "Ongoing");
         writer.end(true).await;
         assert_eq!(writer.stable_offset().await, (0, version.into()));
     }
-    assert_eq!(read(&lone, 0, i32::MAX).await, vec!["record"; versions.len()]);
+    assert_eq!(
+        read(&lone, 0, i32::MAX).await,
+        vec!["record"; versions.len()]
+    );
     lone.stop().await;
 }

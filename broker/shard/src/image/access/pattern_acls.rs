@@ -29,13 +29,19 @@ impl Subnet {
             Some(IpAddr::V6(address)) => address.to_bits(),
             None => 0,
         };
-        Self { host_bits, prefix: bits.unbounded_shr(host_bits) }
+        Self {
+            host_bits,
+            prefix: bits.unbounded_shr(host_bits),
+        }
     }
 }
 
 fn client_key(acl: &Acl) -> (String, Subnet) {
     let (base, host_bits) = acl.hosts.range().unzip();
-    (acl.principal.clone(), Subnet::around(base, host_bits.unwrap_or(u128::BITS)))
+    (
+        acl.principal.clone(),
+        Subnet::around(base, host_bits.unwrap_or(u128::BITS)),
+    )
 }
 
 impl PatternAcls {
@@ -61,7 +67,11 @@ impl PatternAcls {
         let key = client_key(acl);
         let mut acls = self.by_client.get(&key).cloned().unwrap_or_default();
         acls.retain(|other| other != acl);
-        put(&mut self.by_client, key, Some(acls).filter(|acls| !acls.is_empty()));
+        put(
+            &mut self.by_client,
+            key,
+            Some(acls).filter(|acls| !acls.is_empty()),
+        );
         self.all.remove_mut(acl);
     }
 
@@ -72,7 +82,8 @@ impl PatternAcls {
         let mut found = Vec::new();
         for name in [principal, EVERYBODY] {
             let mut key = (String::from(name), Subnet::around(None, 0));
-            while let Some(((next, Subnet { host_bits, .. }), _)) = self.by_client.range(key.clone()..).next()
+            while let Some(((next, Subnet { host_bits, .. }), _)) =
+                self.by_client.range(key.clone()..).next()
                 && next == name
             {
                 key.1 = Subnet::around(address, *host_bits);
@@ -100,7 +111,10 @@ mod tests {
         let mut acls = PatternAcls::default();
         for n in 0..1000 {
             acls.insert(&allow_read(&format!("User:{n}"), "*"));
-            acls.insert(&allow_read(EVERYBODY, &format!("10.0.{}.{}", n / 256, n % 256)));
+            acls.insert(&allow_read(
+                EVERYBODY,
+                &format!("10.0.{}.{}", n / 256, n % 256),
+            ));
             acls.insert(&allow_read("User:7", &format!("fd00:{n}::/32")));
         }
         acls.insert(&allow_read(EVERYBODY, "10.9.9.9/8"));
@@ -112,8 +126,10 @@ mod tests {
         ];
         for (principal, address, count) in clients {
             let address = address.parse().ok();
-            let applying: Vec<_> =
-                acls.iter().filter(|acl| acl.applies(principal, address, Operation::Read)).collect();
+            let applying: Vec<_> = acls
+                .iter()
+                .filter(|acl| acl.applies(principal, address, Operation::Read))
+                .collect();
             assert_eq!(applying.len(), count, "{principal} at {address:?}");
             assert_eq!(acls.naming(principal, address), applying);
         }

@@ -51,7 +51,9 @@ impl ProducerTable {
     }
 
     pub fn get(&self, id: ProducerId) -> Option<&ProducerState> {
-        find(&self.producers, id).ok().map(|nth| &self.producers[nth])
+        find(&self.producers, id)
+            .ok()
+            .map(|nth| &self.producers[nth])
     }
 
     pub fn fold(&mut self, id: ProducerId, write: &Write) -> Option<TransactionChange> {
@@ -73,14 +75,20 @@ impl ProducerTable {
             self.evicted_through = self.evicted_through.max(last.index);
         }
         let nth = self.producers.partition_point(|known| known.id < id);
-        self.producers.reserve_exact(usize::from(self.producers.is_empty()));
+        self.producers
+            .reserve_exact(usize::from(self.producers.is_empty()));
         self.producers.insert(nth, unknown(id));
         nth
     }
 }
 
 impl Write {
-    pub fn new(entry: EntryId, base_offset: Offset, stamp: &ProducerBatch, info: &BatchInfo) -> Self {
+    pub fn new(
+        entry: EntryId,
+        base_offset: Offset,
+        stamp: &ProducerBatch,
+        info: &BatchInfo,
+    ) -> Self {
         let batch = RememberedBatch {
             entry,
             base_offset,
@@ -88,7 +96,11 @@ impl Write {
             base_sequence: stamp.base_sequence,
             last_sequence: sequence_after(stamp.base_sequence, info.record_count.saturating_sub(1)),
         };
-        Self { batch, epoch: stamp.epoch, role: info.role }
+        Self {
+            batch,
+            epoch: stamp.epoch,
+            role: info.role,
+        }
     }
 
     pub const fn index(&self) -> Index {
@@ -114,7 +126,10 @@ impl Write {
                 serial: earlier.map_or(marker.serial, |earlier| earlier.serial),
                 coordinator_epoch: marker.coordinator_epoch,
             });
-            return transaction.open.take().map(|start| TransactionChange::Ended(start, marker.outcome));
+            return transaction
+                .open
+                .take()
+                .map(|start| TransactionChange::Ended(start, marker.outcome));
         }
         if producer.batches.len() == BATCHES_REMEMBERED {
             producer.batches.remove(0);
@@ -124,7 +139,10 @@ impl Write {
         if self.role != BatchRole::Transactional || producer.open().is_some() {
             return None;
         }
-        let start = TransactionStart { index: self.index(), offset: self.batch.base_offset };
+        let start = TransactionStart {
+            index: self.index(),
+            offset: self.batch.base_offset,
+        };
         producer.transaction.get_or_insert_default().open = Some(start);
         Some(TransactionChange::Opened(start))
     }
@@ -132,7 +150,12 @@ impl Write {
 
 /// Returns the state of a producer before its first write.
 pub(super) const fn unknown(id: ProducerId) -> ProducerState {
-    ProducerState { id, epoch: 0, batches: Vec::new(), transaction: None }
+    ProducerState {
+        id,
+        epoch: 0,
+        batches: Vec::new(),
+        transaction: None,
+    }
 }
 
 /// Searches a list that is sorted by producer id.

@@ -10,10 +10,18 @@ use raftline_shard::types::{
 const N4: NodeId = NodeId(4);
 
 impl World {
-    fn remove(&mut self, node: NodeId, removal: Removal) -> Result<ControllerReply, ControllerError> {
+    fn remove(
+        &mut self,
+        node: NodeId,
+        removal: Removal,
+    ) -> Result<ControllerReply, ControllerError> {
         let incarnation = Incarnation(u64::from(node.get()));
         self.until("a decision", |world| {
-            match world.command(ControllerCommand::RemoveBroker { node, incarnation, removal }) {
+            match world.command(ControllerCommand::RemoveBroker {
+                node,
+                incarnation,
+                removal,
+            }) {
                 Err(ControllerError::Busy | ControllerError::NotLeader { .. }) => None,
                 decided => Some(decided),
             }
@@ -23,14 +31,19 @@ impl World {
     /// Starts the node with an empty disk and registers it.
     fn join_empty(&mut self, id: NodeId, incarnation: Incarnation) {
         self.start_empty(id);
-        self.register(id, incarnation).expect("the broker is admitted");
+        self.register(id, incarnation)
+            .expect("the broker is admitted");
     }
 
     fn start_empty(&mut self, id: NodeId) {
         let joined = loop {
             match self.command(ControllerCommand::AdmitBroker { node: id }) {
                 Ok(ControllerReply::Admitted(joined)) => break joined,
-                refused => assert_eq!(refused, Err(ControllerError::Busy), "the broker is not admitted yet"),
+                refused => assert_eq!(
+                    refused,
+                    Err(ControllerError::Busy),
+                    "the broker is not admitted yet"
+                ),
             }
             self.run_for(std::time::Duration::from_millis(50));
         };
@@ -41,14 +54,19 @@ impl World {
 
     pub fn replicas(&mut self, topic: &str) -> Option<Vec<NodeId>> {
         let leader = self.leader(GroupId::COORDINATOR);
-        let image = self.node(leader).process.as_ref()?.shards[0].image().clone();
+        let image = self.node(leader).process.as_ref()?.shards[0]
+            .image()
+            .clone();
         let partition = image.topics.named(topic)?.partitions[0].clone();
         (!partition.is_moving()).then_some(partition.replicas)
     }
 
     fn metadata_voters(&mut self) -> Vec<NodeId> {
         let leader = self.leader(GroupId::COORDINATOR);
-        let membership = self.describe(leader, GroupId::COORDINATOR).expect("it leads").membership;
+        let membership = self
+            .describe(leader, GroupId::COORDINATOR)
+            .expect("it leads")
+            .membership;
         membership.electors().collect()
     }
 }
@@ -58,24 +76,43 @@ fn a_broker_whose_disk_is_lost_rejoins_with_an_empty_one() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "before").expect("written");
     let refused = world.remove(N3, Removal::Lost).expect_err("it is there");
-    assert!(refused.to_string().contains("the broker is up"), "{refused}");
+    assert!(
+        refused.to_string().contains("the broker is up"),
+        "{refused}"
+    );
     let lost = world.replicas("orders").expect("settled");
     world.end(N3, End::Killed);
-    world.until("the broker is seen as down", |world| world.remove(N3, Removal::Lost).ok());
+    world.until("the broker is seen as down", |world| {
+        world.remove(N3, Removal::Lost).ok()
+    });
     let too_early = world.command(ControllerCommand::AdmitBroker { node: N3 });
-    assert_eq!(too_early, Err(ControllerError::Busy), "its group counts on the old disk");
+    assert_eq!(
+        too_early,
+        Err(ControllerError::Busy),
+        "its group counts on the old disk"
+    );
     world.until("the others alone", |world| {
         (world.replicas("orders")?.len() == 2 && world.metadata_voters() == [N1, N2]).then_some(())
     });
     world.produce(group, "between").expect("written");
 
     let old = world.register(N3, Incarnation(3));
-    assert_eq!(old, Err(ControllerError::DiskRemoved { node: N3, incarnation: Incarnation(3) }));
+    assert_eq!(
+        old,
+        Err(ControllerError::DiskRemoved {
+            node: N3,
+            incarnation: Incarnation(3)
+        })
+    );
     world.join_empty(N3, Incarnation(33));
-    world.until("all its replicas", |world| (world.replicas("orders")? == lost).then_some(()));
+    world.until("all its replicas", |world| {
+        (world.replicas("orders")? == lost).then_some(())
+    });
     // A duplicate of the removal does not affect the new disk.
     assert_eq!(world.remove(N3, Removal::Lost), Ok(ControllerReply::Done));
-    world.until("its vote", |world| (world.metadata_voters() == [N1, N2, N3]).then_some(()));
+    world.until("its vote", |world| {
+        (world.metadata_voters() == [N1, N2, N3]).then_some(())
+    });
     // The rebuilt replicas count: they form a majority with one other node.
     world.end(N1, End::PowerCut);
     world.produce(group, "after").expect("written");
@@ -89,24 +126,39 @@ fn an_empty_disk_that_receives_metadata_before_registering_gets_its_replicas() {
     let (mut world, _) = World::with_topic();
     let lost = world.replicas("orders").expect("settled");
     world.end(N3, End::Killed);
-    world.until("the broker is seen as down", |world| world.remove(N3, Removal::Lost).ok());
+    world.until("the broker is seen as down", |world| {
+        world.remove(N3, Removal::Lost).ok()
+    });
     world.start_empty(N3);
     // A controller that has just started replicates to the brokers of an older image.
     let leader = world.leader(GroupId::COORDINATOR);
-    let image = world.node(leader).process.as_ref().expect("it leads").shards[0].image().clone();
+    let image = world
+        .node(leader)
+        .process
+        .as_ref()
+        .expect("it leads")
+        .shards[0]
+        .image()
+        .clone();
     for inbox in &mut world.node(N3).process.as_mut().expect("started").inboxes {
         inbox.push_back(Event::Image(image.clone()));
     }
     world.run_for(std::time::Duration::from_secs(1));
-    world.register(N3, Incarnation(33)).expect("the broker is admitted");
-    world.until("all its replicas", |world| (world.replicas("orders")? == lost).then_some(()));
+    world
+        .register(N3, Incarnation(33))
+        .expect("the broker is admitted");
+    world.until("all its replicas", |world| {
+        (world.replicas("orders")? == lost).then_some(())
+    });
 }
 
 #[test]
 fn a_drained_broker_is_removed_and_another_votes_in_its_place() {
     let (mut world, group) = World::with_topic();
     world.join_empty(N4, Incarnation(4));
-    let refused = world.remove(N2, Removal::Drained).expect_err("it has replicas");
+    let refused = world
+        .remove(N2, Removal::Drained)
+        .expect_err("it has replicas");
     assert!(refused.to_string().contains("drain 2"), "{refused}");
     let command = ControllerCommand::PlacePartition {
         name: "orders".into(),
@@ -116,10 +168,17 @@ fn a_drained_broker_is_removed_and_another_votes_in_its_place() {
         pinning: Pinning::Pinned,
     };
     world.command(command).expect("possible");
-    world.until("its replicas elsewhere", |world| (world.replicas("orders")? == [N1, N3, N4]).then_some(()));
-    assert_eq!(world.remove(N2, Removal::Drained), Ok(ControllerReply::Done));
+    world.until("its replicas elsewhere", |world| {
+        (world.replicas("orders")? == [N1, N3, N4]).then_some(())
+    });
+    assert_eq!(
+        world.remove(N2, Removal::Drained),
+        Ok(ControllerReply::Done)
+    );
     world.end(N2, End::Killed);
-    world.until("another one in its place", |world| (world.metadata_voters() == [N1, N3, N4]).then_some(()));
+    world.until("another one in its place", |world| {
+        (world.metadata_voters() == [N1, N3, N4]).then_some(())
+    });
     world.end(N1, End::Killed);
     world.create_topic("later", 1);
     world.produce(group, "after").expect("written");
@@ -136,9 +195,15 @@ fn a_reassignment_whose_target_is_lost_keeps_the_leaving_replica() {
     world.run_for(std::time::Duration::from_secs(5));
     assert_eq!(world.remove(N4, Removal::Lost), Ok(ControllerReply::Done));
     world.run_for(std::time::Duration::from_secs(60));
-    assert!([N1, N2, N3].iter().all(|node| world.nodes[node].disk.live.contains_key(&group)));
+    assert!(
+        [N1, N2, N3]
+            .iter()
+            .all(|node| world.nodes[node].disk.live.contains_key(&group))
+    );
     world.join_empty(N4, Incarnation(44));
-    world.until("the move's end", |world| (world.replicas("orders")? == [N1, N2, N4]).then_some(()));
+    world.until("the move's end", |world| {
+        (world.replicas("orders")? == [N1, N2, N4]).then_some(())
+    });
     world.assert_no_alarms();
 }
 
@@ -153,15 +218,23 @@ fn a_replica_is_rebuilt_while_a_reassignment_waits_for_its_target() {
         let began = world.now;
         if is_disk_lost {
             world.end(N2, End::Killed);
-            world.until("the broker is seen as down", |world| world.remove(N2, Removal::Lost).ok());
+            world.until("the broker is seen as down", |world| {
+                world.remove(N2, Removal::Lost).ok()
+            });
             world.join_empty(N2, Incarnation(22));
         } else {
             world.fail(N2, group, FailureCause::Damage);
         }
         world.rebuilt(N2, group, &[N1, N2, N3]);
-        assert!(world.now.since(began) < std::time::Duration::from_secs(15), "{:?}", world.now.since(began));
+        assert!(
+            world.now.since(began) < std::time::Duration::from_secs(15),
+            "{:?}",
+            world.now.since(began)
+        );
         world.start(N4);
-        world.until("the move's end", |world| (world.replicas("orders")? == [N1, N2, N4]).then_some(()));
+        world.until("the move's end", |world| {
+            (world.replicas("orders")? == [N1, N2, N4]).then_some(())
+        });
         assert_eq!(world.read_all(group), ["before"]);
     }
 }
@@ -193,9 +266,14 @@ fn a_reassignment_that_blocks_a_rebuild_is_cancelled() {
 fn a_reassignment_paused_by_a_rebuild_is_listed_and_can_be_cancelled() {
     let (mut world, group) = damaged_on_the_way(&[N1, N2, N4]);
     world.run_for(std::time::Duration::from_secs(15));
-    let image = world.node(N1).process.as_ref().expect("it runs").shards[0].image().clone();
+    let image = world.node(N1).process.as_ref().expect("it runs").shards[0]
+        .image()
+        .clone();
     let partition = &image.topics.named("orders").expect("there").partitions[0];
-    assert!(partition.reported_adding().eq([N4]) && partition.reported_removing().eq([N3]), "{partition:?}");
+    assert!(
+        partition.reported_adding().eq([N4]) && partition.reported_removing().eq([N3]),
+        "{partition:?}"
+    );
     world.place(&[]).expect("cancelled");
     world.start(N4);
     world.run_for(std::time::Duration::from_secs(15));
@@ -207,12 +285,19 @@ fn a_reassignment_paused_by_a_rebuild_is_listed_and_can_be_cancelled() {
 fn the_lost_target_of_a_single_replica_can_be_removed_after_cancelling() {
     let (mut world, _) = World::with_topic();
     world.place(&[N1]).expect("possible");
-    world.until("one copy", |world| (world.replicas("orders")? == [N1]).then_some(()));
+    world.until("one copy", |world| {
+        (world.replicas("orders")? == [N1]).then_some(())
+    });
     world.end(N3, End::Killed);
     world.run_for(std::time::Duration::from_secs(5));
     world.place(&[N3]).expect("possible");
-    let refused = world.remove(N3, Removal::Lost).expect_err("it may be the only voter");
-    assert!(refused.to_string().contains("cluster cancel 3"), "{refused}");
+    let refused = world
+        .remove(N3, Removal::Lost)
+        .expect_err("it may be the only voter");
+    assert!(
+        refused.to_string().contains("cluster cancel 3"),
+        "{refused}"
+    );
     world.place(&[]).expect("cancelled");
     world.run_for(std::time::Duration::from_secs(5));
     assert_eq!(world.remove(N3, Removal::Lost), Ok(ControllerReply::Done));
@@ -228,14 +313,25 @@ fn unsafe_or_invalid_removals_and_voter_counts_are_rejected() {
     }
     world.command_on(leader, topic).expect("made");
     world.end(N3, End::Killed);
-    let refused = world.remove(N3, Removal::Lost).expect_err("one of two is no majority");
+    let refused = world
+        .remove(N3, Removal::Lost)
+        .expect_err("one of two is no majority");
     assert!(refused.to_string().contains("two/0"), "{refused}");
-    let unknown = world.remove(NodeId(9), Removal::Drained).expect_err("there is none");
+    let unknown = world
+        .remove(NodeId(9), Removal::Drained)
+        .expect_err("there is none");
     assert!(unknown.to_string().contains("cluster nodes"), "{unknown}");
-    let even = world.command(ControllerCommand::SetVoterCount { wanted: 2 }).expect_err("even");
+    let even = world
+        .command(ControllerCommand::SetVoterCount { wanted: 2 })
+        .expect_err("even");
     assert!(even.to_string().contains("odd"), "{even}");
-    assert_eq!(world.command(ControllerCommand::SetVoterCount { wanted: 1 }), Ok(ControllerReply::Done));
-    world.until("a single metadata voter", |world| (world.metadata_voters().len() == 1).then_some(()));
+    assert_eq!(
+        world.command(ControllerCommand::SetVoterCount { wanted: 1 }),
+        Ok(ControllerReply::Done)
+    );
+    world.until("a single metadata voter", |world| {
+        (world.metadata_voters().len() == 1).then_some(())
+    });
 }
 
 #[test]
@@ -243,12 +339,18 @@ fn a_cluster_shrinks_to_any_one_of_its_brokers() {
     for [first, second, last] in [[N3, N2, N1], [N1, N2, N3], [N1, N3, N2]] {
         let mut world = World::registered();
         for node in [first, second] {
-            assert_eq!(world.remove(node, Removal::Drained), Ok(ControllerReply::Done));
+            assert_eq!(
+                world.remove(node, Removal::Drained),
+                Ok(ControllerReply::Done)
+            );
             // A removed broker is shut out at once.
             world.end(node, End::Killed);
         }
         assert_eq!(world.metadata_voters(), [last]);
-        assert_eq!(world.command(ControllerCommand::SetVoterCount { wanted: 1 }), Ok(ControllerReply::Done));
+        assert_eq!(
+            world.command(ControllerCommand::SetVoterCount { wanted: 1 }),
+            Ok(ControllerReply::Done)
+        );
     }
 }
 
@@ -257,11 +359,21 @@ fn a_voter_is_removed_only_if_a_majority_of_the_rest_is_up() {
     let mut world = World::registered();
     world.end(N3, End::Killed);
     world.run_for(std::time::Duration::from_secs(3));
-    let refused = world.remove(N2, Removal::Drained).expect_err("one of two would be up");
-    assert!(refused.to_string().contains("Brokers that are down: 3."), "{refused}");
+    let refused = world
+        .remove(N2, Removal::Drained)
+        .expect_err("one of two would be up");
+    assert!(
+        refused.to_string().contains("Brokers that are down: 3."),
+        "{refused}"
+    );
     world.join_empty(N4, Incarnation(4));
-    world.until("the new broker is seen as up", |world| world.remove(N2, Removal::Drained).ok());
+    world.until("the new broker is seen as up", |world| {
+        world.remove(N2, Removal::Drained).ok()
+    });
     world.end(N2, End::Killed);
     assert_eq!(world.metadata_voters(), [N1, N3, N4]);
-    assert_eq!(world.command(ControllerCommand::SetVoterCount { wanted: 3 }), Ok(ControllerReply::Done));
+    assert_eq!(
+        world.command(ControllerCommand::SetVoterCount { wanted: 3 }),
+        Ok(ControllerReply::Done)
+    );
 }

@@ -30,7 +30,14 @@ struct Waiting {
 
 impl Client {
     fn new(id: u64) -> Self {
-        Self { id, sequence: 0, batch: 0, waiting: None, acknowledged: Vec::new(), target: N1 }
+        Self {
+            id,
+            sequence: 0,
+            batch: 0,
+            waiting: None,
+            acknowledged: Vec::new(),
+            target: N1,
+        }
     }
 
     fn text(&self) -> String {
@@ -49,7 +56,12 @@ impl Client {
         let make = world.produce_event(group, &text, Some(stamp), Durability::Quorum, wait);
         let request = world.ask(self.target, make);
         let until = world.deadline(wait + Duration::from_millis(100));
-        self.waiting = Some(Waiting { request, text, records, until });
+        self.waiting = Some(Waiting {
+            request,
+            text,
+            records,
+            until,
+        });
     }
 
     /// Handles the reply if there is one, or sends the next request.
@@ -68,11 +80,15 @@ impl Client {
                 Reply::Produced(Err(error)) => {
                     let harmful = matches!(
                         error,
-                        ProduceError::OutOfOrderSequence { .. } | ProduceError::ProducerFenced { .. }
+                        ProduceError::OutOfOrderSequence { .. }
+                            | ProduceError::ProducerFenced { .. }
                     );
                     assert!(!harmful, "a well-behaved producer received {error:?}");
                     self.target = match error {
-                        ProduceError::NotLeader { leader: Some(leader), .. } => leader,
+                        ProduceError::NotLeader {
+                            leader: Some(leader),
+                            ..
+                        } => leader,
                         _ => rng.pick(&[N1, N2, N3]),
                     };
                 }
@@ -156,24 +172,37 @@ fn run(seed: u64) -> usize {
 
 /// Checks that every acknowledged batch is in the log exactly once, at its offset and in its producer's order.
 fn check(clients: &[Client], log: &[(Offset, String)]) {
-    let by_offset: BTreeMap<Offset, &String> = log.iter().map(|(offset, text)| (*offset, text)).collect();
+    let by_offset: BTreeMap<Offset, &String> =
+        log.iter().map(|(offset, text)| (*offset, text)).collect();
     let mut places: BTreeMap<&String, Offset> = BTreeMap::new();
     for (offset, text) in log {
         assert_eq!(places.insert(text, *offset), None, "{text} is there twice");
     }
     for client in clients {
-        assert!(!client.acknowledged.is_empty(), "producer {} got nothing through", client.id);
+        assert!(
+            !client.acknowledged.is_empty(),
+            "producer {} got nothing through",
+            client.id
+        );
         for (offset, text) in &client.acknowledged {
             assert_eq!(by_offset.get(offset), Some(&text), "at {offset:?}");
         }
-        assert!(client.acknowledged.is_sorted(), "producer {} is out of order", client.id);
+        assert!(
+            client.acknowledged.is_sorted(),
+            "producer {} is out of order",
+            client.id
+        );
     }
 }
 
 #[test]
 fn acknowledged_batches_survive_random_faults() {
     // SEED=7 runs one seed, and SEEDS=1000 runs the first thousand.
-    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
+    let number = |name| {
+        std::env::var(name)
+            .ok()
+            .map(|text| text.parse::<u64>().expect("a number"))
+    };
     let seeds: Vec<u64> = match (number("SEED"), number("SEEDS")) {
         (Some(seed), _) => vec![seed],
         (None, count) => (1..=count.unwrap_or(60)).collect(),

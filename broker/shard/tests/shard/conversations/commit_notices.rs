@@ -10,17 +10,28 @@ use std::time::Duration;
 /// Produces enough batches at once to make the leader's shard busy, and returns a follower.
 fn make_busy(world: &mut World, group: GroupId) -> NodeId {
     let leader = world.leader(group);
-    let requests: Vec<_> =
-        (0..Timings::default().busy_batches_per_second).map(|_| world.send(leader, group, "a")).collect();
-    requests.into_iter().for_each(|request| drop(world.produced(request).expect("acknowledged")));
-    world.running().into_iter().find(|node| *node != leader).expect("two of them")
+    let requests: Vec<_> = (0..Timings::default().busy_batches_per_second)
+        .map(|_| world.send(leader, group, "a"))
+        .collect();
+    requests
+        .into_iter()
+        .for_each(|request| drop(world.produced(request).expect("acknowledged")));
+    world
+        .running()
+        .into_iter()
+        .find(|node| *node != leader)
+        .expect("two of them")
 }
 
 /// Produces a record, and returns whether the follower knows of its commit after `wait`.
 fn knows_after(world: &mut World, group: GroupId, follower: NodeId, wait: Duration) -> bool {
     let offset = world.produce(group, "b").expect("acknowledged").base_offset;
     world.run_for(wait);
-    world.describe(follower, group).expect("there").high_watermark > offset
+    world
+        .describe(follower, group)
+        .expect("there")
+        .high_watermark
+        > offset
 }
 
 const SOON: Duration = Duration::from_millis(20);
@@ -30,10 +41,20 @@ fn only_a_busy_leader_delays_announcing_a_commit_and_not_for_long() {
     let (mut world, group) = World::with_topic();
     let follower = make_busy(&mut world, group);
     assert!(!knows_after(&mut world, group, follower, SOON));
-    assert!(knows_after(&mut world, group, follower, Timings::default().resend / 2 + SOON));
+    assert!(knows_after(
+        &mut world,
+        group,
+        follower,
+        Timings::default().resend / 2 + SOON
+    ));
     let leader = world.leader(group);
     assert!(
-        world.describe(leader, group).expect("there").followers.iter().all(|it| it.consecutive_errors == 0)
+        world
+            .describe(leader, group)
+            .expect("there")
+            .followers
+            .iter()
+            .all(|it| it.consecutive_errors == 0)
     );
 
     world.run_for(Duration::from_secs(3));

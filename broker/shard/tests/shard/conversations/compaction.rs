@@ -7,7 +7,9 @@ use crate::conversations::world::{End, N1, N2, N3, World};
 use raftline_proto::command::Command;
 use raftline_proto::entry::EntryBody;
 use raftline_proto::ids::{GroupId, NodeId, Offset, PartitionIndex};
-use raftline_shard::types::{CompactionRule, ControllerCommand, Event, Pinning, Reply, SnapshotWrite};
+use raftline_shard::types::{
+    CompactionRule, ControllerCommand, Event, Pinning, Reply, SnapshotWrite,
+};
 use std::time::Duration;
 
 /// Returns a record large enough that twenty of them trigger a compaction.
@@ -15,8 +17,11 @@ fn large(key: &str, nth: usize) -> String {
     format!("{key}={nth}{}", "x".repeat(300))
 }
 
-const DIRTY: [(&str, &str); 3] =
-    [("cleanup.policy", "compact"), ("segment.bytes", "4096"), ("delete.retention.ms", "60000")];
+const DIRTY: [(&str, &str); 3] = [
+    ("cleanup.policy", "compact"),
+    ("segment.bytes", "4096"),
+    ("delete.retention.ms", "60000"),
+];
 
 fn compacted_topic(configs: &[(&str, &str)]) -> (World, GroupId) {
     let mut world = World::registered();
@@ -30,14 +35,20 @@ fn compacted_topic(configs: &[(&str, &str)]) -> (World, GroupId) {
 /// Produces twenty updates of two keys.
 fn update(world: &mut World, group: GroupId) {
     for nth in 0..20 {
-        world.produce(group, &large(["a", "b"][nth % 2], nth)).expect("acknowledged");
+        world
+            .produce(group, &large(["a", "b"][nth % 2], nth))
+            .expect("acknowledged");
     }
 }
 
 /// Returns the offset and unpadded text of every remaining record.
 fn left(world: &mut World, group: GroupId) -> Vec<(u64, String)> {
     let short = |text: String| text.chars().take_while(|char| *char != 'x').collect();
-    world.converged(group).into_iter().map(|(offset, text)| (offset.get(), short(text))).collect()
+    world
+        .converged(group)
+        .into_iter()
+        .map(|(offset, text)| (offset.get(), short(text)))
+        .collect()
 }
 
 fn commands(node: &Node, group: GroupId) -> Vec<Command> {
@@ -45,11 +56,19 @@ fn commands(node: &Node, group: GroupId) -> Vec<Command> {
         EntryBody::Command(command) => Some(command.clone()),
         _ => None,
     };
-    node.disk.live[&group].log.entries.iter().filter_map(|stored| command(&stored.info.body)).collect()
+    node.disk.live[&group]
+        .log
+        .entries
+        .iter()
+        .filter_map(|stored| command(&stored.info.body))
+        .collect()
 }
 
 fn orders(world: &World, node: NodeId, group: GroupId) -> Vec<CompactionRule> {
-    let mine = world.nodes[&node].compactions.iter().filter(|(of, _)| *of == group);
+    let mine = world.nodes[&node]
+        .compactions
+        .iter()
+        .filter(|(of, _)| *of == group);
     mine.map(|(_, rule)| *rule).collect()
 }
 
@@ -63,12 +82,18 @@ fn every_replica_keeps_each_keys_last_record() {
     world.produce(group, "b=").expect("acknowledged");
     world.run_for(ONE_CHECK);
     world.run_for(ONE_CHECK);
-    assert_eq!(left(&mut world, group), [(18, "a=18".to_owned()), (20, "b=".to_owned())]);
+    assert_eq!(
+        left(&mut world, group),
+        [(18, "a=18".to_owned()), (20, "b=".to_owned())]
+    );
     for node in [N1, N2, N3] {
         assert_eq!(orders(&world, node, group).len(), 1, "one command, one job");
     }
     world.produce(group, "c=1").expect("offsets continue");
-    assert_eq!(left(&mut world, group).last(), Some(&(21, "c=1".to_owned())));
+    assert_eq!(
+        left(&mut world, group).last(),
+        Some(&(21, "c=1".to_owned()))
+    );
     world.assert_no_alarms();
 }
 
@@ -76,7 +101,9 @@ fn every_replica_keeps_each_keys_last_record() {
 fn small_logs_and_delete_only_topics_are_not_compacted() {
     let (mut world, group) = compacted_topic(&[]);
     for nth in 0..5 {
-        world.produce(group, &large("a", nth)).expect("acknowledged");
+        world
+            .produce(group, &large("a", nth))
+            .expect("acknowledged");
     }
     world.run_for(Duration::from_secs(600));
     assert_eq!(left(&mut world, group).len(), 5, "less than a segment");
@@ -89,16 +116,24 @@ fn small_logs_and_delete_only_topics_are_not_compacted() {
 
 #[test]
 fn compaction_starts_at_the_dirty_ratio() {
-    let (mut world, group) =
-        compacted_topic(&[("min.cleanable.dirty.ratio", "0.8"), ("delete.retention.ms", "86400000")]);
+    let (mut world, group) = compacted_topic(&[
+        ("min.cleanable.dirty.ratio", "0.8"),
+        ("delete.retention.ms", "86400000"),
+    ]);
     for nth in 0..60 {
-        world.produce(group, &large(&format!("key-{nth}"), nth)).expect("acknowledged");
+        world
+            .produce(group, &large(&format!("key-{nth}"), nth))
+            .expect("acknowledged");
     }
     world.run_for(ONE_CHECK);
     assert_eq!(orders(&world, N1, group).len(), 1);
     update(&mut world, group);
     world.run_for(Duration::from_secs(300));
-    assert_eq!(orders(&world, N1, group).len(), 1, "a quarter of it is uncompacted");
+    assert_eq!(
+        orders(&world, N1, group).len(),
+        1,
+        "a quarter of it is uncompacted"
+    );
     for _ in 0..12 {
         update(&mut world, group);
     }
@@ -109,10 +144,14 @@ fn compaction_starts_at_the_dirty_ratio() {
 
 #[test]
 fn a_lower_dirty_ratio_takes_effect_without_new_writes() {
-    let (mut world, group) =
-        compacted_topic(&[("min.cleanable.dirty.ratio", "0.8"), ("delete.retention.ms", "86400000")]);
+    let (mut world, group) = compacted_topic(&[
+        ("min.cleanable.dirty.ratio", "0.8"),
+        ("delete.retention.ms", "86400000"),
+    ]);
     for nth in 0..60 {
-        world.produce(group, &large(&format!("key-{nth}"), nth)).expect("acknowledged");
+        world
+            .produce(group, &large(&format!("key-{nth}"), nth))
+            .expect("acknowledged");
     }
     world.run_for(ONE_CHECK);
     update(&mut world, group);
@@ -132,7 +171,10 @@ fn records_are_not_compacted_before_the_min_lag() {
     world.produce(group, "late=1").expect("acknowledged");
     world.run_for(Duration::from_secs(120));
     assert_eq!(orders(&world, N1, group).len(), 1);
-    let last: Vec<u64> = left(&mut world, group).iter().map(|(offset, _)| *offset).collect();
+    let last: Vec<u64> = left(&mut world, group)
+        .iter()
+        .map(|(offset, _)| *offset)
+        .collect();
     assert_eq!(last, [18, 19, 20]);
 }
 
@@ -140,7 +182,9 @@ fn records_are_not_compacted_before_the_min_lag() {
 fn the_max_lag_forces_compaction_of_a_small_log() {
     let (mut world, group) = compacted_topic(&[("max.compaction.lag.ms", "200000")]);
     for nth in 0..3 {
-        world.produce(group, &format!("a={nth}")).expect("acknowledged");
+        world
+            .produce(group, &format!("a={nth}"))
+            .expect("acknowledged");
     }
     world.run_for(Duration::from_secs(150));
     assert_eq!(left(&mut world, group).len(), 3);
@@ -159,17 +203,31 @@ fn tombstones_are_removed_once_they_are_old_and_on_every_replica() {
     let (mut world, group) = compacted_topic(&[]);
     update(&mut world, group);
     world.produce(group, "b=").expect("acknowledged");
-    let away = [N1, N2, N3].into_iter().find(|node| *node != world.leader(group)).expect("one of two");
+    let away = [N1, N2, N3]
+        .into_iter()
+        .find(|node| *node != world.leader(group))
+        .expect("one of two");
     world.run_for(ONE_CHECK);
-    assert_eq!(left(&mut world, group).len(), 2, "compacted, the tombstone stays");
+    assert_eq!(
+        left(&mut world, group).len(),
+        2,
+        "compacted, the tombstone stays"
+    );
     world.run_for(Duration::from_secs(120));
-    assert_eq!(left(&mut world, group), [(18, "a=18".to_owned())], "an idle log drops the tombstone");
+    assert_eq!(
+        left(&mut world, group),
+        [(18, "a=18".to_owned())],
+        "an idle log drops the tombstone"
+    );
     world.end(away, End::PowerCut);
     update(&mut world, group);
     world.produce(group, "a=").expect("acknowledged");
     world.run_for(Duration::from_secs(1800));
     let tombstone = (41, "a=".to_owned());
-    assert!(left(&mut world, group).contains(&tombstone), "a replica may still hold the deleted value");
+    assert!(
+        left(&mut world, group).contains(&tombstone),
+        "a replica may still hold the deleted value"
+    );
     world.start(away);
     world.run_for(Duration::from_secs(900));
     assert_eq!(left(&mut world, group), [(40, "b=19".to_owned())]);
@@ -181,11 +239,17 @@ fn a_tombstone_is_kept_for_a_replica_that_lost_power_just_after_acknowledging_it
     let (mut world, group) = compacted_topic(&[]);
     update(&mut world, group);
     world.produce(group, "b=").expect("acknowledged");
-    let away = [N1, N2, N3].into_iter().find(|node| *node != world.leader(group)).expect("one of two");
+    let away = [N1, N2, N3]
+        .into_iter()
+        .find(|node| *node != world.leader(group))
+        .expect("one of two");
     world.converged(group);
     world.end(away, End::PowerCut);
     world.run_for(Duration::from_secs(1800));
-    assert!(left(&mut world, group).contains(&(20, "b=".to_owned())), "the replica may need it again");
+    assert!(
+        left(&mut world, group).contains(&(20, "b=".to_owned())),
+        "the replica may need it again"
+    );
     world.start(away);
     world.run_for(Duration::from_secs(900));
     assert_eq!(left(&mut world, group), [(18, "a=18".to_owned())]);
@@ -196,7 +260,13 @@ fn a_tombstone_is_kept_for_a_replica_that_lost_power_just_after_acknowledging_it
 fn place(world: &mut World, replicas: &[NodeId]) {
     let (name, index, replicas) = ("state".into(), PartitionIndex(0), replicas.to_vec());
     let pinning = Pinning::Pinned;
-    let command = ControllerCommand::PlacePartition { name, index, replicas, witness: None, pinning };
+    let command = ControllerCommand::PlacePartition {
+        name,
+        index,
+        replicas,
+        witness: None,
+        pinning,
+    };
     world.until("a decision", |world| world.command(command.clone()).ok());
 }
 
@@ -219,12 +289,21 @@ fn ends_alike(world: &mut World, group: GroupId) {
     world.holds_reports = false;
     // Snapshots trim the metadata log, so node 3 sees only the final assignment.
     for _ in 0..3 {
-        world.command(ControllerCommand::SnapshotMetadata).expect("accepted");
+        world
+            .command(ControllerCommand::SnapshotMetadata)
+            .expect("accepted");
     }
     world.start(N3);
     world.run_for(Duration::from_secs(900));
-    assert_eq!(left(world, group), [(20, "a=18".to_owned()), (21, "b=19".to_owned())]);
-    assert!(world.describe(N1, group).is_some_and(|replica| replica.membership.is_voter(N3)));
+    assert_eq!(
+        left(world, group),
+        [(20, "a=18".to_owned()), (21, "b=19".to_owned())]
+    );
+    assert!(
+        world
+            .describe(N1, group)
+            .is_some_and(|replica| replica.membership.is_voter(N3))
+    );
     world.assert_no_alarms();
 }
 
@@ -252,7 +331,10 @@ fn tombstones_are_kept_during_a_reassignment() {
 fn a_replica_that_was_down_ends_with_the_same_log() {
     let (mut world, group) = compacted_topic(&[("delete.retention.ms", "0")]);
     update(&mut world, group);
-    let away = [N1, N2, N3].into_iter().find(|node| *node != world.leader(group)).expect("one of two");
+    let away = [N1, N2, N3]
+        .into_iter()
+        .find(|node| *node != world.leader(group))
+        .expect("one of two");
     world.end(away, End::Killed);
     update(&mut world, group);
     world.produce(group, "a=").expect("acknowledged");
@@ -262,7 +344,10 @@ fn a_replica_that_was_down_ends_with_the_same_log() {
     world.run_for(ONE_CHECK);
     world.start(away);
     world.run_for(Duration::from_secs(300));
-    let left: Vec<u64> = left(&mut world, group).iter().map(|(offset, _)| *offset).collect();
+    let left: Vec<u64> = left(&mut world, group)
+        .iter()
+        .map(|(offset, _)| *offset)
+        .collect();
     assert_eq!(left, [59], "the tombstones waited for the replica");
     world.assert_no_alarms();
 }
@@ -285,19 +370,28 @@ fn a_new_leader_continues_from_the_last_compaction_point() {
         .iter()
         .map(|command| match command {
             Command::Compact { end_offset, .. } => *end_offset,
-            Command::TrimTo { .. } | Command::Producers { .. } | Command::MachineSnapshot { .. } => {
+            Command::TrimTo { .. }
+            | Command::Producers { .. }
+            | Command::MachineSnapshot { .. } => {
                 panic!("{command:?}")
             }
         })
         .collect();
-    assert_eq!(points, [Offset(60)], "the last command is there, earlier ones are compacted");
+    assert_eq!(
+        points,
+        [Offset(60)],
+        "the last command is there, earlier ones are compacted"
+    );
     world.assert_no_alarms();
 }
 
 #[test]
 fn a_failed_compaction_is_retried_with_backoff() {
     let (mut world, group) = compacted_topic(&[]);
-    let other = [N1, N2, N3].into_iter().find(|node| *node != world.leader(group)).expect("one of two");
+    let other = [N1, N2, N3]
+        .into_iter()
+        .find(|node| *node != world.leader(group))
+        .expect("one of two");
     world.node(other).cannot_compact = true;
     update(&mut world, group);
     world.run_for(Duration::from_secs(1800));
@@ -312,7 +406,10 @@ fn a_failed_compaction_is_retried_with_backoff() {
 #[test]
 fn a_replica_compacts_only_durable_entries() {
     let (mut world, group) = compacted_topic(&[]);
-    let other = [N1, N2, N3].into_iter().find(|node| *node != world.leader(group)).expect("one of two");
+    let other = [N1, N2, N3]
+        .into_iter()
+        .find(|node| *node != world.leader(group))
+        .expect("one of two");
     world.node(other).sync_us = 40_000_000;
     update(&mut world, group);
     // The test executor also asserts that the compacted entries are durable.
@@ -325,10 +422,14 @@ fn a_replica_compacts_only_durable_entries() {
 #[test]
 fn a_retry_is_recognised_after_its_batch_was_compacted() {
     let (mut world, group) = compacted_topic(&[]);
-    world.produce_with(group, "a=1", (7, 0, 0)).expect("acknowledged");
+    world
+        .produce_with(group, "a=1", (7, 0, 0))
+        .expect("acknowledged");
     update(&mut world, group);
     world.run_for(ONE_CHECK);
-    let again = world.produce_with(group, "a=1", (7, 0, 0)).expect("recognised");
+    let again = world
+        .produce_with(group, "a=1", (7, 0, 0))
+        .expect("recognised");
     assert!(again.duplicate);
 }
 
@@ -338,20 +439,44 @@ fn a_state_machine_snapshot_is_readable_until_the_log_is_compacted() {
     let write = |world: &mut World, part: u32, is_last: bool| {
         let leader = world.leader(group);
         let in_term = world.describe(leader, group).expect("it is open").term;
-        let (state, deadline) =
-            ([7, u8::try_from(part).unwrap()].into(), world.deadline(Duration::from_secs(5)));
+        let (state, deadline) = (
+            [7, u8::try_from(part).unwrap()].into(),
+            world.deadline(Duration::from_secs(5)),
+        );
         let asked = world.ask(leader, |request| {
-            Event::WriteSnapshot(SnapshotWrite { request, group, in_term, part, is_last, state, deadline })
+            Event::WriteSnapshot(SnapshotWrite {
+                request,
+                group,
+                in_term,
+                part,
+                is_last,
+                state,
+                deadline,
+            })
         });
         let answer = world.shard_answer(asked);
-        assert!(matches!(answer, Reply::Produced(Ok(_))), "part {part}: {answer:?}");
+        assert!(
+            matches!(answer, Reply::Produced(Ok(_))),
+            "part {part}: {answer:?}"
+        );
     };
     let read = |world: &mut World, part: u32| {
         let leader = world.leader(group);
-        let asked = world.ask(leader, |request| Event::ReadSnapshot { request, group, part });
+        let asked = world.ask(leader, |request| Event::ReadSnapshot {
+            request,
+            group,
+            part,
+        });
         match world.answer(asked) {
-            Answer::Snapshot(Command::MachineSnapshot { part: found, is_last, state }) => {
-                assert_eq!((found, &state[..]), (part, &[7, u8::try_from(part).unwrap()][..]));
+            Answer::Snapshot(Command::MachineSnapshot {
+                part: found,
+                is_last,
+                state,
+            }) => {
+                assert_eq!(
+                    (found, &state[..]),
+                    (part, &[7, u8::try_from(part).unwrap()][..])
+                );
                 Some(is_last)
             }
             Answer::Shard(reply) if *reply == Reply::NoSnapshot => None,
@@ -366,7 +491,10 @@ fn a_state_machine_snapshot_is_readable_until_the_log_is_compacted() {
     world.end(leader, End::Killed);
     world.start(leader);
     world.leader(group);
-    assert_eq!([0, 1, 2].map(|part| read(&mut world, part)), [Some(false), Some(true), None]);
+    assert_eq!(
+        [0, 1, 2].map(|part| read(&mut world, part)),
+        [Some(false), Some(true), None]
+    );
     update(&mut world, group);
     world.run_for(ONE_CHECK * 2);
     assert!(

@@ -14,10 +14,19 @@ use raftline_shard::types::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-fn image_everywhere(world: &mut World, look: impl Fn(&raftline_shard::image::MetadataImage) -> bool) {
+fn image_everywhere(
+    world: &mut World,
+    look: impl Fn(&raftline_shard::image::MetadataImage) -> bool,
+) {
     world.until("the image on every shard", |world| {
-        let processes = world.nodes.values().filter_map(|node| node.process.as_ref());
-        processes.flat_map(|process| &process.shards).all(|shard| look(shard.image())).then_some(())
+        let processes = world
+            .nodes
+            .values()
+            .filter_map(|node| node.process.as_ref());
+        processes
+            .flat_map(|process| &process.shards)
+            .all(|shard| look(shard.image()))
+            .then_some(())
     });
 }
 
@@ -37,11 +46,25 @@ fn the_first_controller_sets_the_cluster_id() {
 #[test]
 fn registration_is_idempotent_and_updates_addresses() {
     let mut world = World::new();
-    assert_eq!(world.register(N1, Incarnation(1)), Ok(ControllerReply::Done));
-    assert_eq!(world.register(N1, Incarnation(1)), Ok(ControllerReply::Done), "nothing changes");
+    assert_eq!(
+        world.register(N1, Incarnation(1)),
+        Ok(ControllerReply::Done)
+    );
+    assert_eq!(
+        world.register(N1, Incarnation(1)),
+        Ok(ControllerReply::Done),
+        "nothing changes"
+    );
     let before = world.nodes[&N1].last(GroupId::COORDINATOR);
-    assert_eq!(world.register(N1, Incarnation(1)), Ok(ControllerReply::Done));
-    assert_eq!(world.nodes[&N1].last(GroupId::COORDINATOR), before, "and nothing is written");
+    assert_eq!(
+        world.register(N1, Incarnation(1)),
+        Ok(ControllerReply::Done)
+    );
+    assert_eq!(
+        world.nodes[&N1].last(GroupId::COORDINATOR),
+        before,
+        "and nothing is written"
+    );
     let moved = BrokerRecord {
         node: N1,
         incarnation: Incarnation(1),
@@ -59,7 +82,11 @@ fn a_wiped_node_is_rejected_with_an_incarnation_mismatch() {
     let mut world = World::registered();
     assert_eq!(
         world.register(N2, Incarnation(99)),
-        Err(ControllerError::IncarnationMismatch { node: N2, known: Incarnation(2), found: Incarnation(99) })
+        Err(ControllerError::IncarnationMismatch {
+            node: N2,
+            known: Incarnation(2),
+            found: Incarnation(99)
+        })
     );
 }
 
@@ -67,9 +94,17 @@ fn a_wiped_node_is_rejected_with_an_incarnation_mismatch() {
 fn followers_redirect_commands_to_the_controller() {
     let mut world = World::registered();
     let leader = world.leader(GroupId::COORDINATOR);
-    let follower = [N1, N2, N3].into_iter().find(|node| *node != leader).expect("two of them");
+    let follower = [N1, N2, N3]
+        .into_iter()
+        .find(|node| *node != leader)
+        .expect("two of them");
     let outcome = world.command_on(follower, ControllerCommand::AllocateProducerIds);
-    assert_eq!(outcome, Err(ControllerError::NotLeader { leader: Some(leader) }));
+    assert_eq!(
+        outcome,
+        Err(ControllerError::NotLeader {
+            leader: Some(leader)
+        })
+    );
 }
 
 #[test]
@@ -79,7 +114,9 @@ fn producer_ids_are_unique_across_leaders() {
     for round in 0..3 {
         for _ in 0..3 {
             match world.command(ControllerCommand::AllocateProducerIds) {
-                Ok(ControllerReply::ProducerId(ProducerId(id))) => assert!(ids.insert(id), "{id} twice"),
+                Ok(ControllerReply::ProducerId(ProducerId(id))) => {
+                    assert!(ids.insert(id), "{id} twice")
+                }
                 other => panic!("round {round}: {other:?}"),
             }
         }
@@ -94,13 +131,22 @@ fn producer_ids_are_unique_across_leaders() {
 fn each_block_of_producer_ids_costs_one_entry() {
     let mut world = World::registered();
     let leader = world.leader(GroupId::COORDINATOR);
-    let last = |world: &mut World| world.node(leader).disk.live[&GroupId::COORDINATOR].log.last().index;
+    let last = |world: &mut World| {
+        world.node(leader).disk.live[&GroupId::COORDINATOR]
+            .log
+            .last()
+            .index
+    };
     let before = last(&mut world);
     let deadline = world.deadline(Duration::from_secs(5));
     let mut asked = Vec::new();
     for _ in 0..7 {
         let command = ControllerCommand::AllocateProducerIds;
-        asked.push(world.ask(leader, |request| Event::ControllerCommand { request, command, deadline }));
+        asked.push(world.ask(leader, |request| Event::ControllerCommand {
+            request,
+            command,
+            deadline,
+        }));
     }
     let mut blocks: Vec<u64> = Vec::new();
     for request in asked {
@@ -109,7 +155,10 @@ fn each_block_of_producer_ids_costs_one_entry() {
             other => panic!("{other:?}"),
         }
     }
-    assert!(blocks.is_sorted_by(|one, next| next - one == PRODUCER_IDS_BLOCK), "they overlap: {blocks:?}");
+    assert!(
+        blocks.is_sorted_by(|one, next| next - one == PRODUCER_IDS_BLOCK),
+        "they overlap: {blocks:?}"
+    );
     assert_eq!(last(&mut world).since(before), 7);
 }
 
@@ -119,11 +168,18 @@ fn topic_names_partitions_and_configs_are_checked() {
     for name in ["", ".", "..", "a/b", "../x", "a b", "ü", &"x".repeat(250)] {
         let command = world.topic(name, None, &[]);
         let outcome = world.command(command);
-        assert!(matches!(outcome, Err(ControllerError::InvalidTopicName { .. })), "{name:?}: {outcome:?}");
+        assert!(
+            matches!(outcome, Err(ControllerError::InvalidTopicName { .. })),
+            "{name:?}: {outcome:?}"
+        );
     }
     for count in [0, 10_001] {
         let command = world.topic("t", Some(count), &[]);
-        let expected = ControllerError::InvalidPartitions { asked: count, min: 1, max: 10_000 };
+        let expected = ControllerError::InvalidPartitions {
+            asked: count,
+            min: 1,
+            max: 10_000,
+        };
         assert_eq!(world.command(command), Err(expected));
     }
     let command = world.topic("t", None, &[("segment.bytes", "1")]);
@@ -132,20 +188,43 @@ fn topic_names_partitions_and_configs_are_checked() {
         Err(ControllerError::InvalidConfig {
             name: "segment.bytes".to_owned(),
             value: "1".to_owned(),
-            fault: ConfigFault::Value("out of range; it must be from 4096 to 1073741824".to_owned()),
+            fault: ConfigFault::Value(
+                "out of range; it must be from 4096 to 1073741824".to_owned()
+            ),
         })
     );
     let mut command = world.topic("t", None, &[]);
     if let ControllerCommand::CreateTopic { replication, .. } = &mut command {
         *replication = Some(4);
     }
-    assert_eq!(world.command(command), Err(ControllerError::InvalidReplication { asked: 4, brokers: 3 }));
+    assert_eq!(
+        world.command(command),
+        Err(ControllerError::InvalidReplication {
+            asked: 4,
+            brokers: 3
+        })
+    );
     for command in [
-        ControllerCommand::DeleteTopic { name: "none".to_owned(), id: None },
-        ControllerCommand::AddPartitions { name: "none".to_owned(), total: 3, assignment: Vec::new() },
-        ControllerCommand::AlterTopic { name: "none".to_owned(), configs: BTreeMap::new() },
+        ControllerCommand::DeleteTopic {
+            name: "none".to_owned(),
+            id: None,
+        },
+        ControllerCommand::AddPartitions {
+            name: "none".to_owned(),
+            total: 3,
+            assignment: Vec::new(),
+        },
+        ControllerCommand::AlterTopic {
+            name: "none".to_owned(),
+            configs: BTreeMap::new(),
+        },
     ] {
-        assert_eq!(world.command(command), Err(ControllerError::UnknownTopic { name: "none".to_owned() }));
+        assert_eq!(
+            world.command(command),
+            Err(ControllerError::UnknownTopic {
+                name: "none".to_owned()
+            })
+        );
     }
 }
 
@@ -156,42 +235,76 @@ fn the_consumer_offsets_topic_keeps_its_required_configs_and_partitions() {
         matches!(outcome, Err(ControllerError::InternalTopic { .. }))
     };
     let right = GROUPS.configs();
-    let right: Vec<(&str, &str)> =
-        right.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-    for configs in [&[][..], &right[..1], &right[1..], &[("cleanup.policy", "compact,delete"), right[1]]] {
+    let right: Vec<(&str, &str)> = right
+        .iter()
+        .map(|(name, value)| (name.as_str(), value.as_str()))
+        .collect();
+    for configs in [
+        &[][..],
+        &right[..1],
+        &right[1..],
+        &[("cleanup.policy", "compact,delete"), right[1]],
+    ] {
         let command = world.topic(GROUPS.name, Some(3), configs);
         let outcome = world.command(command);
         assert!(internal(&outcome), "{configs:?}: {outcome:?}");
     }
     let command = world.topic(GROUPS.name, Some(3), &right);
-    world.command(command).expect("created with the required configs");
+    world
+        .command(command)
+        .expect("created with the required configs");
     let again = world.topic(GROUPS.name, Some(3), &right);
-    let exists = ControllerError::TopicExists { name: GROUPS.name.to_owned() };
-    assert_eq!(world.command(again), Err(exists), "another broker created it meanwhile");
+    let exists = ControllerError::TopicExists {
+        name: GROUPS.name.to_owned(),
+    };
+    assert_eq!(
+        world.command(again),
+        Err(exists),
+        "another broker created it meanwhile"
+    );
 
     let name = || GROUPS.name.to_owned();
-    let outcome = world.command(ControllerCommand::DeleteTopic { name: name(), id: None });
+    let outcome = world.command(ControllerCommand::DeleteTopic {
+        name: name(),
+        id: None,
+    });
     assert!(internal(&outcome), "{outcome:?}");
-    let outcome =
-        world.command(ControllerCommand::AddPartitions { name: name(), total: 4, assignment: Vec::new() });
+    let outcome = world.command(ControllerCommand::AddPartitions {
+        name: name(),
+        total: 4,
+        assignment: Vec::new(),
+    });
     assert!(internal(&outcome), "{outcome:?}");
     let mut alter = |config: &str, value: Option<&str>| {
         let configs = [(config.to_owned(), value.map(str::to_owned))].into();
-        world.command(ControllerCommand::AlterTopic { name: name(), configs })
+        world.command(ControllerCommand::AlterTopic {
+            name: name(),
+            configs,
+        })
     };
-    for (config, value) in
-        [("cleanup.policy", Some("delete")), ("cleanup.policy", None), ("max.message.bytes", Some("1000"))]
-    {
+    for (config, value) in [
+        ("cleanup.policy", Some("delete")),
+        ("cleanup.policy", None),
+        ("max.message.bytes", Some("1000")),
+    ] {
         let outcome = alter(config, value);
         let refused = |found: &ControllerError| match found {
-            ControllerError::InvalidConfig { name, fault: ConfigFault::Value(why), .. } => {
-                name == config && why.contains(GROUPS.name)
-            }
+            ControllerError::InvalidConfig {
+                name,
+                fault: ConfigFault::Value(why),
+                ..
+            } => name == config && why.contains(GROUPS.name),
             _ => false,
         };
-        assert!(outcome.as_ref().is_err_and(refused), "{config} {value:?}: {outcome:?}");
+        assert!(
+            outcome.as_ref().is_err_and(refused),
+            "{config} {value:?}: {outcome:?}"
+        );
     }
-    assert_eq!(alter("segment.bytes", Some("1048576")), Ok(ControllerReply::Done));
+    assert_eq!(
+        alter("segment.bytes", Some("1048576")),
+        Ok(ControllerReply::Done)
+    );
     world.assert_no_alarms();
 }
 
@@ -199,7 +312,9 @@ fn the_consumer_offsets_topic_keeps_its_required_configs_and_partitions() {
 fn a_replication_factor_above_the_voter_limit_is_rejected() {
     let mut world = World::registered();
     for node in (4..=16).map(NodeId) {
-        world.register(node, Incarnation(u64::from(node.get()))).expect("registers");
+        world
+            .register(node, Incarnation(u64::from(node.get())))
+            .expect("registers");
     }
     let leader = world.leader(GroupId::COORDINATOR);
     let before = world.nodes[&leader].last(GroupId::COORDINATOR);
@@ -217,7 +332,11 @@ fn a_replication_factor_above_the_voter_limit_is_rejected() {
         };
         assert_eq!(world.command(command), Err(expected));
     }
-    assert_eq!(world.nodes[&leader].last(GroupId::COORDINATOR), before, "nothing is appended");
+    assert_eq!(
+        world.nodes[&leader].last(GroupId::COORDINATOR),
+        before,
+        "nothing is appended"
+    );
     let mut command = world.topic("nine", Some(1), &[]);
     if let ControllerCommand::CreateTopic { replication, .. } = &mut command {
         *replication = Some(9);
@@ -243,9 +362,20 @@ fn every_replica_skips_an_invalid_metadata_record() {
         changes: None,
     }];
     let (id, name) = (TopicId(77), "poison".to_owned());
-    let record = MetadataRecord::TopicCreated { id, name, partitions, configs: BTreeMap::new() };
+    let record = MetadataRecord::TopicCreated {
+        id,
+        name,
+        partitions,
+        configs: BTreeMap::new(),
+    };
     for node in [N1, N2, N3] {
-        let log = &mut world.node(node).disk.live.get_mut(&GroupId::COORDINATOR).expect("is here").log;
+        let log = &mut world
+            .node(node)
+            .disk
+            .live
+            .get_mut(&GroupId::COORDINATOR)
+            .expect("is here")
+            .log;
         let last = log.last();
         let entry = EntryId::new(last.term, last.index.next());
         let body = EntryBody::Metadata(vec![record.clone()]);
@@ -259,11 +389,20 @@ fn every_replica_skips_an_invalid_metadata_record() {
     world.produce(after, "b").expect("acknowledged");
     world.produce(kept, "b").expect("acknowledged");
     image_everywhere(&mut world, |image| {
-        let names: BTreeSet<_> = image.topics.iter().map(|topic| topic.name.as_str()).collect();
+        let names: BTreeSet<_> = image
+            .topics
+            .iter()
+            .map(|topic| topic.name.as_str())
+            .collect();
         names == ["after", "kept"].into() && image.next_group < GroupId(100)
     });
-    let ignored = |(_, alarm): &(GroupId, ShardAlarm)| matches!(alarm, ShardAlarm::RecordIgnored { .. });
-    assert!(world.alarms.len() == 3 && world.alarms.iter().all(ignored), "{:?}", world.alarms);
+    let ignored =
+        |(_, alarm): &(GroupId, ShardAlarm)| matches!(alarm, ShardAlarm::RecordIgnored { .. });
+    assert!(
+        world.alarms.len() == 3 && world.alarms.iter().all(ignored),
+        "{:?}",
+        world.alarms
+    );
 }
 
 #[test]
@@ -271,9 +410,18 @@ fn a_retried_topic_creation_succeeds_and_a_second_one_fails() {
     let mut world = World::registered();
     let command = world.topic("orders", Some(2), &[]);
     let made = world.command(command.clone()).expect("created");
-    assert_eq!(world.command(command), Ok(made), "the same request again: its answer was lost");
+    assert_eq!(
+        world.command(command),
+        Ok(made),
+        "the same request again: its answer was lost"
+    );
     let command = world.topic("orders", Some(2), &[]);
-    assert_eq!(world.command(command), Err(ControllerError::TopicExists { name: "orders".to_owned() }));
+    assert_eq!(
+        world.command(command),
+        Err(ControllerError::TopicExists {
+            name: "orders".to_owned()
+        })
+    );
 }
 
 #[test]
@@ -284,11 +432,23 @@ fn two_commands_in_flight_do_not_contradict_each_other() {
     let mut asked = Vec::new();
     for _ in 0..2 {
         let command = world.topic("orders", Some(1), &[]);
-        asked.push(world.ask(leader, |request| Event::ControllerCommand { request, command, deadline }));
+        asked.push(world.ask(leader, |request| Event::ControllerCommand {
+            request,
+            command,
+            deadline,
+        }));
     }
-    let outcomes: Vec<Reply> = asked.into_iter().map(|request| world.shard_answer(request)).collect();
-    assert!(matches!(&outcomes[0], Reply::Controller(Ok(_))), "{outcomes:?}");
-    let exists = ControllerError::TopicExists { name: "orders".to_owned() };
+    let outcomes: Vec<Reply> = asked
+        .into_iter()
+        .map(|request| world.shard_answer(request))
+        .collect();
+    assert!(
+        matches!(&outcomes[0], Reply::Controller(Ok(_))),
+        "{outcomes:?}"
+    );
+    let exists = ControllerError::TopicExists {
+        name: "orders".to_owned(),
+    };
     assert_eq!(outcomes[1], Reply::Controller(Err(exists)));
     world.assert_no_alarms();
 }
@@ -299,32 +459,52 @@ fn a_command_without_a_majority_has_an_unknown_outcome() {
     let leader = world.leader(GroupId::COORDINATOR);
     world.isolate(leader);
     let command = world.topic("orders", Some(1), &[]);
-    assert_eq!(world.command_on(leader, command), Err(ControllerError::OutcomeUnknown));
+    assert_eq!(
+        world.command_on(leader, command),
+        Err(ControllerError::OutcomeUnknown)
+    );
 }
 
 #[test]
 fn topic_configs_can_be_changed_and_partitions_added() {
     let mut world = World::registered();
     world.create_topic("orders", 1);
-    let configs =
-        [("max.message.bytes".to_owned(), Some("70".to_owned())), ("retention.ms".to_owned(), None)];
-    let alter =
-        ControllerCommand::AlterTopic { name: "orders".to_owned(), configs: configs.into_iter().collect() };
+    let configs = [
+        ("max.message.bytes".to_owned(), Some("70".to_owned())),
+        ("retention.ms".to_owned(), None),
+    ];
+    let alter = ControllerCommand::AlterTopic {
+        name: "orders".to_owned(),
+        configs: configs.into_iter().collect(),
+    };
     assert_eq!(world.command(alter), Ok(ControllerReply::Done));
-    let add =
-        ControllerCommand::AddPartitions { name: "orders".to_owned(), total: 3, assignment: Vec::new() };
+    let add = ControllerCommand::AddPartitions {
+        name: "orders".to_owned(),
+        total: 3,
+        assignment: Vec::new(),
+    };
     assert_eq!(world.command(add), Ok(ControllerReply::Done));
-    let fewer =
-        ControllerCommand::AddPartitions { name: "orders".to_owned(), total: 2, assignment: Vec::new() };
+    let fewer = ControllerCommand::AddPartitions {
+        name: "orders".to_owned(),
+        total: 2,
+        assignment: Vec::new(),
+    };
     assert_eq!(
         world.command(fewer),
-        Err(ControllerError::InvalidPartitions { asked: 2, min: 3, max: 10_000 })
+        Err(ControllerError::InvalidPartitions {
+            asked: 2,
+            min: 3,
+            max: 10_000
+        })
     );
     for partition in 0..3 {
         let group = world.group("orders", partition);
         world.produce(group, "fits").expect("acknowledged");
         let outcome = world.produce(group, "does-not-fit");
-        assert!(matches!(outcome, Err(ProduceError::TooLarge { .. })), "{outcome:?}");
+        assert!(
+            matches!(outcome, Err(ProduceError::TooLarge { .. })),
+            "{outcome:?}"
+        );
     }
 }
 
@@ -339,9 +519,11 @@ fn inconsistent_configs_are_rejected_and_change_nothing() {
     // The unit tests of the config table check the reasons' texts.
     let plain = |outcome: Result<ControllerReply, ControllerError>| {
         outcome.map_err(|error| match error {
-            ControllerError::InvalidConfig { name, value, .. } => {
-                ControllerError::InvalidConfig { name, value, fault: ConfigFault::Value(String::new()) }
-            }
+            ControllerError::InvalidConfig { name, value, .. } => ControllerError::InvalidConfig {
+                name,
+                value,
+                fault: ConfigFault::Value(String::new()),
+            },
             other => other,
         })
     };
@@ -357,7 +539,9 @@ fn inconsistent_configs_are_rejected_and_change_nothing() {
     world.command(command).expect("two of three are a majority");
     let set = |name: &str, value: Option<&str>| ControllerCommand::AlterTopic {
         name: "t".to_owned(),
-        configs: [(name.to_owned(), value.map(str::to_owned))].into_iter().collect(),
+        configs: [(name.to_owned(), value.map(str::to_owned))]
+            .into_iter()
+            .collect(),
     };
     let unsure = set("raftline.durability", Some("leader"));
     assert_eq!(
@@ -365,7 +549,10 @@ fn inconsistent_configs_are_rejected_and_change_nothing() {
         Err(wanted("2")),
         "min.insync.replicas could not be met"
     );
-    assert_eq!(world.command(set("min.insync.replicas", None)), Ok(ControllerReply::Done));
+    assert_eq!(
+        world.command(set("min.insync.replicas", None)),
+        Ok(ControllerReply::Done)
+    );
     assert_eq!(world.command(unsure), Ok(ControllerReply::Done));
     image_everywhere(&mut world, |image| {
         let configs = &image.topics.named("t").expect("the topic exists").configs;
@@ -376,20 +563,37 @@ fn inconsistent_configs_are_rejected_and_change_nothing() {
 #[test]
 fn segment_configs_reach_every_replica() {
     let mut world = World::registered();
-    let command = world.topic("t", Some(1), &[("segment.ms", "60000"), ("segment.bytes", "4096")]);
+    let command = world.topic(
+        "t",
+        Some(1),
+        &[("segment.ms", "60000"), ("segment.bytes", "4096")],
+    );
     world.command(command).expect("created");
     let group = world.group("t", 0);
     let stored = |world: &mut World, segment_bytes: u64, segment_ms: i64| {
-        let config = LogConfig { segment_bytes, segment_ms };
+        let config = LogConfig {
+            segment_bytes,
+            segment_ms,
+        };
         world.until("the config on every node", |world| {
-            let mut processes = world.nodes.values().filter_map(|node| node.process.as_ref());
-            processes.all(|process| process.log_configs.get(&group) == Some(&config)).then_some(())
+            let mut processes = world
+                .nodes
+                .values()
+                .filter_map(|node| node.process.as_ref());
+            processes
+                .all(|process| process.log_configs.get(&group) == Some(&config))
+                .then_some(())
         });
     };
     stored(&mut world, 4096, 60_000);
-    let configs = [("segment.ms".to_owned(), None), ("segment.bytes".to_owned(), Some("8192".to_owned()))];
-    let alter =
-        ControllerCommand::AlterTopic { name: "t".to_owned(), configs: configs.into_iter().collect() };
+    let configs = [
+        ("segment.ms".to_owned(), None),
+        ("segment.bytes".to_owned(), Some("8192".to_owned())),
+    ];
+    let alter = ControllerCommand::AlterTopic {
+        name: "t".to_owned(),
+        configs: configs.into_iter().collect(),
+    };
     assert_eq!(world.command(alter), Ok(ControllerReply::Done));
     stored(&mut world, 8192, 604_800_000);
     world.end(N2, End::Killed);
@@ -405,17 +609,33 @@ fn deleting_a_topic_fails_waiting_requests_and_removes_its_files() {
     let fetch = world.fetch_from(leader, group, 1, 1, Duration::from_secs(60));
     world.muted.insert(group);
     let produce = world.send(leader, group, "b");
-    let other = ControllerCommand::DeleteTopic { name: "orders".to_owned(), id: Some(TopicId(u128::MAX)) };
-    let unknown = ControllerError::UnknownTopic { name: "orders".to_owned() };
-    assert_eq!(world.command(other), Err(unknown), "that is another topic of this name");
-    let delete = ControllerCommand::DeleteTopic { name: "orders".to_owned(), id: None };
+    let other = ControllerCommand::DeleteTopic {
+        name: "orders".to_owned(),
+        id: Some(TopicId(u128::MAX)),
+    };
+    let unknown = ControllerError::UnknownTopic {
+        name: "orders".to_owned(),
+    };
+    assert_eq!(
+        world.command(other),
+        Err(unknown),
+        "that is another topic of this name"
+    );
+    let delete = ControllerCommand::DeleteTopic {
+        name: "orders".to_owned(),
+        id: None,
+    };
     assert_eq!(world.command(delete), Ok(ControllerReply::Done));
     assert_eq!(world.fetched(fetch), Err(FetchError::UnknownGroup));
     assert_eq!(world.produced(produce), Err(ProduceError::UnknownGroup));
     image_everywhere(&mut world, |image| image.topics.is_empty());
     world.run_for(Duration::from_secs(1));
     for node in world.nodes.values() {
-        assert!(!node.disk.live.contains_key(&group), "its files are gone on node {}", node.id);
+        assert!(
+            !node.disk.live.contains_key(&group),
+            "its files are gone on node {}",
+            node.id
+        );
     }
     let again = world.create_topic("orders", 1);
     assert_ne!(again, group, "a group's number is never used again");
@@ -435,7 +655,9 @@ fn topics_open_from_the_commit_hint_without_an_election() {
     }
     world.start(N1);
     world.run_for(Duration::from_millis(1));
-    let description = world.describe(N1, group).expect("the group is open on a single node");
+    let description = world
+        .describe(N1, group)
+        .expect("the group is open on a single node");
     assert_eq!(description.high_watermark.get(), 2);
 }
 
@@ -448,7 +670,10 @@ fn startup_removes_only_the_leftover_files_of_deleted_topics() {
         world.converged(group);
     }
     let files = world.node(N3).disk.live[&group].clone();
-    let delete = ControllerCommand::DeleteTopic { name: "orders".to_owned(), id: None };
+    let delete = ControllerCommand::DeleteTopic {
+        name: "orders".to_owned(),
+        id: None,
+    };
     assert_eq!(world.command(delete), Ok(ControllerReply::Done));
     world.until("the files are gone", |world| {
         (!world.nodes[&N3].disk.live.contains_key(&group)).then_some(())
@@ -463,7 +688,10 @@ fn startup_removes_only_the_leftover_files_of_deleted_topics() {
     world.run_for(Duration::from_secs(1));
     let live = &world.nodes[&N3].disk.live;
     assert!(!live.contains_key(&group), "the deletion was committed");
-    assert!(live.contains_key(&stranger) && live.contains_key(&kept), "nobody decided to delete these");
+    assert!(
+        live.contains_key(&stranger) && live.contains_key(&kept),
+        "nobody decided to delete these"
+    );
 }
 
 #[test]
@@ -472,7 +700,10 @@ fn a_node_that_lost_a_deletion_record_does_not_reopen_the_group() {
     world.produce(group, "a").expect("acknowledged");
     world.converged(group);
     let before = world.node(N3).disk.live[&GroupId::COORDINATOR].clone();
-    let delete = ControllerCommand::DeleteTopic { name: "orders".to_owned(), id: None };
+    let delete = ControllerCommand::DeleteTopic {
+        name: "orders".to_owned(),
+        id: None,
+    };
     assert_eq!(world.command(delete), Ok(ControllerReply::Done));
     world.until("the files are gone", |world| {
         (!world.nodes[&N3].disk.live.contains_key(&group)).then_some(())
@@ -480,11 +711,19 @@ fn a_node_that_lost_a_deletion_record_does_not_reopen_the_group() {
     world.end(N3, End::Killed);
     // Simulate a power loss with the metadata log on a slower shard: that log's end is lost, but the group's files are
     // already deleted.
-    let whole = world.node(N3).disk.live.insert(GroupId::COORDINATOR, before).expect("it has one");
+    let whole = world
+        .node(N3)
+        .disk
+        .live
+        .insert(GroupId::COORDINATOR, before)
+        .expect("it has one");
     world.isolate(N3);
     world.start(N3);
     world.run_for(Duration::from_secs(3));
-    assert!(world.describe(N3, group).is_none(), "it would vote with an empty log");
+    assert!(
+        world.describe(N3, group).is_none(),
+        "it would vote with an empty log"
+    );
     assert!(!world.nodes[&N3].disk.live.contains_key(&group));
     // Once the lost entries are back, the node continues.
     world.end(N3, End::Killed);
@@ -504,23 +743,33 @@ fn recreating_a_topic_with_the_same_id_removes_the_old_groups() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("acknowledged");
     world.converged(group);
-    let image = world.nodes[&N1].process.as_ref().expect("runs").shards[0].image().clone();
+    let image = world.nodes[&N1].process.as_ref().expect("runs").shards[0]
+        .image()
+        .clone();
     let id = image.topics.named("orders").expect("the topic exists").id;
     let mut create = world.topic("orders", Some(1), &[]);
     if let ControllerCommand::CreateTopic { id: drawn, .. } = &mut create {
         *drawn = id;
     }
     // One node learns of the deletion and the creation at once.
-    let away =
-        [N1, N2, N3].into_iter().find(|node| *node != world.leader(GroupId::COORDINATOR)).expect("two");
+    let away = [N1, N2, N3]
+        .into_iter()
+        .find(|node| *node != world.leader(GroupId::COORDINATOR))
+        .expect("two");
     world.isolate(away);
-    let delete = ControllerCommand::DeleteTopic { name: "orders".to_owned(), id: Some(id) };
+    let delete = ControllerCommand::DeleteTopic {
+        name: "orders".to_owned(),
+        id: Some(id),
+    };
     assert_eq!(world.command(delete), Ok(ControllerReply::Done));
     world.command(create).expect("recreated");
     world.heal();
     world.run_for(Duration::from_secs(5));
     assert_ne!(world.group("orders", 0), group);
-    assert!(world.describe(away, group).is_none(), "it would campaign for ever");
+    assert!(
+        world.describe(away, group).is_none(),
+        "it would campaign for ever"
+    );
     assert!(!world.nodes[&away].disk.live.contains_key(&group));
     world.assert_no_alarms();
 }
@@ -533,7 +782,10 @@ fn change_much(world: &mut World) {
         match world.command(create) {
             Ok(_) => {}
             Err(ControllerError::TopicExists { .. }) => {
-                let command = ControllerCommand::DeleteTopic { name: topic, id: None };
+                let command = ControllerCommand::DeleteTopic {
+                    name: topic,
+                    id: None,
+                };
                 world.command(command).expect("deleted");
             }
             other => panic!("{other:?}"),
@@ -552,12 +804,20 @@ fn the_metadata_log_is_trimmed_and_a_restart_restores_a_snapshot() {
         assert!(start > 10 && last - start < 60, "{start} to {last}");
         let snapshots = |stored: &&Stored| matches!(stored.info.body, EntryBody::Snapshot(_));
         assert!(matches!(log.entries[0].info.body, EntryBody::Snapshot(_)));
-        assert_eq!(log.entries.iter().filter(snapshots).count(), 2, "node {node}");
+        assert_eq!(
+            log.entries.iter().filter(snapshots).count(),
+            2,
+            "node {node}"
+        );
     }
-    let image = world.node(N2).process.as_ref().expect("runs").shards[0].image().clone();
+    let image = world.node(N2).process.as_ref().expect("runs").shards[0]
+        .image()
+        .clone();
     world.end(N2, End::Killed);
     world.start(N2);
-    image_everywhere(&mut world, |known| known.topics == image.topics && known.brokers == image.brokers);
+    image_everywhere(&mut world, |known| {
+        known.topics == image.topics && known.brokers == image.brokers
+    });
     world.assert_no_alarms();
 }
 
@@ -568,16 +828,28 @@ fn a_broker_behind_the_metadata_log_start_catches_up_from_a_snapshot() {
     world.create_topic("kept", 1);
     world.run_for(Duration::from_secs(1));
     let leader = world.leader(GroupId::COORDINATOR);
-    let away = [N1, N2, N3].into_iter().find(|node| *node != leader).expect("two of them");
+    let away = [N1, N2, N3]
+        .into_iter()
+        .find(|node| *node != leader)
+        .expect("two of them");
     world.isolate(away);
-    world.command(ControllerCommand::DeleteTopic { name: "gone".to_owned(), id: None }).expect("deleted");
+    world
+        .command(ControllerCommand::DeleteTopic {
+            name: "gone".to_owned(),
+            id: None,
+        })
+        .expect("deleted");
     change_much(&mut world);
     world.heal();
     let kept = world.create_topic("last", 1);
     image_everywhere(&mut world, |image| {
         image.topics.named("last").is_some() && image.topics.named("gone").is_none()
     });
-    let start = world.node(away).disk.live[&GroupId::COORDINATOR].log.start.previous.index;
+    let start = world.node(away).disk.live[&GroupId::COORDINATOR]
+        .log
+        .start
+        .previous
+        .index;
     assert!(start.get() > 10, "{start}");
     assert!(world.describe(away, kept).is_some());
     world.produce(kept, "as ever").expect("accepted");

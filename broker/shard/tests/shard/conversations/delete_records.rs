@@ -2,13 +2,20 @@
 
 use crate::conversations::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, NodeId, Offset};
-use raftline_shard::types::{DeleteError, DeleteUpTo, Event, FetchError, OffsetQuery, Reply, RequestId};
+use raftline_shard::types::{
+    DeleteError, DeleteUpTo, Event, FetchError, OffsetQuery, Reply, RequestId,
+};
 use std::time::Duration;
 
 impl World {
     fn delete(&mut self, node: NodeId, group: GroupId, up_to: DeleteUpTo) -> RequestId {
         let deadline = self.deadline(Duration::from_secs(2));
-        self.ask(node, |request| Event::DeleteRecords { request, group, up_to, deadline })
+        self.ask(node, |request| Event::DeleteRecords {
+            request,
+            group,
+            up_to,
+            deadline,
+        })
     }
 
     fn deleted(&mut self, request: RequestId) -> Result<Offset, DeleteError> {
@@ -27,7 +34,11 @@ impl World {
     fn earliest(&mut self, group: GroupId) -> Offset {
         let leader = self.leader(group);
         let query = OffsetQuery::Earliest;
-        let request = self.ask(leader, |request| Event::ListOffset { request, group, query });
+        let request = self.ask(leader, |request| Event::ListOffset {
+            request,
+            group,
+            query,
+        });
         match self.shard_answer(request) {
             Reply::Offset(Ok(offset)) => offset,
             other => panic!("not an offset: {other:?}"),
@@ -44,7 +55,9 @@ impl World {
 fn ten_records() -> (World, GroupId) {
     let (mut world, group) = World::with_topic();
     for nth in 0..10 {
-        world.produce(group, &format!("record-{nth}")).expect("acknowledged");
+        world
+            .produce(group, &format!("record-{nth}"))
+            .expect("acknowledged");
     }
     (world, group)
 }
@@ -72,10 +85,20 @@ fn deleted_records_are_out_of_range_and_their_segments_are_removed() {
             Offset(4),
             "whole segments are gone"
         );
-        assert_eq!(world.describe(node, group).expect("here").start_offset, Offset(4));
+        assert_eq!(
+            world.describe(node, group).expect("here").start_offset,
+            Offset(4)
+        );
     }
-    assert_eq!(world.delete_now(group, upto(2)), Ok(Offset(4)), "deleted already");
-    assert_eq!(world.delete_now(group, DeleteUpTo::HighWatermark), Ok(Offset(10)));
+    assert_eq!(
+        world.delete_now(group, upto(2)),
+        Ok(Offset(4)),
+        "deleted already"
+    );
+    assert_eq!(
+        world.delete_now(group, DeleteUpTo::HighWatermark),
+        Ok(Offset(10))
+    );
     assert_eq!(world.fetch_at(group, 10), Ok(Vec::new()));
     let produced = world.produce(group, "more").expect("acknowledged");
     assert_eq!(produced.base_offset, Offset(10), "offsets continue");
@@ -85,10 +108,16 @@ fn deleted_records_are_out_of_range_and_their_segments_are_removed() {
 #[test]
 fn invalid_deletions_are_rejected() {
     let (mut world, group) = ten_records();
-    let error = DeleteError::OffsetOutOfRange { asked: Offset(11), high_watermark: Offset(10) };
+    let error = DeleteError::OffsetOutOfRange {
+        asked: Offset(11),
+        high_watermark: Offset(10),
+    };
     assert_eq!(world.delete_now(group, upto(11)), Err(error));
     let leader = world.leader(group);
-    let other = [N1, N2, N3].into_iter().find(|node| *node != leader).expect("one of two");
+    let other = [N1, N2, N3]
+        .into_iter()
+        .find(|node| *node != leader)
+        .expect("one of two");
     let request = world.delete(other, group, upto(5));
     match world.deleted(request) {
         Err(DeleteError::NotLeader { leader: known, .. }) => assert_eq!(known, Some(leader)),
@@ -101,7 +130,10 @@ fn invalid_deletions_are_rejected() {
     let command = world.topic("state", Some(1), &[("cleanup.policy", "compact")]);
     world.command(command).expect("created");
     let compacted = world.group("state", 0);
-    assert_eq!(world.delete_now(compacted, DeleteUpTo::HighWatermark), Err(DeleteError::CompactedOnly));
+    assert_eq!(
+        world.delete_now(compacted, DeleteUpTo::HighWatermark),
+        Err(DeleteError::CompactedOnly)
+    );
     assert_eq!(world.earliest(group), Offset(0));
 }
 
@@ -118,7 +150,9 @@ fn a_deletion_without_a_majority_has_no_effect() {
         Err(DeleteError::TimedOut | DeleteError::LeadershipLost { .. }) => {}
         outcome => panic!("{outcome:?}"),
     }
-    world.until("another leader", |world| Some(world.leader(group)).filter(|new| *new != leader));
+    world.until("another leader", |world| {
+        Some(world.leader(group)).filter(|new| *new != leader)
+    });
     assert_eq!(world.earliest(group), Offset(0));
     world.heal();
     world.converged(group);
@@ -137,7 +171,10 @@ fn deletions_survive_restarts_and_leader_changes() {
         assert_eq!(world.earliest(group), Offset(7));
         let leader = world.leader(group);
         assert!(world.fetch_at(group, 6).is_err());
-        assert_eq!(world.describe(leader, group).expect("here").start_offset, Offset(7));
+        assert_eq!(
+            world.describe(leader, group).expect("here").start_offset,
+            Offset(7)
+        );
     }
     for node in [N1, N2, N3] {
         world.end(node, End::PowerCut);
@@ -153,12 +190,17 @@ fn deletions_survive_restarts_and_leader_changes() {
 #[test]
 fn compaction_preserves_the_start_offset_of_a_deletion() {
     let mut world = World::registered();
-    let configs = [("cleanup.policy", "compact,delete"), ("segment.bytes", "4096")];
+    let configs = [
+        ("cleanup.policy", "compact,delete"),
+        ("segment.bytes", "4096"),
+    ];
     let command = world.topic("both", Some(1), &configs);
     world.command(command).expect("created");
     let group = world.group("both", 0);
     for nth in 0..20 {
-        world.produce(group, &format!("key-{nth}={}", "x".repeat(300))).expect("acknowledged");
+        world
+            .produce(group, &format!("key-{nth}={}", "x".repeat(300)))
+            .expect("acknowledged");
     }
     // Keep the files, as happens with a segment that is still being written.
     for node in [N1, N2, N3] {
@@ -169,7 +211,10 @@ fn compaction_preserves_the_start_offset_of_a_deletion() {
     let trims = |world: &World, node| {
         let log = &world.nodes[&node].disk.live[&group].log;
         assert!(!world.nodes[&node].compactions.is_empty(), "compacted");
-        log.entries.iter().filter(|stored| format!("{:?}", stored.info.body).contains("TrimTo")).count()
+        log.entries
+            .iter()
+            .filter(|stored| format!("{:?}", stored.info.body).contains("TrimTo"))
+            .count()
     };
     for node in [N1, N2, N3] {
         assert_eq!(trims(&world, node), 0, "the command itself is compacted");

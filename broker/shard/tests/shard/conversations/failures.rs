@@ -9,7 +9,11 @@ use std::time::Duration;
 
 fn led_by(world: &World, node: NodeId) -> usize {
     let process = world.nodes[&node].process.as_ref().expect("runs");
-    process.leaders.values().filter(|(role, _)| *role == Role::Leader).count()
+    process
+        .leaders
+        .values()
+        .filter(|(role, _)| *role == Role::Leader)
+        .count()
 }
 
 #[test]
@@ -17,7 +21,9 @@ fn a_drain_transfers_every_leadership() {
     let mut world = World::registered();
     let command = world.topic("wide", Some(6), &[]);
     world.command(command).expect("created");
-    let groups: Vec<GroupId> = (0..6).map(|partition| world.group("wide", partition)).collect();
+    let groups: Vec<GroupId> = (0..6)
+        .map(|partition| world.group("wide", partition))
+        .collect();
     for group in &groups {
         world.produce(*group, "a").expect("acknowledged");
     }
@@ -25,12 +31,21 @@ fn a_drain_transfers_every_leadership() {
     assert!(led_by(&world, leader) > 0);
     world.node(leader).submit(Event::Drain);
     let began = world.now;
-    world.until("both shards drained", |world| (world.drained == 2).then_some(()));
-    assert!(world.now.since(began) < Duration::from_millis(300), "took {:?}", world.now.since(began));
+    world.until("both shards drained", |world| {
+        (world.drained == 2).then_some(())
+    });
+    assert!(
+        world.now.since(began) < Duration::from_millis(300),
+        "took {:?}",
+        world.now.since(began)
+    );
     assert_eq!(led_by(&world, leader), 0);
     let request = world.send(leader, groups[0], "x");
     let outcome = world.produced(request);
-    assert!(matches!(outcome, Err(ProduceError::NotLeader { .. })), "{outcome:?}");
+    assert!(
+        matches!(outcome, Err(ProduceError::NotLeader { .. })),
+        "{outcome:?}"
+    );
     world.end(leader, End::Killed);
     for group in groups {
         world.produce(group, "b").expect("acknowledged");
@@ -59,14 +74,21 @@ fn a_failed_log_closes_its_replica_and_another_leads() {
         cause: FailureCause::Other,
         reason: "segment 3 is unreadable".to_owned(),
     });
-    let next =
-        world.until("another leader", |world| Some(world.leader(group)).filter(|next| *next != leader));
+    let next = world.until("another leader", |world| {
+        Some(world.leader(group)).filter(|next| *next != leader)
+    });
     let request = world.send(next, group, "b");
     world.produced(request).expect("acknowledged");
     let fetch = world.fetch_from(leader, group, 0, 1, Duration::ZERO);
-    assert_eq!(world.fetched(fetch), Err(FetchError::Storage("segment 3 is unreadable".to_owned())));
+    assert_eq!(
+        world.fetched(fetch),
+        Err(FetchError::Storage("segment 3 is unreadable".to_owned()))
+    );
     let description = world.describe(leader, group).expect("is here");
-    assert_eq!(description.failure.as_deref(), Some("segment 3 is unreadable"));
+    assert_eq!(
+        description.failure.as_deref(),
+        Some("segment 3 is unreadable")
+    );
 }
 
 #[test]
@@ -85,9 +107,14 @@ fn a_closed_leader_repeats_its_step_down_until_it_is_heard() {
     world.run_for(Duration::from_secs(1));
     world.muted.clear();
     let began = world.now;
-    let next =
-        world.until("another leader", |world| Some(world.leader(group)).filter(|next| *next != leader));
-    assert!(world.now.since(began) < Duration::from_secs(4), "took {:?}", world.now.since(began));
+    let next = world.until("another leader", |world| {
+        Some(world.leader(group)).filter(|next| *next != leader)
+    });
+    assert!(
+        world.now.since(began) < Duration::from_secs(4),
+        "took {:?}",
+        world.now.since(began)
+    );
     let request = world.send(next, group, "b");
     world.produced(request).expect("acknowledged");
     // Once a new leader is known, the closed replica stops sending.
@@ -95,7 +122,10 @@ fn a_closed_leader_repeats_its_step_down_until_it_is_heard() {
     let before = world.nodes[&leader].effects_done;
     world.run_for(Duration::from_secs(10));
     let effects = world.nodes[&leader].effects_done - before;
-    assert!(effects <= 2 * 101, "{effects} effects in ten seconds: more than heartbeats");
+    assert!(
+        effects <= 2 * 101,
+        "{effects} effects in ten seconds: more than heartbeats"
+    );
 }
 
 #[test]
@@ -107,17 +137,26 @@ fn an_idle_cluster_sends_only_heartbeats() {
     world.run_for(Duration::from_secs(10));
     let after: usize = world.nodes.values().map(|node| node.effects_done).sum();
     // Three nodes each send heartbeats to two peers ten times a second, and nothing else.
-    assert!(after - before <= 3 * 2 * 101, "{} effects in ten idle seconds", after - before);
+    assert!(
+        after - before <= 3 * 2 * 101,
+        "{} effects in ten idle seconds",
+        after - before
+    );
 }
 
 #[test]
 fn a_follower_that_was_down_catches_up() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
-    let away = [N1, N2, N3].into_iter().find(|node| *node != leader).expect("two of them");
+    let away = [N1, N2, N3]
+        .into_iter()
+        .find(|node| *node != leader)
+        .expect("two of them");
     world.end(away, End::PowerCut);
     for round in 0..50 {
-        world.produce(group, &format!("r{round}")).expect("acknowledged");
+        world
+            .produce(group, &format!("r{round}"))
+            .expect("acknowledged");
     }
     world.start(away);
     assert_eq!(world.converged(group).len(), 50);
@@ -132,7 +171,10 @@ fn a_follower_behind_the_log_start_is_reset() {
     let group = world.group("short", 0);
     world.produce(group, "a").expect("acknowledged");
     let leader = world.leader(group);
-    let away = [N1, N2, N3].into_iter().find(|node| *node != leader).expect("two of them");
+    let away = [N1, N2, N3]
+        .into_iter()
+        .find(|node| *node != leader)
+        .expect("two of them");
     world.end(away, End::Killed);
     for text in ["b", "c", "d"] {
         world.produce(group, text).expect("acknowledged");
@@ -171,9 +213,14 @@ fn closes_with(world: &mut World, node: NodeId, group: GroupId, copy: GroupFiles
     world.node(node).disk.durable.insert(group, copy);
     world.start(node);
     let failure = world.until("the replica closes", |world| {
-        world.describe(node, group).and_then(|description| description.failure)
+        world
+            .describe(node, group)
+            .and_then(|description| description.failure)
     });
-    assert!(failure.contains("the disk lost acknowledged entries"), "{failure}");
+    assert!(
+        failure.contains("the disk lost acknowledged entries"),
+        "{failure}"
+    );
 }
 
 /// The leader loses its majority. Meanwhile, a follower loses entries. The same leader is then elected again.
@@ -181,7 +228,10 @@ fn closes_with(world: &mut World, node: NodeId, group: GroupId, copy: GroupFiles
 fn entries_lost_while_the_group_had_no_leader_are_detected() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
-    let others: Vec<_> = [N1, N2, N3].into_iter().filter(|node| *node != leader).collect();
+    let others: Vec<_> = [N1, N2, N3]
+        .into_iter()
+        .filter(|node| *node != leader)
+        .collect();
     let (victim, third) = (others[0], others[1]);
     world.end(third, End::Killed);
     world.produce(group, "a").expect("acknowledged");
@@ -204,7 +254,10 @@ fn entries_lost_while_the_group_had_no_leader_are_detected() {
 fn a_follower_that_lost_acknowledged_entries_is_closed_and_does_not_vote() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
-    let victim = [N1, N2, N3].into_iter().find(|node| *node != leader).expect("two of them");
+    let victim = [N1, N2, N3]
+        .into_iter()
+        .find(|node| *node != leader)
+        .expect("two of them");
     world.produce(group, "a").expect("acknowledged");
     world.run_for(Duration::from_secs(1));
     let copy = world.node(victim).disk.live[&group].clone();
@@ -217,12 +270,17 @@ fn a_follower_that_lost_acknowledged_entries_is_closed_and_does_not_vote() {
     closes_with(&mut world, victim, group, copy);
     let alarms: Vec<_> = std::mem::take(&mut world.alarms);
     let lost = |alarm: &ShardAlarm| matches!(alarm, ShardAlarm::Raft(Alarm::Lost { .. }));
-    assert!(alarms.iter().all(|(of, alarm)| *of == group && lost(alarm)), "{alarms:?}");
+    assert!(
+        alarms.iter().all(|(of, alarm)| *of == group && lost(alarm)),
+        "{alarms:?}"
+    );
     // If the closed replica voted, it or the third node would be elected. Without it there is no majority.
     world.end(leader, End::Killed);
     world.run_for(Duration::from_secs(5));
     for node in world.running() {
-        let role = world.describe(node, group).map(|description| description.role);
+        let role = world
+            .describe(node, group)
+            .map(|description| description.role);
         assert_ne!(role, Some(Role::Leader), "node {node}");
     }
     world.start(leader);

@@ -11,7 +11,11 @@ use std::time::Duration;
 const LONG: Duration = Duration::from_secs(5);
 
 fn list(world: &mut World, node: NodeId, group: GroupId, query: OffsetQuery) -> Answer {
-    let request = world.ask(node, |request| Event::ListOffset { request, group, query });
+    let request = world.ask(node, |request| Event::ListOffset {
+        request,
+        group,
+        query,
+    });
     world.answer(request)
 }
 
@@ -96,7 +100,10 @@ fn fetches_out_of_range_on_followers_or_of_unknown_groups_fail() {
             high_watermark: Offset(1)
         })
     );
-    let follower = [N1, N2, N3].into_iter().find(|node| *node != leader).expect("two of them");
+    let follower = [N1, N2, N3]
+        .into_iter()
+        .find(|node| *node != leader)
+        .expect("two of them");
     let fetch = world.fetch_from(follower, group, 0, 1, LONG);
     let outcome = world.fetched(fetch);
     assert!(
@@ -117,7 +124,10 @@ fn an_isolated_leader_reports_no_offset_as_out_of_range() {
     // leader.
     let fetch = world.fetch_from(old, group, 3, 1, Duration::ZERO);
     let outcome = world.fetched(fetch);
-    assert!(matches!(outcome, Err(FetchError::NotLeader { .. })), "{outcome:?}");
+    assert!(
+        matches!(outcome, Err(FetchError::NotLeader { .. })),
+        "{outcome:?}"
+    );
 }
 
 #[test]
@@ -128,11 +138,23 @@ fn a_fetch_beyond_the_end_consumes_no_offset() {
     for _ in 0..3 {
         let fetch = world.fetch_from(leader, group, 7, 1, Duration::ZERO);
         let outcome = world.fetched(fetch);
-        assert!(matches!(outcome, Err(FetchError::OffsetOutOfRange { asked: Offset(7), .. })), "{outcome:?}");
+        assert!(
+            matches!(
+                outcome,
+                Err(FetchError::OffsetOutOfRange {
+                    asked: Offset(7),
+                    ..
+                })
+            ),
+            "{outcome:?}"
+        );
     }
     world.produce(group, "b").expect("acknowledged");
     let fetch = world.fetch_from(leader, group, 0, 1, LONG);
-    assert_eq!(world.fetched(fetch), Ok((vec!["a".to_owned(), "b".to_owned()], Offset(2))));
+    assert_eq!(
+        world.fetched(fetch),
+        Ok((vec!["a".to_owned(), "b".to_owned()], Offset(2)))
+    );
 }
 
 #[test]
@@ -143,7 +165,10 @@ fn a_parked_fetch_fails_when_leadership_is_lost() {
     world.run_for(Duration::from_millis(10));
     world.isolate(leader);
     let outcome = world.fetched(fetch);
-    assert!(matches!(outcome, Err(FetchError::NotLeader { .. })), "{outcome:?}");
+    assert!(
+        matches!(outcome, Err(FetchError::NotLeader { .. })),
+        "{outcome:?}"
+    );
 }
 
 #[test]
@@ -154,11 +179,23 @@ fn offset_queries_find_the_start_the_end_and_timestamps() {
     world.run_for(Duration::from_secs(1));
     world.produce(group, "c").expect("acknowledged");
     let shard = |offset| Answer::Shard(Box::new(Reply::Offset(Ok(Offset(offset)))));
-    assert_eq!(list(&mut world, leader, group, OffsetQuery::Earliest), shard(0));
-    assert_eq!(list(&mut world, leader, group, OffsetQuery::Latest), shard(3));
+    assert_eq!(
+        list(&mut world, leader, group, OffsetQuery::Earliest),
+        shard(0)
+    );
+    assert_eq!(
+        list(&mut world, leader, group, OffsetQuery::Latest),
+        shard(3)
+    );
     let early = OffsetQuery::AtOrAfter(Timestamp(0));
-    assert_eq!(list(&mut world, leader, group, early), Answer::Offset(Some(Offset(0))));
-    assert_eq!(list(&mut world, leader, group, OffsetQuery::MaxTimestamp), Answer::Offset(Some(Offset(2))));
+    assert_eq!(
+        list(&mut world, leader, group, early),
+        Answer::Offset(Some(Offset(0)))
+    );
+    assert_eq!(
+        list(&mut world, leader, group, OffsetQuery::MaxTimestamp),
+        Answer::Offset(Some(Offset(2)))
+    );
     let late = OffsetQuery::AtOrAfter(Timestamp(i64::MAX));
     assert_eq!(list(&mut world, leader, group, late), Answer::Offset(None));
 }
@@ -176,9 +213,15 @@ fn retention_advances_the_start_offset() {
     let leader = world.leader(group);
     let description = world.describe(leader, group).expect("is here");
     // The last committed record is deleted too.
-    assert_eq!((description.start_offset, description.high_watermark), (Offset(3), Offset(3)));
+    assert_eq!(
+        (description.start_offset, description.high_watermark),
+        (Offset(3), Offset(3))
+    );
     let fetch = world.fetch_from(leader, group, 0, 1, LONG);
-    assert!(matches!(world.fetched(fetch), Err(FetchError::OffsetOutOfRange { .. })));
+    assert!(matches!(
+        world.fetched(fetch),
+        Err(FetchError::OffsetOutOfRange { .. })
+    ));
     world.assert_no_alarms();
 }
 
@@ -188,9 +231,10 @@ fn retention_advances_the_start_offset() {
 fn a_later_retention_check_survives_a_round_of_several_batches() {
     let mut world = World::registered();
     let by_size = [("retention.ms", "-1"), ("retention.bytes", "1000000")];
-    for (name, partitions, configs) in
-        [("later", 3, &[("retention.ms", "300000")][..]), ("many", 60, &by_size)]
-    {
+    for (name, partitions, configs) in [
+        ("later", 3, &[("retention.ms", "300000")][..]),
+        ("many", 60, &by_size),
+    ] {
         let command = world.topic(name, Some(partitions), configs);
         world.command(command).expect("created");
         for partition in 0..partitions as usize {
@@ -202,7 +246,11 @@ fn a_later_retention_check_survives_a_round_of_several_batches() {
     for partition in 0..3 {
         let group = world.group("later", partition);
         let leader = world.leader(group);
-        assert_eq!(start_on(&mut world, leader, group), Offset(1), "partition {partition}");
+        assert_eq!(
+            start_on(&mut world, leader, group),
+            Offset(1),
+            "partition {partition}"
+        );
     }
     world.assert_no_alarms();
 }
@@ -211,7 +259,11 @@ fn a_later_retention_check_survives_a_round_of_several_batches() {
 fn stricter_retention_takes_effect_without_new_writes() {
     for (before, config, value) in [
         (&[][..], "retention.ms", "1000"),
-        (&[("retention.ms", "-1"), ("retention.bytes", "1000000")], "retention.bytes", "1"),
+        (
+            &[("retention.ms", "-1"), ("retention.bytes", "1000000")],
+            "retention.bytes",
+            "1",
+        ),
     ] {
         let mut world = World::registered();
         let command = world.topic("short", Some(1), before);
@@ -222,11 +274,17 @@ fn stricter_retention_takes_effect_without_new_writes() {
         }
         world.run_for(Duration::from_secs(100));
         let leader = world.leader(group);
-        assert_eq!(world.describe(leader, group).expect("is here").start_offset, Offset(0));
+        assert_eq!(
+            world.describe(leader, group).expect("is here").start_offset,
+            Offset(0)
+        );
         world.configure("short", config, value);
         world.run_for(Duration::from_secs(31));
         let description = world.describe(leader, group).expect("is here");
-        assert!(description.start_offset >= Offset(2), "{config}: {description:?}");
+        assert!(
+            description.start_offset >= Offset(2),
+            "{config}: {description:?}"
+        );
         world.assert_no_alarms();
     }
 }
@@ -269,14 +327,21 @@ fn a_clock_jump_deletes_no_records() {
 #[test]
 fn a_follower_that_starts_with_a_skewed_clock_deletes_no_records() {
     let (mut world, group, leader) = an_hour();
-    let follower = [N1, N2, N3].into_iter().find(|node| *node != leader).expect("two of them");
+    let follower = [N1, N2, N3]
+        .into_iter()
+        .find(|node| *node != leader)
+        .expect("two of them");
     world.end(follower, crate::conversations::world::End::Killed);
     world.node(follower).skew_ms = 2 * 3_600_000;
     world.start(follower);
     world.run_for(Duration::from_secs(600));
     assert_eq!(start_on(&mut world, follower, group), Offset(0));
     world.run_for(Duration::from_secs(2 * 3600));
-    assert_eq!(start_on(&mut world, leader, group), Offset(3), "deleted once expired");
+    assert_eq!(
+        start_on(&mut world, leader, group),
+        Offset(3),
+        "deleted once expired"
+    );
     world.assert_no_alarms();
 }
 
@@ -288,9 +353,16 @@ fn a_fetch_that_waits_on_a_follower_gets_no_records_of_a_later_term() {
         world.produce(group, "a").expect("written");
         world.converged(group);
         let leader = world.leader(group);
-        let followers: Vec<_> = world.running().into_iter().filter(|node| *node != leader).collect();
+        let followers: Vec<_> = world
+            .running()
+            .into_iter()
+            .filter(|node| *node != leader)
+            .collect();
         let known_term = Some(world.describe(leader, group).expect("there").term);
-        let (deadline, served_by) = (world.deadline(Duration::from_secs(20)), ServedBy::AnyReplica);
+        let (deadline, served_by) = (
+            world.deadline(Duration::from_secs(20)),
+            ServedBy::AnyReplica,
+        );
         let (from, bytes_min, bytes_max) = (Offset(1), 1, 1 << 20);
         let waiting = world.ask(followers[0], |request| {
             Event::Fetch(FetchRequest {
@@ -310,7 +382,9 @@ fn a_fetch_that_waits_on_a_follower_gets_no_records_of_a_later_term() {
             group: Some(group),
             to: Some(followers[heir]),
         });
-        world.until("the new leader", |world| (world.leader(group) == followers[heir]).then_some(()));
+        world.until("the new leader", |world| {
+            (world.leader(group) == followers[heir]).then_some(())
+        });
         world.produce(group, "b").expect("written");
         let answer = world.fetched(waiting);
         assert!(

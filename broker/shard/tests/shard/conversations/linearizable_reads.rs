@@ -6,8 +6,14 @@ use raftline_proto::ids::{GroupId, Incarnation, NodeId};
 use raftline_shard::types::{Assurance, Condition, Event, FetchError, LivenessChange, Reply};
 
 fn barrier(world: &mut World, node: NodeId, group: GroupId) -> Result<Assurance, FetchError> {
-    let request = world.ask(node, |request| Event::Barrier { request, group, assurance: Assurance::Lease });
-    let Reply::Assured(assured) = world.shard_answer(request) else { panic!("another kind of answer") };
+    let request = world.ask(node, |request| Event::Barrier {
+        request,
+        group,
+        assurance: Assurance::Lease,
+    });
+    let Reply::Assured(assured) = world.shard_answer(request) else {
+        panic!("another kind of answer")
+    };
     assured.map(|(assurance, _)| assurance)
 }
 
@@ -18,7 +24,11 @@ fn every_replica_reads_acknowledged_records_without_appending() {
         world.produce(group, "a").expect("written");
         let leader = world.leader(group);
         let last = world.describe(leader, group).expect("there").last;
-        assert_eq!(barrier(&mut world, node, group), Ok(Assurance::ReadIndex), "leases are off");
+        assert_eq!(
+            barrier(&mut world, node, group),
+            Ok(Assurance::ReadIndex),
+            "leases are off"
+        );
         let read = world.describe(node, group).expect("there");
         assert_eq!((read.high_watermark.get(), read.last), (written, last));
     }
@@ -30,7 +40,10 @@ fn an_isolated_replica_fails_the_read_instead_of_hanging() {
         let (mut world, group) = World::with_topic();
         world.produce(group, "a").expect("written");
         world.isolate(node);
-        assert!(matches!(barrier(&mut world, node, group), Err(FetchError::NotLeader { .. })));
+        assert!(matches!(
+            barrier(&mut world, node, group),
+            Err(FetchError::NotLeader { .. })
+        ));
     }
 }
 
@@ -39,15 +52,27 @@ fn a_follower_reads_as_soon_as_it_learns_the_feature_level_of_its_leader() {
     let (mut world, group) = World::with_topic();
     world.converged(group);
     let leader = world.leader(group);
-    let follower = [N1, N2, N3].into_iter().find(|node| *node != leader).expect("one of two");
+    let follower = [N1, N2, N3]
+        .into_iter()
+        .find(|node| *node != leader)
+        .expect("one of two");
     let reported = |feature_level_max| {
-        let change = LivenessChange::Condition(Condition { feature_level_max, ..Condition::default() });
-        Event::Liveness { peer: leader, change }
+        let change = LivenessChange::Condition(Condition {
+            feature_level_max,
+            ..Condition::default()
+        });
+        Event::Liveness {
+            peer: leader,
+            change,
+        }
     };
     // A broker that has just started may know its leader, but not yet whether that leader supports ReadIndex.
     world.node(follower).submit(reported(0));
-    let request =
-        world.ask(follower, |request| Event::Barrier { request, group, assurance: Assurance::Lease });
+    let request = world.ask(follower, |request| Event::Barrier {
+        request,
+        group,
+        assurance: Assurance::Lease,
+    });
     world.run_for(Duration::from_millis(50));
     assert!(!world.answers.contains_key(&request));
     world.node(follower).submit(reported(u32::MAX));
@@ -61,10 +86,15 @@ fn a_learner_reads_acknowledged_entries() {
     world.register(learner, Incarnation(4)).expect("registered");
     world.run_for(Duration::from_secs(2));
     world.add(NodeId(5));
-    world.register(NodeId(5), Incarnation(5)).expect("registered");
+    world
+        .register(NodeId(5), Incarnation(5))
+        .expect("registered");
     let leader = world.leader(group);
     let written = world.describe(leader, group).expect("there");
     assert!(written.membership.learners.contains(&learner));
-    assert_eq!(barrier(&mut world, learner, group), Ok(Assurance::ReadIndex));
+    assert_eq!(
+        barrier(&mut world, learner, group),
+        Ok(Assurance::ReadIndex)
+    );
     assert!(world.describe(learner, group).expect("there").commit >= written.commit);
 }

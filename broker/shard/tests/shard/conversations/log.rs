@@ -35,16 +35,24 @@ pub struct Log {
 
 impl Log {
     pub fn last(&self) -> EntryId {
-        self.entries.last().map_or(self.start.previous, |stored| stored.info.header.id)
+        self.entries
+            .last()
+            .map_or(self.start.previous, |stored| stored.info.header.id)
     }
 
     pub fn next_offset(&self) -> Offset {
-        self.entries.last().map_or(self.start.offset, |stored| stored.info.header.next_offset())
+        self.entries
+            .last()
+            .map_or(self.start.offset, |stored| stored.info.header.next_offset())
     }
 
     pub fn push(&mut self, stored: Stored) {
         let header = &stored.info.header;
-        assert_eq!(header.id.index, self.last().index.next(), "indexes follow each other");
+        assert_eq!(
+            header.id.index,
+            self.last().index.next(),
+            "indexes follow each other"
+        );
         assert!(header.id.term >= self.last().term, "terms never fall");
         assert_eq!(header.base_offset, self.next_offset(), "offsets are dense");
         self.entries.push(stored);
@@ -58,8 +66,16 @@ impl Log {
         up_to: Index,
     ) -> Option<ExpiredPrefix> {
         let mut outlived = None;
-        let mut bytes: u64 = self.entries.iter().map(|stored| stored.info.header.entry_bytes()).sum();
-        for stored in self.entries.iter().take_while(|stored| stored.info.header.id.index < up_to) {
+        let mut bytes: u64 = self
+            .entries
+            .iter()
+            .map(|stored| stored.info.header.entry_bytes())
+            .sum();
+        for stored in self
+            .entries
+            .iter()
+            .take_while(|stored| stored.info.header.id.index < up_to)
+        {
             let newest = match &stored.info.body {
                 EntryBody::Data(batch) => Some(batch.max_timestamp),
                 EntryBody::NoOp
@@ -77,8 +93,15 @@ impl Log {
                 break;
             }
             bytes -= stored.info.header.entry_bytes();
-            let reason = if too_old { TrimReason::Age } else { TrimReason::Size };
-            outlived = Some(ExpiredPrefix { below: stored.info.header.next_offset(), reason });
+            let reason = if too_old {
+                TrimReason::Age
+            } else {
+                TrimReason::Size
+            };
+            outlived = Some(ExpiredPrefix {
+                below: stored.info.header.next_offset(),
+                reason,
+            });
         }
         outlived.filter(|outlived| outlived.below > self.start.offset)
     }
@@ -94,7 +117,10 @@ impl Log {
             if let EntryBody::Membership(membership) = self.entries.remove(0).info.body {
                 self.start_membership = Some(membership);
             }
-            gone = Some(LogStart { previous: header.id, offset: header.next_offset() });
+            gone = Some(LogStart {
+                previous: header.id,
+                offset: header.next_offset(),
+            });
         }
         if let Some(start) = gone {
             self.start = start;
@@ -103,11 +129,14 @@ impl Log {
     }
 
     pub fn truncate(&mut self, from: Index) {
-        self.entries.retain(|stored| stored.info.header.id.index < from);
+        self.entries
+            .retain(|stored| stored.info.header.id.index < from);
     }
 
     pub fn entries_from(&self, from: Index) -> impl Iterator<Item = &Stored> {
-        self.entries.iter().skip_while(move |stored| stored.info.header.id.index < from)
+        self.entries
+            .iter()
+            .skip_while(move |stored| stored.info.header.id.index < from)
     }
 
     pub fn term_starts(&self) -> Vec<EntryId> {
@@ -123,13 +152,20 @@ impl Log {
 
     /// Returns the last entry that this log and `other` share.
     pub fn common_end(&self, other: &Self) -> EntryId {
-        let theirs: BTreeMap<Index, EntryId> =
-            other.entries.iter().map(|stored| (stored.info.header.id.index, stored.info.header.id)).collect();
+        let theirs: BTreeMap<Index, EntryId> = other
+            .entries
+            .iter()
+            .map(|stored| (stored.info.header.id.index, stored.info.header.id))
+            .collect();
         let same = |stored: &&Stored| {
             let id = stored.info.header.id;
             theirs.get(&id.index) == Some(&id)
         };
-        self.entries.iter().rev().find(same).map_or(self.start.previous, |stored| stored.info.header.id)
+        self.entries
+            .iter()
+            .rev()
+            .find(same)
+            .map_or(self.start.previous, |stored| stored.info.header.id)
     }
 
     /// Compacts the log through the rule's index, keeping each key's last record. The text `k=v` is a record, and `k=`
@@ -154,7 +190,9 @@ impl Log {
                 (_, None) => false,
             };
             if !stays {
-                let body = EntryBody::Gap { offsets: header.record_count };
+                let body = EntryBody::Gap {
+                    offsets: header.record_count,
+                };
                 let info = EntryInfo::new(header.group, header.id, header.base_offset, body);
                 *stored = Stored { info, text: None };
             }

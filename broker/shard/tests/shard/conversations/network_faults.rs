@@ -20,7 +20,9 @@ impl NetworkFaults {
             roll if roll < self.lost + self.doubled => 2,
             _ => 1,
         };
-        (0..copies).map(|_| 100 + self.rng.below(self.delay_us_max)).collect()
+        (0..copies)
+            .map(|_| 100 + self.rng.below(self.delay_us_max))
+            .collect()
     }
 }
 

@@ -13,7 +13,11 @@ impl World {
     fn knows(&mut self, id: NodeId, topic: &str) {
         self.until("the topic on the new node", |world| {
             let process = world.node(id).process.as_ref()?;
-            process.shards.iter().all(|shard| shard.image().topics.named(topic).is_some()).then_some(())
+            process
+                .shards
+                .iter()
+                .all(|shard| shard.image().topics.named(topic).is_some())
+                .then_some(())
         });
     }
 
@@ -33,7 +37,11 @@ impl World {
                 let partition = image.topics.named(topic)?.partitions[0].clone();
                 (!partition.is_moving()).then_some(partition.replicas)
             };
-            world.running().iter().all(|id| settled(id).as_deref() == Some(replicas)).then_some(())
+            world
+                .running()
+                .iter()
+                .all(|id| settled(id).as_deref() == Some(replicas))
+                .then_some(())
         });
     }
 }
@@ -49,7 +57,10 @@ fn a_metadata_learner_rediscovers_its_leader_after_a_disconnect() {
     world.knows(N4, "t");
     let leader = world.leader(GroupId::COORDINATOR);
     for change in [LivenessChange::Down, LivenessChange::Up] {
-        world.node(N4).submit(Event::Liveness { peer: leader, change });
+        world.node(N4).submit(Event::Liveness {
+            peer: leader,
+            change,
+        });
     }
     world.until("the leader on node 4", |world| {
         let process = world.node(N4).process.as_ref()?;
@@ -66,9 +77,13 @@ fn the_maximum_number_of_brokers_all_replicate_the_metadata() {
     let mut world = World::registered();
     let most = u32::try_from(BROKERS_MAX).expect("few");
     for node in 4..=most {
-        world.register(NodeId(node), Incarnation(node.into())).expect("registers");
+        world
+            .register(NodeId(node), Incarnation(node.into()))
+            .expect("registers");
     }
-    world.register(NodeId(most + 1), Incarnation(1)).expect_err("one too many");
+    world
+        .register(NodeId(most + 1), Incarnation(1))
+        .expect_err("one too many");
     world.until("all of them", |world| {
         let leader = world.leader(GroupId::COORDINATOR);
         let membership = world.describe(leader, GroupId::COORDINATOR)?.membership;
@@ -103,7 +118,10 @@ fn a_joining_broker_learns_the_metadata_and_can_hold_replicas() {
         world.knows(N4, "later");
         assert_eq!(world.read_all(group), ["before", "after"]);
         let leader = world.leader(GroupId::COORDINATOR);
-        let told = world.describe(leader, GroupId::COORDINATOR).expect("it is there").membership;
+        let told = world
+            .describe(leader, GroupId::COORDINATOR)
+            .expect("it is there")
+            .membership;
         assert_eq!((told.voters, told.learners), (vec![N1, N2, N3], vec![N4]));
         world.assert_no_alarms();
     }

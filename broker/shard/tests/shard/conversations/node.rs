@@ -10,8 +10,8 @@ use raftline_proto::transactions::AbortedRange;
 use raftline_raft::types::{AppendResult, Message, ReplicateOutcome, Replicated, Role};
 use raftline_shard::heartbeat::{HeartbeatAction, HeartbeatMonitor, ShardVitals, Vitals};
 use raftline_shard::types::{
-    CompactionRule, ControllerCommand, Effect, Event, FetchRequest, FindBy, LogConfig, LogRead, OpenedGroup,
-    ProduceRequest, RepairOutcome, Reply, RequestId, ShardAlarm, SnapshotWrite, Trim,
+    CompactionRule, ControllerCommand, Effect, Event, FetchRequest, FindBy, LogConfig, LogRead,
+    OpenedGroup, ProduceRequest, RepairOutcome, Reply, RequestId, ShardAlarm, SnapshotWrite, Trim,
 };
 use raftline_shard::{Shard, ShardConfig};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -20,7 +20,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     Shard(Box<Reply>),
-    Records { texts: Vec<(Offset, Text)>, high_watermark: Offset, aborted: Box<[AbortedRange]> },
+    Records {
+        texts: Vec<(Offset, Text)>,
+        high_watermark: Offset,
+        aborted: Box<[AbortedRange]>,
+    },
     Offset(Option<Offset>),
     Snapshot(Command),
 }
@@ -118,8 +122,13 @@ impl Node {
         });
         for shard in 0..SHARDS as usize {
             let mut effects = Vec::new();
-            let found: Vec<GroupId> =
-                self.disk.live.keys().copied().filter(|group| shard_of(*group) == shard).collect();
+            let found: Vec<GroupId> = self
+                .disk
+                .live
+                .keys()
+                .copied()
+                .filter(|group| shard_of(*group) == shard)
+                .collect();
             if let Some(process) = &mut self.process {
                 process.shards[shard].found(found, self.disk.followed);
                 process.shards[shard].start(&mut effects);
@@ -130,9 +139,14 @@ impl Node {
 
     /// Queues an event for the shard or shards that handle it.
     pub fn submit(&mut self, event: Event<Payload>) {
-        let Some(process) = &mut self.process else { return };
+        let Some(process) = &mut self.process else {
+            return;
+        };
         let shard = match &event {
-            Event::Produce { produce: ProduceRequest { group, .. }, .. }
+            Event::Produce {
+                produce: ProduceRequest { group, .. },
+                ..
+            }
             | Event::Fetch(FetchRequest { group, .. })
             | Event::ListOffset { group, .. }
             | Event::PeekOffset { group, .. }
@@ -150,7 +164,14 @@ impl Node {
             | Event::HardStateDurable { group, .. }
             | Event::Replicated { group, .. }
             | Event::AppendFailed { group, .. }
-            | Event::ReadShort { read: LogRead { fetch: FetchRequest { group, .. }, .. }, .. }
+            | Event::ReadShort {
+                read:
+                    LogRead {
+                        fetch: FetchRequest { group, .. },
+                        ..
+                    },
+                ..
+            }
             | Event::CompleteFetch { group, .. }
             | Event::Trimmed { group, .. }
             | Event::ExpiredFound { group, .. }
@@ -162,7 +183,9 @@ impl Node {
             | Event::Sealed { group, .. }
             | Event::Compacted { group, .. }
             | Event::CompactionFailed { group, .. }
-            | Event::Transfer { group: Some(group), .. } => shard_of(*group),
+            | Event::Transfer {
+                group: Some(group), ..
+            } => shard_of(*group),
             Event::Image(_) | Event::Drain | Event::DiskSpace(_) | Event::Liveness { .. } => {
                 for inbox in &mut process.inboxes {
                     inbox.push_back(event.clone());
@@ -176,12 +199,20 @@ impl Node {
 
     /// Returns the world's time with this node's clock skew applied.
     pub fn clocks(&self, now: Now) -> Now {
-        Now { wall: Timestamp(now.wall.get() + self.skew_ms), ..now }
+        Now {
+            wall: Timestamp(now.wall.get() + self.skew_ms),
+            ..now
+        }
     }
 
     /// Runs `listen` on the heartbeat monitor, and performs the resulting actions.
-    pub fn with_heartbeats(&mut self, listen: impl FnOnce(&mut HeartbeatMonitor, &mut Vec<HeartbeatAction>)) {
-        let Some(process) = &mut self.process else { return };
+    pub fn with_heartbeats(
+        &mut self,
+        listen: impl FnOnce(&mut HeartbeatMonitor, &mut Vec<HeartbeatAction>),
+    ) {
+        let Some(process) = &mut self.process else {
+            return;
+        };
         let mut beats = Vec::new();
         listen(&mut process.pulse, &mut beats);
         self.carry_out(beats, &mut Outgoing::default());
@@ -189,19 +220,33 @@ impl Node {
 
     /// Ticks the heartbeat monitor if it is due, even while shards hang.
     fn beat(&mut self, now: Now, out: &mut Outgoing) {
-        let Some(process) = &mut self.process else { return };
+        let Some(process) = &mut self.process else {
+            return;
+        };
         if process.pulse.deadline() > now.monotonic {
             return;
         }
         let syncs = process.round.as_ref().map(|round| round.began_at);
         let vitals = |shard: usize| {
             let turn = self.hung.get(&shard).copied();
-            ShardVitals { turns: 1, turn, sync: syncs, has_work: false }
+            ShardVitals {
+                turns: 1,
+                turn,
+                sync: syncs,
+                has_work: false,
+            }
         };
         let shards: Vec<ShardVitals> = (0..SHARDS as usize).map(vitals).collect();
         let mut beats = Vec::new();
         let (synced, probe, full) = (None, None, self.full);
-        let vitals = Vitals { shards: &shards, synced, probe, full, metadata_closed: false, recorded: 0 };
+        let vitals = Vitals {
+            shards: &shards,
+            synced,
+            probe,
+            full,
+            metadata_closed: false,
+            recorded: 0,
+        };
         process.pulse.tick(now, vitals, &mut beats);
         self.carry_out(beats, out);
     }
@@ -211,9 +256,17 @@ impl Node {
             match beat {
                 HeartbeatAction::Send { to, sign } => {
                     let Some(process) = &self.process else { return };
-                    out.messages.push((to, PeerMessage::Heartbeat { boot: process.boot, sign }));
+                    out.messages.push((
+                        to,
+                        PeerMessage::Heartbeat {
+                            boot: process.boot,
+                            sign,
+                        },
+                    ));
                 }
-                HeartbeatAction::Notify { peer, change } => self.submit(Event::Liveness { peer, change }),
+                HeartbeatAction::Notify { peer, change } => {
+                    self.submit(Event::Liveness { peer, change })
+                }
                 HeartbeatAction::RoundTrip { .. } => {}
             }
         }
@@ -223,13 +276,20 @@ impl Node {
     pub fn deadline(&self, now: Monotonic) -> Option<Monotonic> {
         let process = self.process.as_ref()?;
         let goes_on = |shard: &usize| !self.hung.contains_key(shard);
-        if (0..SHARDS as usize).filter(goes_on).any(|shard| !process.inboxes[shard].is_empty()) {
+        if (0..SHARDS as usize)
+            .filter(goes_on)
+            .any(|shard| !process.inboxes[shard].is_empty())
+        {
             return Some(now);
         }
         let shards = (0..SHARDS as usize).filter(goes_on);
         let shards = shards.filter_map(|shard| process.shards[shard].deadline());
         let round = process.round.as_ref().map(|round| round.done_at);
-        shards.chain(round).chain([process.pulse.deadline()]).min().map(|at| at.max(now))
+        shards
+            .chain(round)
+            .chain([process.pulse.deadline()])
+            .min()
+            .map(|at| at.max(now))
     }
 
     /// Lets every shard that has work handle one batch of events.
@@ -241,8 +301,12 @@ impl Node {
             if self.hung.contains_key(&shard) {
                 continue;
             }
-            let Some(process) = &mut self.process else { return };
-            let due = process.shards[shard].deadline().is_some_and(|at| at <= now.monotonic);
+            let Some(process) = &mut self.process else {
+                return;
+            };
+            let due = process.shards[shard]
+                .deadline()
+                .is_some_and(|at| at <= now.monotonic);
             if process.inboxes[shard].is_empty() && !due {
                 continue;
             }
@@ -258,13 +322,17 @@ impl Node {
     }
 
     fn begin_round(&mut self, now: Now) {
-        let Some(process) = &mut self.process else { return };
+        let Some(process) = &mut self.process else {
+            return;
+        };
         if process.round.is_some() || (process.dirty.is_empty() && process.saves.is_empty()) {
             return;
         }
         let groups: BTreeSet<GroupId> = std::mem::take(&mut process.dirty);
-        let files =
-            groups.iter().filter_map(|group| Some((*group, self.disk.live.get(group)?.clone()))).collect();
+        let files = groups
+            .iter()
+            .filter_map(|group| Some((*group, self.disk.live.get(group)?.clone())))
+            .collect();
         let done_at = Monotonic(now.monotonic.0 + self.sync_us);
         process.round = Some(Round {
             began_at: now.monotonic,
@@ -275,12 +343,24 @@ impl Node {
     }
 
     fn finish_round(&mut self, now: Now) {
-        let Some(process) = &mut self.process else { return };
-        let Some(round) = process.round.take_if(|round| round.done_at <= now.monotonic) else { return };
+        let Some(process) = &mut self.process else {
+            return;
+        };
+        let Some(round) = process
+            .round
+            .take_if(|round| round.done_at <= now.monotonic)
+        else {
+            return;
+        };
         let mut events = Vec::new();
         for (group, files) in round.files {
-            let Some(live) = self.disk.live.get(&group) else { continue };
-            events.push(Event::LogDurable { group, last: live.log.common_end(&files.log) });
+            let Some(live) = self.disk.live.get(&group) else {
+                continue;
+            };
+            events.push(Event::LogDurable {
+                group,
+                last: live.log.common_end(&files.log),
+            });
             self.disk.durable.insert(group, files);
         }
         for (group, hard_state) in round.saves {
@@ -300,7 +380,11 @@ impl Node {
         for group in failed {
             let log = &self.disk.live[&group].log;
             let (last, next_offset) = (log.last(), log.next_offset());
-            self.submit(Event::AppendFailed { group, last, next_offset });
+            self.submit(Event::AppendFailed {
+                group,
+                last,
+                next_offset,
+            });
         }
     }
 
@@ -311,7 +395,9 @@ impl Node {
         out: &mut Outgoing,
         failed: &mut BTreeSet<GroupId>,
     ) {
-        let Some(process) = &mut self.process else { return };
+        let Some(process) = &mut self.process else {
+            return;
+        };
         match effect {
             Effect::Open { group, config } => {
                 process.log_configs.insert(group, config);
@@ -343,12 +429,24 @@ impl Node {
                 });
                 self.append(group, [Stored { info: entry, text }], failed);
             }
-            Effect::Accept { group, entries, skip_bytes, payload } => {
-                let Payload::Entries(stored) = payload else { panic!("followers accept entries") };
+            Effect::Accept {
+                group,
+                entries,
+                skip_bytes,
+                payload,
+            } => {
+                let Payload::Entries(stored) = payload else {
+                    panic!("followers accept entries")
+                };
                 let mut skipped = 0;
                 let mut rest = stored.into_iter().peekable();
                 while skipped < skip_bytes {
-                    skipped += rest.next().expect("enough to skip").info.header.entry_bytes();
+                    skipped += rest
+                        .next()
+                        .expect("enough to skip")
+                        .info
+                        .header
+                        .entry_bytes();
                 }
                 assert_eq!(skipped, skip_bytes, "whole entries are skipped");
                 let rest: Vec<Stored> = rest.collect();
@@ -360,50 +458,100 @@ impl Node {
                 self.disk.live.entry(group).or_default().log.truncate(from);
                 process.dirty.insert(group);
             }
-            Effect::Reset { group, start, membership } => {
+            Effect::Reset {
+                group,
+                start,
+                membership,
+            } => {
                 let log = &mut self.disk.live.entry(group).or_default().log;
                 log.entries.clear();
-                (log.start, log.start_membership) = (start, membership.map(|membership| *membership));
+                (log.start, log.start_membership) =
+                    (start, membership.map(|membership| *membership));
                 process.dirty.insert(group);
             }
-            Effect::Replicate { group, to, from, up_to, bytes_max, message, .. } => {
-                self.replicate(group, to, (from.get(), up_to.get()), bytes_max, message, out);
+            Effect::Replicate {
+                group,
+                to,
+                from,
+                up_to,
+                bytes_max,
+                message,
+                ..
+            } => {
+                self.replicate(
+                    group,
+                    to,
+                    (from.get(), up_to.get()),
+                    bytes_max,
+                    message,
+                    out,
+                );
             }
             // Drop an acknowledgement of entries that the disk rejected.
             Effect::Send {
                 group,
-                message: Message::AppendReply { result: AppendResult::Matched { .. }, .. },
+                message:
+                    Message::AppendReply {
+                        result: AppendResult::Matched { .. },
+                        ..
+                    },
                 ..
             } if failed.contains(&group) => {}
-            Effect::Send { group, to, message, .. } => {
-                let message = PeerMessage::Raft { group, message, entries: Vec::new() };
+            Effect::Send {
+                group, to, message, ..
+            } => {
+                let message = PeerMessage::Raft {
+                    group,
+                    message,
+                    entries: Vec::new(),
+                };
                 out.messages.push((to, message));
             }
-            Effect::SendSide { group, to, message } => {
-                out.messages.push((to, PeerMessage::Side { group, message }))
-            }
+            Effect::SendSide { group, to, message } => out
+                .messages
+                .push((to, PeerMessage::Side { group, message })),
             // This log has no bytes to repair, so corrupt replicas are rebuilt.
-            Effect::Repair { group, .. } => {
-                self.submit(Event::Repaired { group, outcome: RepairOutcome::Failed })
-            }
-            Effect::Ship { group, peer, .. } => self.submit(Event::Sealed { group, peer, found: None }),
+            Effect::Repair { group, .. } => self.submit(Event::Repaired {
+                group,
+                outcome: RepairOutcome::Failed,
+            }),
+            Effect::Ship { group, peer, .. } => self.submit(Event::Sealed {
+                group,
+                peer,
+                found: None,
+            }),
             Effect::PublishImage(image) => {
                 process.pulse.add_peers(image.brokers.keys().copied());
                 for inbox in process.inboxes.iter_mut().skip(1) {
                     inbox.push_back(Event::Image(image.clone()));
                 }
             }
-            Effect::Reply { request, reply } => out.answers.push((request, Answer::Shard(Box::new(reply)))),
+            Effect::Reply { request, reply } => {
+                out.answers.push((request, Answer::Shard(Box::new(reply))))
+            }
             Effect::Read(read) => {
-                let LogRead { fetch, up_to, force, .. } = read;
-                let FetchRequest { request, group, from, bytes_min, bytes_max, .. } = fetch;
+                let LogRead {
+                    fetch,
+                    up_to,
+                    force,
+                    ..
+                } = read;
+                let FetchRequest {
+                    request,
+                    group,
+                    from,
+                    bytes_min,
+                    bytes_max,
+                    ..
+                } = fetch;
                 assert!(from < up_to, "a read has something to read");
                 let log = &self.disk.live[&group].log;
                 let (mut texts, mut bytes) = (Vec::new(), 0);
                 for stored in &log.entries {
                     let header = &stored.info.header;
                     let inside = header.next_offset() > from && header.next_offset() <= up_to;
-                    let fits = texts.is_empty() || bytes + u64::from(header.payload_bytes) <= bytes_max;
+                    let fits =
+                        texts.is_empty() || bytes + u64::from(header.payload_bytes) <= bytes_max;
                     if let (Some(text), true, true) = (&stored.text, inside, fits) {
                         texts.push((header.base_offset, text.clone()));
                         bytes += u64::from(header.payload_bytes);
@@ -414,19 +562,36 @@ impl Node {
                 } else {
                     out.answers.push((
                         request,
-                        Answer::Records { texts, high_watermark: read.high_watermark, aborted: read.aborted },
+                        Answer::Records {
+                            texts,
+                            high_watermark: read.high_watermark,
+                            aborted: read.aborted,
+                        },
                     ));
                 }
             }
-            Effect::ReadSnapshot { request, group, index } => {
+            Effect::ReadSnapshot {
+                request,
+                group,
+                index,
+            } => {
                 let entries = &self.disk.live[&group].log.entries;
-                let found = entries.iter().find(|stored| stored.info.header.id.index == index);
+                let found = entries
+                    .iter()
+                    .find(|stored| stored.info.header.id.index == index);
                 let EntryBody::Command(command) = &found.expect("it is there").info.body else {
                     panic!("entry {index} of group {group} is no snapshot")
                 };
-                out.answers.push((request, Answer::Snapshot(command.clone())));
+                out.answers
+                    .push((request, Answer::Snapshot(command.clone())));
             }
-            Effect::FindOffset { request, group, by, from, up_to } => {
+            Effect::FindOffset {
+                request,
+                group,
+                by,
+                from,
+                up_to,
+            } => {
                 let time = |stored: &Stored| match &stored.info.body {
                     raftline_proto::entry::EntryBody::Data(batch) => Some(batch.max_timestamp),
                     _ => None,
@@ -436,8 +601,12 @@ impl Node {
                     FindBy::AtOrAfter(timestamp) => Some(timestamp),
                     FindBy::EndOfTerm(term) => {
                         let within = |stored: &&Stored| stored.info.header.id.term <= term;
-                        let end = entries.iter().rfind(within).map(|last| last.info.header.next_offset());
-                        out.answers.push((request, Answer::Offset(end.map(|end| end.min(up_to)))));
+                        let end = entries
+                            .iter()
+                            .rfind(within)
+                            .map(|last| last.info.header.next_offset());
+                        out.answers
+                            .push((request, Answer::Offset(end.map(|end| end.min(up_to)))));
                         return;
                     }
                     FindBy::MaxTimestamp => entries.iter().filter_map(time).max(),
@@ -446,16 +615,45 @@ impl Node {
                     stored.info.header.base_offset >= from
                         && time(stored).is_some_and(|time| Some(time) >= timestamp)
                 };
-                let offset = entries.iter().find(find).map(|stored| stored.info.header.base_offset);
-                out.answers.push((request, Answer::Offset(offset.filter(|offset| *offset < up_to))));
+                let offset = entries
+                    .iter()
+                    .find(find)
+                    .map(|stored| stored.info.header.base_offset);
+                out.answers.push((
+                    request,
+                    Answer::Offset(offset.filter(|offset| *offset < up_to)),
+                ));
             }
-            Effect::FindExpired { group, older_than, bytes_max, up_to } => {
-                let outlived =
-                    self.disk.live.entry(group).or_default().log.outlived(older_than, bytes_max, up_to);
+            Effect::FindExpired {
+                group,
+                older_than,
+                bytes_max,
+                up_to,
+            } => {
+                let outlived = self
+                    .disk
+                    .live
+                    .entry(group)
+                    .or_default()
+                    .log
+                    .outlived(older_than, bytes_max, up_to);
                 self.submit(Event::ExpiredFound { group, outlived });
             }
-            Effect::Trim { group, trim: Trim { below, up_to, kept_from, .. } } => {
-                self.trim(group, below, kept_from.map_or(up_to, |kept_from| kept_from.min(up_to)));
+            Effect::Trim {
+                group,
+                trim:
+                    Trim {
+                        below,
+                        up_to,
+                        kept_from,
+                        ..
+                    },
+            } => {
+                self.trim(
+                    group,
+                    below,
+                    kept_from.map_or(up_to, |kept_from| kept_from.min(up_to)),
+                );
                 self.report_if_held(group, below, up_to);
             }
             Effect::Survey { group } => {
@@ -463,7 +661,12 @@ impl Node {
                 self.submit(Event::Surveyed { group, facts });
             }
             Effect::Compact { group, rule, .. } => self.compact(group, rule),
-            Effect::LeaderChanged { group, leader, role, .. } => {
+            Effect::LeaderChanged {
+                group,
+                leader,
+                role,
+                ..
+            } => {
                 process.leaders.insert(group, (role, leader));
             }
             // These effects only inform clients and operators.
@@ -473,9 +676,10 @@ impl Node {
             | Effect::HandingOver { .. }
             | Effect::Behind { .. } => {}
             Effect::RefuseAppends { group } => drop(failed.insert(group)),
-            Effect::VerifyCopies(check) => {
-                self.submit(Event::CopiesVerified { group: check.group, assignment: check.assignment })
-            }
+            Effect::VerifyCopies(check) => self.submit(Event::CopiesVerified {
+                group: check.group,
+                assignment: check.assignment,
+            }),
             Effect::Report(report) => out.reports.push(*report),
             Effect::Alarm { group, alarm } => out.alarms.push((group, alarm)),
             Effect::Drained => out.drained += 1,
@@ -487,7 +691,11 @@ impl Node {
         let files = self.disk.live.entry(group).or_default().clone();
         for entries in files.log.entries.chunks(3) {
             let entries = entries.iter().map(|stored| stored.info.clone()).collect();
-            self.submit(Event::Replay { group, commit_hint: files.commit_hint, entries });
+            self.submit(Event::Replay {
+                group,
+                commit_hint: files.commit_hint,
+                entries,
+            });
         }
         let recovered = OpenedGroup {
             hard_state: files.hard_state,
@@ -530,7 +738,9 @@ impl Node {
         message: Message,
         out: &mut Outgoing,
     ) {
-        let Message::Append { term, .. } = message else { panic!("appends replicate") };
+        let Message::Append { term, .. } = message else {
+            panic!("appends replicate")
+        };
         let log = &self.disk.live[&group].log;
         let mut event_up_to = from;
         let mut bytes = 0;
@@ -549,10 +759,27 @@ impl Node {
                 event_up_to = header.id.index.get() + 1;
                 entries.push(stored.clone());
             }
-            out.messages.push((to, PeerMessage::Raft { group, message, entries }));
+            out.messages.push((
+                to,
+                PeerMessage::Raft {
+                    group,
+                    message,
+                    entries,
+                },
+            ));
         }
-        let (from, up_to) = (raftline_proto::ids::Index(from), raftline_proto::ids::Index(event_up_to));
-        let replicated = Replicated { to, term, from, up_to, bytes, outcome };
+        let (from, up_to) = (
+            raftline_proto::ids::Index(from),
+            raftline_proto::ids::Index(event_up_to),
+        );
+        let replicated = Replicated {
+            to,
+            term,
+            from,
+            up_to,
+            bytes,
+            outcome,
+        };
         self.submit(Event::Replicated { group, replicated });
     }
 
@@ -577,7 +804,10 @@ impl Node {
         if let Some(start) = log.trim(below, up_to)
             && start.offset > before
         {
-            self.submit(Event::TrimHeld { group, up_to: start.previous.index.next() });
+            self.submit(Event::TrimHeld {
+                group,
+                up_to: start.previous.index.next(),
+            });
         }
     }
 
@@ -588,13 +818,25 @@ impl Node {
             return;
         }
         let durable = self.disk.durable[&group].log.last().index;
-        assert!(rule.through <= durable, "only durable entries are compacted");
+        assert!(
+            rule.through <= durable,
+            "only durable entries are compacted"
+        );
         self.disk.live.entry(group).or_default().log.compact(rule);
-        self.disk.durable.entry(group).or_default().log.compact(rule);
+        self.disk
+            .durable
+            .entry(group)
+            .or_default()
+            .log
+            .compact(rule);
         self.submit(Event::Compacted { group, rule });
     }
 
     pub fn last(&self, group: GroupId) -> EntryId {
-        self.disk.live.get(&group).map(|files| files.log.last()).unwrap_or_default()
+        self.disk
+            .live
+            .get(&group)
+            .map(|files| files.log.last())
+            .unwrap_or_default()
     }
 }

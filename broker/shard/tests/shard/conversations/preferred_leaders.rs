@@ -3,7 +3,9 @@
 use crate::conversations::world::{End, N1, N2, N3, World};
 use core::time::Duration;
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, PartitionIndex};
-use raftline_shard::types::{Condition, ControllerCommand, Event, FailureCause, LivenessChange, Pinning};
+use raftline_shard::types::{
+    Condition, ControllerCommand, Event, FailureCause, LivenessChange, Pinning,
+};
 use std::collections::BTreeMap;
 
 /// How long a node must be healthy before leadership returns to it.
@@ -14,7 +16,9 @@ fn wide() -> (World, Vec<GroupId>) {
     let mut world = World::registered();
     let command = world.topic("wide", Some(30), &[]);
     world.command(command).expect("created");
-    let groups: Vec<GroupId> = (0..30).map(|partition| world.group("wide", partition)).collect();
+    let groups: Vec<GroupId> = (0..30)
+        .map(|partition| world.group("wide", partition))
+        .collect();
     assert_eq!(led(&mut world, &groups), [10, 10, 10]);
     (world, groups)
 }
@@ -38,7 +42,11 @@ fn leaders_are_spread_again_after_a_rolling_restart() {
         world.start(node);
         world.run_for(Duration::from_secs(5));
     }
-    assert_ne!(led(&mut world, &groups), [10, 10, 10], "the last one leads nothing yet");
+    assert_ne!(
+        led(&mut world, &groups),
+        [10, 10, 10],
+        "the last one leads nothing yet"
+    );
     world.run_for(AFTER + Duration::from_secs(10));
     assert_eq!(led(&mut world, &groups), [10, 10, 10]);
     world.assert_no_alarms();
@@ -50,7 +58,9 @@ fn lopsided() -> (World, Vec<GroupId>) {
     world.end(N3, End::Killed);
     world.run_for(Duration::from_secs(5));
     world.create_topic("wide", 90);
-    let groups: Vec<GroupId> = (0..90).map(|partition| world.group("wide", partition)).collect();
+    let groups: Vec<GroupId> = (0..90)
+        .map(|partition| world.group("wide", partition))
+        .collect();
     world.run_for(AFTER * 3);
     assert_eq!(led(&mut world, &groups), [45, 45, 0]);
     (world, groups)
@@ -60,11 +70,21 @@ fn lopsided() -> (World, Vec<GroupId>) {
 fn a_broker_that_was_down_at_topic_creation_gets_its_share_of_leaders() {
     let (mut world, groups) = lopsided();
     world.start(N3);
-    let (mut leaders, mut changes) = (groups.iter().map(|group| world.leader(*group)).collect::<Vec<_>>(), 0);
+    let (mut leaders, mut changes) = (
+        groups
+            .iter()
+            .map(|group| world.leader(*group))
+            .collect::<Vec<_>>(),
+        0,
+    );
     for _ in 0..120 {
         world.run_for(Duration::from_secs(1));
         let now: Vec<NodeId> = groups.iter().map(|group| world.leader(*group)).collect();
-        changes += now.iter().zip(&leaders).filter(|(now, before)| now != before).count();
+        changes += now
+            .iter()
+            .zip(&leaders)
+            .filter(|(now, before)| now != before)
+            .count();
         leaders = now;
     }
     assert_eq!(led(&mut world, &groups), [30, 30, 30]);
@@ -80,10 +100,14 @@ fn pinned_leaders_are_not_rebalanced_until_they_are_unpinned() {
         *assignment = vec![vec![N1, N2, N3]; 6];
     }
     world.command(command).expect("created");
-    let groups: Vec<GroupId> = (0..6).map(|partition| world.group("chosen", partition)).collect();
+    let groups: Vec<GroupId> = (0..6)
+        .map(|partition| world.group("chosen", partition))
+        .collect();
     // The next controller learns of the pins from a snapshot.
     for _ in 0..3 {
-        world.until("a snapshot", |world| world.command(ControllerCommand::SnapshotMetadata).ok());
+        world.until("a snapshot", |world| {
+            world.command(ControllerCommand::SnapshotMetadata).ok()
+        });
     }
     for node in [N1, N2, N3] {
         world.end(node, End::Killed);
@@ -95,7 +119,13 @@ fn pinned_leaders_are_not_rebalanced_until_they_are_unpinned() {
     for index in (0..6).map(PartitionIndex) {
         let (name, replicas, pinning) = ("chosen".into(), vec![N1, N2, N3], Pinning::Unpinned);
         world
-            .command(ControllerCommand::PlacePartition { name, index, replicas, witness: None, pinning })
+            .command(ControllerCommand::PlacePartition {
+                name,
+                index,
+                replicas,
+                witness: None,
+                pinning,
+            })
             .expect("accepted");
     }
     world.run_for(AFTER * 4);
@@ -123,18 +153,28 @@ fn a_flapping_broker_gets_no_leaderships() {
 #[test]
 fn leadership_is_not_offered_to_a_closed_preferred_replica() {
     let (mut world, groups) = wide();
-    let group = *groups.iter().find(|group| world.leader(**group) == N1).expect("a third of them");
+    let group = *groups
+        .iter()
+        .find(|group| world.leader(**group) == N1)
+        .expect("a third of them");
     world.node(N1).submit(Event::Failed {
         group,
         cause: FailureCause::Other,
         reason: "segment 3 is unreadable".to_owned(),
     });
-    world.until("another leader", |world| (world.leader(group) != N1).then_some(()));
+    world.until("another leader", |world| {
+        (world.leader(group) != N1).then_some(())
+    });
     // Produce often enough to hit any transfer, which takes up to an election timeout.
     for number in 0..300 {
         let asked = world.now;
-        world.produce(group, &number.to_string()).expect("two are a majority");
-        assert!(world.now.since(asked) < Duration::from_millis(100), "record {number} was delayed");
+        world
+            .produce(group, &number.to_string())
+            .expect("two are a majority");
+        assert!(
+            world.now.since(asked) < Duration::from_millis(100),
+            "record {number} was delayed"
+        );
         world.run_for(Duration::from_millis(300));
     }
 }
@@ -144,8 +184,14 @@ fn leadership_is_not_offered_to_a_closed_preferred_replica() {
 #[test]
 fn the_backoff_of_one_transfer_does_not_delay_others() {
     let (mut world, groups) = wide();
-    let other = *groups.iter().find(|group| world.leader(**group) == N2).expect("a third of them");
-    let busy = *groups.iter().find(|group| world.leader(**group) == N1).expect("a third of them");
+    let other = *groups
+        .iter()
+        .find(|group| world.leader(**group) == N2)
+        .expect("a third of them");
+    let busy = *groups
+        .iter()
+        .find(|group| world.leader(**group) == N1)
+        .expect("a third of them");
     world.end(N1, End::Killed);
     world.start(N1);
     world.node(N1).sync_us = 1_500_000;
@@ -156,9 +202,15 @@ fn the_backoff_of_one_transfer_does_not_delay_others() {
         world.run_for(Duration::from_millis(300));
     }
     assert_ne!(world.leader(busy), N1);
-    let request = world.ask(N2, |request| Event::Transfer { request, group: Some(other), to: Some(N3) });
+    let request = world.ask(N2, |request| Event::Transfer {
+        request,
+        group: Some(other),
+        to: Some(N3),
+    });
     world.shard_answer(request);
-    world.until("the leadership transfer", |world| (world.leader(other) == N3).then_some(()));
+    world.until("the leadership transfer", |world| {
+        (world.leader(other) == N3).then_some(())
+    });
     world.run_for(AFTER + Duration::from_secs(5));
     assert_eq!(world.leader(other), N2);
 }
@@ -167,7 +219,9 @@ fn the_backoff_of_one_transfer_does_not_delay_others() {
 fn led_with(world: &mut World, groups: &[GroupId], priorities: [u32; 3]) -> [usize; 3] {
     for (node, priority) in [N1, N2, N3].into_iter().zip(priorities) {
         let configs = [("leader.priority".to_owned(), Some(priority.to_string()))].into();
-        world.command(ControllerCommand::AlterBroker { node, configs }).expect("set");
+        world
+            .command(ControllerCommand::AlterBroker { node, configs })
+            .expect("set");
         // The new priority may move the controller.
         world.run_for(Duration::from_secs(1));
     }
@@ -184,7 +238,11 @@ fn priorities_choose_leaders_and_leave_no_group_without_one() {
     world.end(N1, End::Killed);
     world.run_for(Duration::from_secs(5));
     assert_eq!(led(&mut world, &groups), [0, 30, 0]);
-    assert_eq!(led_with(&mut world, &groups, [100, 0, 0]), [0, 30, 0], "nobody else is fit");
+    assert_eq!(
+        led_with(&mut world, &groups, [100, 0, 0]),
+        [0, 30, 0],
+        "nobody else is fit"
+    );
     world.assert_no_alarms();
 }
 
@@ -201,9 +259,15 @@ fn the_next_priority_leads_when_the_highest_is_removed() {
 #[test]
 fn a_node_with_a_slow_disk_sheds_its_leaderships() {
     let (mut world, groups) = wide();
-    let change = LivenessChange::Condition(Condition { slow: true, ..Condition::default() });
+    let change = LivenessChange::Condition(Condition {
+        slow: true,
+        ..Condition::default()
+    });
     for node in [N1, N2, N3] {
-        world.node(node).submit(Event::Liveness { peer: N1, change: change.clone() });
+        world.node(node).submit(Event::Liveness {
+            peer: N1,
+            change: change.clone(),
+        });
     }
     world.run_for(AFTER * 3);
     assert_eq!(led(&mut world, &groups)[0], 0);
@@ -217,6 +281,13 @@ fn a_metadata_voter_that_stays_down_is_replaced() {
     world.end(N2, End::Killed);
     for (seconds, voters) in [(280, [N1, N2, N3]), (40, [N1, N3, spare])] {
         world.run_for(Duration::from_secs(seconds));
-        assert_eq!(world.describe(N1, GroupId::COORDINATOR).expect("there").membership.voters, voters);
+        assert_eq!(
+            world
+                .describe(N1, GroupId::COORDINATOR)
+                .expect("there")
+                .membership
+                .voters,
+            voters
+        );
     }
 }

@@ -6,7 +6,8 @@ use raftline_raft::types::Role;
 use raftline_shard::Shard;
 use raftline_shard::limits::{PARKED_COMMANDS_MAX, PARKED_FETCHES_MAX, PENDING_ENTRIES_MAX};
 use raftline_shard::types::{
-    ControllerCommand, ControllerError, DiskSpace, Event, FetchError, ProduceError, Reply, RequestId,
+    ControllerCommand, ControllerError, DiskSpace, Event, FetchError, ProduceError, Reply,
+    RequestId,
 };
 use std::time::Duration;
 
@@ -21,10 +22,15 @@ fn overflow(
     world.run_for(Duration::from_millis(1));
     let last = requests.pop().expect("one more");
     assert!(
-        requests.iter().all(|request| !world.answers.contains_key(request)),
+        requests
+            .iter()
+            .all(|request| !world.answers.contains_key(request)),
         "requests within the limit wait"
     );
-    assert!(world.answers.contains_key(&last), "the extra request is answered at once");
+    assert!(
+        world.answers.contains_key(&last),
+        "the extra request is answered at once"
+    );
     (last, requests)
 }
 
@@ -32,15 +38,23 @@ fn overflow(
 fn too_many_pending_produces_are_rejected_as_busy() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
-    world.produce(group, "the leader's own first entry is committed with it").expect("acknowledged");
+    world
+        .produce(group, "the leader's own first entry is committed with it")
+        .expect("acknowledged");
     world.muted.insert(group);
-    let (last, waiting) = overflow(&mut world, PENDING_ENTRIES_MAX, |world| world.send(leader, group, "x"));
+    let (last, waiting) = overflow(&mut world, PENDING_ENTRIES_MAX, |world| {
+        world.send(leader, group, "x")
+    });
     assert_eq!(world.produced(last), Err(ProduceError::Busy));
     world.muted.clear();
     for request in waiting {
-        world.produced(request).expect("acknowledged once there is a majority again");
+        world
+            .produced(request)
+            .expect("acknowledged once there is a majority again");
     }
-    world.produce(group, "y").expect("the queue has capacity again");
+    world
+        .produce(group, "y")
+        .expect("the queue has capacity again");
 }
 
 #[test]
@@ -48,8 +62,9 @@ fn too_many_parked_fetches_are_rejected_as_busy() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     let wait = Duration::from_secs(2);
-    let (last, waiting) =
-        overflow(&mut world, PARKED_FETCHES_MAX, |world| world.fetch_from(leader, group, 0, 1, wait));
+    let (last, waiting) = overflow(&mut world, PARKED_FETCHES_MAX, |world| {
+        world.fetch_from(leader, group, 0, 1, wait)
+    });
     assert_eq!(world.fetched(last), Err(FetchError::Busy));
     for request in waiting {
         world.fetched(request).expect("answered by its deadline");
@@ -67,17 +82,32 @@ fn too_many_waiting_commands_are_rejected_as_busy() {
     let command = ControllerCommand::AllocateProducerIds;
     let (last, _) = overflow(&mut world, PARKED_COMMANDS_MAX, |world| {
         let command = command.clone();
-        world.ask(leader, |request| Event::ControllerCommand { request, command, deadline })
+        world.ask(leader, |request| Event::ControllerCommand {
+            request,
+            command,
+            deadline,
+        })
     });
-    assert_eq!(world.shard_answer(last), Reply::Controller(Err(ControllerError::Busy)));
+    assert_eq!(
+        world.shard_answer(last),
+        Reply::Controller(Err(ControllerError::Busy))
+    );
 }
 
 #[test]
 fn messages_for_unknown_groups_are_dropped_and_counted() {
     let mut world = World::registered();
     let group = GroupId(4712);
-    let message = raftline_raft::types::Message::TimeoutNow { term: raftline_proto::ids::Term(9) };
-    world.node(N1).submit(Event::Peer { from: N2, group, message, entries: Vec::new(), payload: None });
+    let message = raftline_raft::types::Message::TimeoutNow {
+        term: raftline_proto::ids::Term(9),
+    };
+    world.node(N1).submit(Event::Peer {
+        from: N2,
+        group,
+        message,
+        entries: Vec::new(),
+        payload: None,
+    });
     world.run_for(Duration::from_millis(1));
     let process = world.nodes[&N1].process.as_ref().expect("runs");
     assert_eq!(process.shards[0].counters().messages_to_unknown_groups, 1);
@@ -89,11 +119,18 @@ fn an_idle_group_has_no_timer() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("acknowledged");
     world.run_for(Duration::from_secs(60));
-    assert_eq!(group.get() % 2, 1, "it is on shard 1, which keeps no liveness");
+    assert_eq!(
+        group.get() % 2,
+        1,
+        "it is on shard 1, which keeps no liveness"
+    );
     for node in world.nodes.values() {
         let shard: &Shard = &node.process.as_ref().expect("runs").shards[1];
         let wait = shard.deadline().map(|at| at.since(world.now));
-        assert!(wait.is_none_or(|wait| wait > Duration::from_secs(500)), "only retention is ahead: {wait:?}");
+        assert!(
+            wait.is_none_or(|wait| wait > Duration::from_secs(500)),
+            "only retention is ahead: {wait:?}"
+        );
     }
 }
 
@@ -113,11 +150,17 @@ fn over_its_bound() -> (World, GroupId, NodeId) {
 #[test]
 fn retention_still_runs_after_a_leader_with_low_disk_space_steps_down() {
     let (mut world, group, leader) = over_its_bound();
-    world.node(leader).submit(Event::DiskSpace(DiskSpace::Low { free_bytes: 1, reserve_bytes: 2 }));
+    world.node(leader).submit(Event::DiskSpace(DiskSpace::Low {
+        free_bytes: 1,
+        reserve_bytes: 2,
+    }));
     // Leadership moves to a node with disk space, which runs retention at its next check.
     world.run_for(Duration::from_secs(31));
     let description = world.describe(leader, group).expect("is here");
-    assert!(description.start_offset > raftline_proto::ids::Offset(0), "{description:?}");
+    assert!(
+        description.start_offset > raftline_proto::ids::Offset(0),
+        "{description:?}"
+    );
 }
 
 #[test]
@@ -131,11 +174,17 @@ fn low_disk_space_runs_retention_at_once_if_no_other_node_has_space() {
     for node in [N1, N2, N3] {
         world.node(node).full = false;
     }
-    world.node(leader).submit(Event::DiskSpace(DiskSpace::Low { free_bytes: 1, reserve_bytes: 2 }));
+    world.node(leader).submit(Event::DiskSpace(DiskSpace::Low {
+        free_bytes: 1,
+        reserve_bytes: 2,
+    }));
     world.run_for(Duration::from_millis(100));
     for node in [N1, N2, N3] {
         let description = world.describe(node, group).expect("is here");
-        assert!(description.start_offset > raftline_proto::ids::Offset(0), "{description:?}");
+        assert!(
+            description.start_offset > raftline_proto::ids::Offset(0),
+            "{description:?}"
+        );
     }
 }
 
@@ -161,7 +210,11 @@ fn a_thousand_groups_fail_over_quickly() {
             .iter()
             .map(|group| {
                 let term = |node: &NodeId| {
-                    world.nodes[node].disk.live.get(group).map_or(0, |files| files.hard_state.term.get())
+                    world.nodes[node]
+                        .disk
+                        .live
+                        .get(group)
+                        .map_or(0, |files| files.hard_state.term.get())
                 };
                 nodes.iter().map(term).max().unwrap_or(0)
             })
@@ -174,7 +227,10 @@ fn a_thousand_groups_fail_over_quickly() {
         let led = |group: &GroupId| {
             [N2, N3].iter().any(|node| {
                 let process = world.nodes[node].process.as_ref().expect("runs");
-                process.leaders.get(group).is_some_and(|(role, _)| *role == Role::Leader)
+                process
+                    .leaders
+                    .get(group)
+                    .is_some_and(|(role, _)| *role == Role::Leader)
             })
         };
         groups.iter().all(led).then_some(())
@@ -183,6 +239,11 @@ fn a_thousand_groups_fail_over_quickly() {
     assert!(took < Duration::from_secs(5), "took {took:?}");
     let moved = groups.len() / 3;
     let elections = terms(&mut world, &[N2, N3]) - before;
-    assert!(elections < 3 * u64::try_from(moved).expect("small"), "{elections} elections for {moved} groups");
-    println!("{moved} groups have new leaders {took:?} after the power cut, after {elections} elections");
+    assert!(
+        elections < 3 * u64::try_from(moved).expect("small"),
+        "{elections} elections for {moved} groups"
+    );
+    println!(
+        "{moved} groups have new leaders {took:?} after the power cut, after {elections} elections"
+    );
 }

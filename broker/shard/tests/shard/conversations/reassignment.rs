@@ -40,10 +40,16 @@ impl World {
     fn settled(&mut self) -> PartitionRecord {
         self.until("the reassignment completes", |world| {
             let mut found = None;
-            for process in world.nodes.values().filter_map(|node| node.process.as_ref()) {
+            for process in world
+                .nodes
+                .values()
+                .filter_map(|node| node.process.as_ref())
+            {
                 for shard in &process.shards {
                     let partition = shard.image().topics.named(TOPIC)?.partitions[0].clone();
-                    if partition.is_moving() || found.as_ref().is_some_and(|known| *known != partition) {
+                    if partition.is_moving()
+                        || found.as_ref().is_some_and(|known| *known != partition)
+                    {
                         return None;
                     }
                     found = Some(partition);
@@ -83,7 +89,9 @@ fn a_reassigned_partition_keeps_all_its_records() {
         assert_eq!(partition.replicas, replicas);
         let mut sorted = replicas.to_vec();
         sorted.sort_unstable();
-        world.until("the old replicas are deleted", |world| (world.holders(group) == sorted).then_some(()));
+        world.until("the old replicas are deleted", |world| {
+            (world.holders(group) == sorted).then_some(())
+        });
         assert_eq!(world.read_all(group), texts);
     }
     world.assert_no_alarms();
@@ -102,8 +110,13 @@ fn a_reassignment_can_be_cancelled() {
     world.start(N3);
     world.write(group, &mut texts, 5);
     assert_eq!(world.read_all(group), texts);
-    assert!(matches!(world.place(&[]), Err(ControllerError::NoReassignment { .. })));
-    world.until("node 3 deletes its replica", |world| (world.holders(group) == [N1, N2]).then_some(()));
+    assert!(matches!(
+        world.place(&[]),
+        Err(ControllerError::NoReassignment { .. })
+    ));
+    world.until("node 3 deletes its replica", |world| {
+        (world.holders(group) == [N1, N2]).then_some(())
+    });
     world.assert_no_alarms();
 }
 
@@ -119,7 +132,9 @@ fn a_replica_removed_while_its_node_was_down_is_deleted_on_restart() {
         world.write(group, &mut texts, 5);
         assert_eq!(world.holders(group), ALL);
         world.start(N1);
-        world.until("node 1 deletes its replica", |world| (world.holders(group) == [N2, N3]).then_some(()));
+        world.until("node 1 deletes its replica", |world| {
+            (world.holders(group) == [N2, N3]).then_some(())
+        });
         // The node can then get a new replica.
         world.place(&[N1, N2, N3]).expect("accepted");
         assert_eq!(world.settled().replicas, ALL);
@@ -139,7 +154,9 @@ fn stale_metadata_does_not_delete_a_replica_that_was_added_back() {
     world.write(group, &mut texts, 5);
     world.place(&[N2, N3]).expect("accepted");
     world.settled();
-    world.until("node 1 deletes its replica", |world| (world.holders(group) == [N2, N3]).then_some(()));
+    world.until("node 1 deletes its replica", |world| {
+        (world.holders(group) == [N2, N3]).then_some(())
+    });
     world.run_for(Duration::from_secs(3));
     world.place(&[N1, N2]).expect("accepted");
     world.settled();
@@ -160,12 +177,15 @@ fn three_writers_lose_nothing_during_reassignments_over_ten_nodes() {
     let (mut world, group) = World::with_topic();
     for node in (4..=10).map(NodeId) {
         world.add(node);
-        world.register(node, raftline_proto::ids::Incarnation(node.0.into())).expect("registered");
+        world
+            .register(node, raftline_proto::ids::Incarnation(node.0.into()))
+            .expect("registered");
     }
     let mut next = [0; 3];
     for round in 0..20 {
-        let wanted: Vec<NodeId> =
-            (0..[3, 4, 5, 2][round as usize % 4]).map(|nth| NodeId((round * 7 + nth * 3) % 10 + 1)).collect();
+        let wanted: Vec<NodeId> = (0..[3, 4, 5, 2][round as usize % 4])
+            .map(|nth| NodeId((round * 7 + nth * 3) % 10 + 1))
+            .collect();
         world.place(&wanted).expect("accepted");
         for _ in 0..60 {
             let leader = world.leader(group);
@@ -186,7 +206,10 @@ fn three_writers_lose_nothing_during_reassignments_over_ten_nodes() {
     }
     let texts = world.read_all(group);
     for (writer, count) in next.into_iter().enumerate() {
-        let own = texts.iter().filter(|text| text.starts_with(&format!("{writer}:"))).cloned();
+        let own = texts
+            .iter()
+            .filter(|text| text.starts_with(&format!("{writer}:")))
+            .cloned();
         assert!(
             count > 1000 && own.eq((0..count).map(|sequence| format!("{writer}:{sequence}"))),
             "writer {writer}"
@@ -203,12 +226,17 @@ fn followers_notice_a_leader_that_dies_while_removing_itself() {
     world.produce(group, "a").expect("written");
     world.place(&[N2, N3]).expect("accepted");
     let is_without = |world: &World, node| {
-        let shards = world.nodes[&node].process.iter().flat_map(|process| &process.shards);
+        let shards = world.nodes[&node]
+            .process
+            .iter()
+            .flat_map(|process| &process.shards);
         shards
             .filter_map(|shard| shard.describe(group))
             .any(|it| !it.membership.contains(N1) && it.leader == Some(N1))
     };
-    world.until("its last change", |world| (is_without(world, N2) && is_without(world, N3)).then_some(()));
+    world.until("its last change", |world| {
+        (is_without(world, N2) && is_without(world, N3)).then_some(())
+    });
     world.end(N1, End::Killed);
     assert_eq!(world.read_all(group), ["a"]);
 }
@@ -222,7 +250,9 @@ fn a_removed_leader_reports_an_unknown_outcome_for_appended_batches() {
     let others: Vec<NodeId> = ALL.into_iter().filter(|node| *node != leader).collect();
     // The `TimeoutNow` of an abandoned transfer arrives late, and the leader does not learn that it is deposed.
     world.cut_replica = Some((group, leader));
-    let message = Message::TimeoutNow { term: world.describe(leader, group).expect("it has one").term };
+    let message = Message::TimeoutNow {
+        term: world.describe(leader, group).expect("it has one").term,
+    };
     world.node(others[0]).submit(Event::Peer {
         from: leader,
         group,
@@ -232,6 +262,12 @@ fn a_removed_leader_reports_an_unknown_outcome_for_appended_batches() {
     });
     let produce = world.send(leader, group, "b");
     world.place(&others).expect("accepted");
-    assert_eq!(world.produced(produce), Err(ProduceError::LeadershipLost { leader: None }));
-    assert!(world.describe(leader, group).is_none(), "the produce failed when the replica was deleted");
+    assert_eq!(
+        world.produced(produce),
+        Err(ProduceError::LeadershipLost { leader: None })
+    );
+    assert!(
+        world.describe(leader, group).is_none(),
+        "the produce failed when the replica was deleted"
+    );
 }

@@ -2,13 +2,21 @@
 
 use crate::conversations::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{EntryId, EntryRange, GroupId, NodeId};
-use raftline_shard::types::{ControllerCommand, Event, FailureCause, RebuildStep, ReplicaFate, SideMessage};
+use raftline_shard::types::{
+    ControllerCommand, Event, FailureCause, RebuildStep, ReplicaFate, SideMessage,
+};
 use std::time::Duration;
 
 impl World {
     pub fn fail(&mut self, node: NodeId, group: GroupId, cause: FailureCause) {
-        self.node(node).submit(Event::Failed { group, cause, reason: "segment 3".to_owned() });
-        self.until("the replica closed", |world| world.describe(node, group)?.failure);
+        self.node(node).submit(Event::Failed {
+            group,
+            cause,
+            reason: "segment 3".to_owned(),
+        });
+        self.until("the replica closed", |world| {
+            world.describe(node, group)?.failure
+        });
     }
 
     pub fn rebuilt(&mut self, node: NodeId, group: GroupId, replicas: &[NodeId]) {
@@ -19,7 +27,12 @@ impl World {
     }
 
     fn assert_closed_with_its_files(&mut self, node: NodeId, group: GroupId) {
-        assert!(self.describe(node, group).expect("it is there").failure.is_some());
+        assert!(
+            self.describe(node, group)
+                .expect("it is there")
+                .failure
+                .is_some()
+        );
         assert!(self.nodes[&node].disk.durable.contains_key(&group));
     }
 }
@@ -69,9 +82,20 @@ fn a_duplicate_corruption_report_does_not_remove_the_new_replica() {
     let replicas = world.replicas("orders").expect("settled");
     world.fail(N2, group, FailureCause::Damage);
     world.rebuilt(N2, group, &replicas);
-    let (id, index) = world.describe(N2, group).and_then(|replica| replica.partition).expect("a partition");
-    let late = RebuildStep { id, index, node: N2, assignment_epoch: 0, fate: ReplicaFate::Damaged };
-    world.command(ControllerCommand::ReportReplica(late)).expect("answered");
+    let (id, index) = world
+        .describe(N2, group)
+        .and_then(|replica| replica.partition)
+        .expect("a partition");
+    let late = RebuildStep {
+        id,
+        index,
+        node: N2,
+        assignment_epoch: 0,
+        fate: ReplicaFate::Damaged,
+    };
+    world
+        .command(ControllerCommand::ReportReplica(late))
+        .expect("answered");
     assert_eq!(world.replicas("orders"), Some(replicas));
 }
 
@@ -87,7 +111,9 @@ fn a_reassignment_does_not_switch_to_voters_without_a_working_majority() {
     world.run_for(Duration::from_secs(5));
     world.produce(group, "c").expect("written");
     world.place(&[]).expect("cancelled");
-    world.until("three replicas", |world| (world.replicas("orders")?.len() == 3).then_some(()));
+    world.until("three replicas", |world| {
+        (world.replicas("orders")?.len() == 3).then_some(())
+    });
 }
 
 #[test]
@@ -95,10 +121,15 @@ fn a_rebuild_cannot_be_cancelled_like_a_reassignment() {
     let (mut world, group) = World::with_topic();
     let replicas = world.replicas("orders").expect("settled");
     world.fail(N2, group, FailureCause::Damage);
-    world.until("a new replica", |world| world.describe(N2, group)?.failure.is_none().then_some(()));
+    world.until("a new replica", |world| {
+        world.describe(N2, group)?.failure.is_none().then_some(())
+    });
     world.end(N2, End::Killed);
     let refused = world.place(&[]).expect_err("one copy fewer");
-    assert!(refused.to_string().contains("restores a lost replica"), "{refused}");
+    assert!(
+        refused.to_string().contains("restores a lost replica"),
+        "{refused}"
+    );
     world.start(N2);
     world.rebuilt(N2, group, &replicas);
 }
@@ -110,11 +141,18 @@ fn shipped_segments_never_replace_existing_entries() {
     world.produce(group, "a").expect("accepted");
     world.converged(group);
     let from = world.leader(group);
-    let follower = world.running().into_iter().find(|node| *node != from).expect("one of two");
+    let follower = world
+        .running()
+        .into_iter()
+        .find(|node| *node != from)
+        .expect("one of two");
     let before = world.describe(follower, group).expect("there");
     let message = SideMessage::Install {
         term: before.term,
-        range: EntryRange { previous: EntryId::ZERO, last: before.last },
+        range: EntryRange {
+            previous: EntryId::ZERO,
+            last: before.last,
+        },
     };
     world.node(follower).submit(Event::Side {
         from,
@@ -122,20 +160,35 @@ fn shipped_segments_never_replace_existing_entries() {
         message,
         payload: Some(crate::conversations::log::Payload::Entries(Vec::new())),
     });
-    assert_eq!(world.describe(follower, group).expect("there").leader, Some(from), "it is still open");
+    assert_eq!(
+        world.describe(follower, group).expect("there").leader,
+        Some(from),
+        "it is still open"
+    );
 }
 
 #[test]
 fn snapshots_on_demand_trim_the_metadata_log() {
     let (mut world, group) = World::with_topic();
     for _ in 0..2 {
-        world.command(ControllerCommand::SnapshotMetadata).expect("committed");
+        world
+            .command(ControllerCommand::SnapshotMetadata)
+            .expect("committed");
     }
     world.run_for(Duration::from_secs(1));
-    assert_eq!(world.node(N1).disk.live[&GroupId::COORDINATOR].log.entries.len(), 2);
+    assert_eq!(
+        world.node(N1).disk.live[&GroupId::COORDINATOR]
+            .log
+            .entries
+            .len(),
+        2
+    );
     world.end(N1, End::Killed);
     world.start(N1);
     world.run_for(Duration::from_secs(3));
-    assert!(world.describe(N1, group).is_some(), "the topic is in the snapshot");
+    assert!(
+        world.describe(N1, group).is_some(),
+        "the topic is in the snapshot"
+    );
     world.assert_no_alarms();
 }

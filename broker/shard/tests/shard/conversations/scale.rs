@@ -27,7 +27,10 @@ fn ten_clients_of_random_nodes_read_their_own_writes() {
         }
         for ((sequence, unread), (request, text)) in clients.iter_mut().zip(asked) {
             if unread.is_none() {
-                *unread = world.produced(request).ok().map(|produced| produced.base_offset);
+                *unread = world
+                    .produced(request)
+                    .ok()
+                    .map(|produced| produced.base_offset);
                 continue;
             }
             match world.fetched(request) {
@@ -35,7 +38,10 @@ fn ten_clients_of_random_nodes_read_their_own_writes() {
                     assert_eq!(texts.first(), Some(&text), "round {round}");
                     (*sequence, *unread) = (*sequence + 1, None);
                 }
-                Err(why) => assert!(!matches!(why, FetchError::OffsetOutOfRange { .. }), "{text}: {why:?}"),
+                Err(why) => assert!(
+                    !matches!(why, FetchError::OffsetOutOfRange { .. }),
+                    "{text}: {why:?}"
+                ),
             }
         }
         if round.is_multiple_of(50) {
@@ -83,14 +89,19 @@ fn isolated_groups_retry_at_a_bounded_total_rate() {
     world.run_for(Duration::from_secs(1));
     // Two shards, and two peers for each group.
     let asked = (world.node(N1).effects_done - before) / 4;
-    assert!((3000..3300).contains(&asked), "{asked} groups of a shard in a second");
+    assert!(
+        (3000..3300).contains(&asked),
+        "{asked} groups of a shard in a second"
+    );
 }
 
 /// Creates a topic with `3 * count` partitions, and returns those that node 1 leads.
 fn led_by_the_first(count: usize) -> (World, Vec<GroupId>) {
     let mut world = World::registered();
     world.create_topic("wide", u32::try_from(count * 3).expect("few"));
-    let mut groups: Vec<GroupId> = (0..count * 3).map(|partition| world.group("wide", partition)).collect();
+    let mut groups: Vec<GroupId> = (0..count * 3)
+        .map(|partition| world.group("wide", partition))
+        .collect();
     world.run_for(Duration::from_secs(1));
     groups.retain(|group| world.leader(*group) == N1);
     assert_eq!(groups.len(), count);
@@ -98,7 +109,10 @@ fn led_by_the_first(count: usize) -> (World, Vec<GroupId>) {
 }
 
 fn assert_spread(world: &mut World, groups: &[GroupId]) {
-    let led = groups.iter().filter(|group| world.leader(**group) == N2).count();
+    let led = groups
+        .iter()
+        .filter(|group| world.leader(**group) == N2)
+        .count();
     assert!(
         (35..65).contains(&(led * 100 / groups.len())),
         "one of two successors leads {led} of {}",
@@ -114,7 +128,10 @@ fn a_drain_transfers_hundreds_of_groups_with_shared_fsyncs() {
     }
     world.node(N1).submit(Event::Drain);
     let sent = [groups[0], groups[199]].map(|group| world.send(N1, group, "x"));
-    assert_eq!(sent.map(|request| world.produced(request).is_ok()), [false, false]);
+    assert_eq!(
+        sent.map(|request| world.produced(request).is_ok()),
+        [false, false]
+    );
     world.run_for(Duration::from_millis(100));
     assert_eq!(world.drained, 2, "no group waits for the syncs of another");
     assert_spread(&mut world, &groups);
@@ -126,8 +143,13 @@ fn a_draining_node_serves_groups_until_the_window_reaches_them() {
     let began = world.now;
     world.node(N1).submit(Event::Drain);
     let sent = [groups[0], groups[groups.len() - 1]].map(|group| world.send(N1, group, "x"));
-    assert_eq!(sent.map(|request| world.produced(request).is_ok()), [false, true]);
-    world.until("both shards are drained", |world| (world.drained == 2).then_some(()));
+    assert_eq!(
+        sent.map(|request| world.produced(request).is_ok()),
+        [false, true]
+    );
+    world.until("both shards are drained", |world| {
+        (world.drained == 2).then_some(())
+    });
     assert!(
         world.now.since(began) < DRAIN_WINDOW_WAIT,
         "the window advances as transfers complete, not by a timer"
@@ -145,7 +167,10 @@ fn unresponsive_successors_do_not_delay_the_drain_of_other_groups() {
     assert_spread(&mut world, others);
     assert!(others.iter().all(|group| world.leader(*group) != N1));
     let again = world.send(N1, stuck[0], "x");
-    assert!(world.produced(again).is_err(), "a group that entered the window stays closed to produces");
+    assert!(
+        world.produced(again).is_err(),
+        "a group that entered the window stays closed to produces"
+    );
 }
 
 #[test]
@@ -157,7 +182,11 @@ fn slow_fsyncs_cause_no_split_votes_when_a_leader_dies() {
     let began = world.now;
     world.end(N1, End::Killed);
     assert_spread(&mut world, &groups);
-    assert!(world.now.since(began) < Duration::from_millis(900), "{:?}", world.now.since(began));
+    assert!(
+        world.now.since(began) < Duration::from_millis(900),
+        "{:?}",
+        world.now.since(began)
+    );
 }
 
 /// Checks that every Raft group accepts a record after each fault, and holds all those records at the end.
@@ -173,7 +202,9 @@ fn drain_kill_and_isolate(thousands: u32) {
 
     assert!(leads_any(&world, N1));
     world.node(N1).submit(Event::Drain);
-    world.until("both shards drained", |world| (world.drained == 2).then_some(()));
+    world.until("both shards drained", |world| {
+        (world.drained == 2).then_some(())
+    });
     assert!(!leads_any(&world, N1));
     world.end(N1, End::Killed);
     write_to_all(&mut world, &groups, 1);
@@ -190,7 +221,11 @@ fn drain_kill_and_isolate(thousands: u32) {
     write_to_all(&mut world, &groups, 3);
     world.heal();
     for group in groups {
-        let texts: Vec<String> = world.converged(group).into_iter().map(|(_, text)| text).collect();
+        let texts: Vec<String> = world
+            .converged(group)
+            .into_iter()
+            .map(|(_, text)| text)
+            .collect();
         assert_eq!(texts, ["0", "1", "2", "3"], "{group:?}");
     }
     world.assert_no_alarms();
@@ -198,7 +233,10 @@ fn drain_kill_and_isolate(thousands: u32) {
 
 fn leads_any(world: &World, node: NodeId) -> bool {
     let process = world.nodes[&node].process.as_ref().expect("runs");
-    process.leaders.values().any(|(role, _)| *role == Role::Leader)
+    process
+        .leaders
+        .values()
+        .any(|(role, _)| *role == Role::Leader)
 }
 
 /// Writes one record to every group as an idempotent producer, retrying where leadership has moved.
@@ -208,7 +246,10 @@ fn write_to_all(world: &mut World, groups: &[GroupId], sequence: u32) {
         let mut asked = Vec::new();
         for group in std::mem::take(&mut left) {
             let leader = world.leader(group);
-            asked.push((group, world.send_with(leader, group, &sequence.to_string(), (1, 0, sequence))));
+            asked.push((
+                group,
+                world.send_with(leader, group, &sequence.to_string(), (1, 0, sequence)),
+            ));
         }
         for (group, request) in asked {
             if world.produced(request).is_err() {

@@ -6,8 +6,8 @@ use raftline_proto::ids::{GroupId, NodeId, Offset, ProducerId};
 use raftline_proto::transactions::{BatchRole, Isolation, Marker, Outcome, Producer, Serial};
 use raftline_shard::limits::{ABORTED_PER_READ, OPEN_TRANSACTIONS_MAX, PRODUCERS_MAX};
 use raftline_shard::types::{
-    DeleteUpTo, Durability, Event, FetchRequest, Precondition, ProduceError, Produced, Reply, RequestId,
-    ServedBy,
+    DeleteUpTo, Durability, Event, FetchRequest, Precondition, ProduceError, Produced, Reply,
+    RequestId, ServedBy,
 };
 use std::time::Duration;
 
@@ -37,18 +37,46 @@ impl Partition {
 
     /// Begins the verification of a producer's batch.
     fn check(&mut self, (id, epoch, _): Stamp) -> Precondition {
-        let (leader, group, producer) = (self.leader(), self.group, Producer { id: ProducerId(id), epoch });
-        let request = self.world.ask(leader, |request| Event::CheckTransaction { request, group, producer });
+        let (leader, group, producer) = (
+            self.leader(),
+            self.group,
+            Producer {
+                id: ProducerId(id),
+                epoch,
+            },
+        );
+        let request = self.world.ask(leader, |request| Event::CheckTransaction {
+            request,
+            group,
+            producer,
+        });
         let Reply::TransactionChecked(Ok(since)) = self.world.shard_answer(request) else {
             panic!("no leader")
         };
-        since.map_or(Precondition::None, |since| Precondition::Verified { since, starts_at_zero: false })
+        since.map_or(Precondition::None, |since| Precondition::Verified {
+            since,
+            starts_at_zero: false,
+        })
     }
 
-    fn send(&mut self, node: NodeId, stamp: Stamp, role: BatchRole, precondition: Precondition) -> RequestId {
-        let make = self.world.produce_event(self.group, "r", Some(stamp), Durability::None, WAIT);
+    fn send(
+        &mut self,
+        node: NodeId,
+        stamp: Stamp,
+        role: BatchRole,
+        precondition: Precondition,
+    ) -> RequestId {
+        let make = self
+            .world
+            .produce_event(self.group, "r", Some(stamp), Durability::None, WAIT);
         self.world.ask(node, |request| {
-            let Event::Produce { mut produce, payload } = make(request) else { unreachable!() };
+            let Event::Produce {
+                mut produce,
+                payload,
+            } = make(request)
+            else {
+                unreachable!()
+            };
             (produce.batch.role, produce.precondition) = (role, precondition);
             Event::Produce { produce, payload }
         })
@@ -67,16 +95,23 @@ impl Partition {
 
     fn write(&mut self, stamp: Stamp) -> Result<u64, ProduceError> {
         let precondition = self.check(stamp);
-        self.append(stamp, BatchRole::Transactional, precondition).map(|produced| produced.base_offset.0)
+        self.append(stamp, BatchRole::Transactional, precondition)
+            .map(|produced| produced.base_offset.0)
     }
 
     /// Sends a marker whose serial is the stamp's sequence. Returns whether it was a duplicate.
     fn end(&mut self, stamp: Stamp, outcome: Outcome) -> bool {
-        self.append(stamp, marker(stamp.2, outcome), Precondition::None).expect("acknowledged").duplicate
+        self.append(stamp, marker(stamp.2, outcome), Precondition::None)
+            .expect("acknowledged")
+            .duplicate
     }
 
     fn stable_on(&mut self, node: NodeId) -> u64 {
-        self.world.describe(node, self.group).expect("running").last_stable_offset().0
+        self.world
+            .describe(node, self.group)
+            .expect("running")
+            .last_stable_offset()
+            .0
     }
 
     fn stable(&mut self) -> u64 {
@@ -87,7 +122,8 @@ impl Partition {
     fn fetch(&mut self, node: NodeId, from: u64, bytes_min: u64) -> RequestId {
         let (group, deadline) = (self.group, self.world.deadline(WAIT));
         self.world.ask(node, |request| {
-            let (from, served_by, isolation) = (Offset(from), ServedBy::AnyReplica, Isolation::ReadCommitted);
+            let (from, served_by, isolation) =
+                (Offset(from), ServedBy::AnyReplica, Isolation::ReadCommitted);
             let (bytes_max, known_term) = (1 << 20, None);
             Event::Fetch(FetchRequest {
                 request,
@@ -120,15 +156,23 @@ impl Partition {
     }
 
     fn restart_all(&mut self) {
-        [N1, N2, N3].into_iter().for_each(|node| self.world.end(node, End::PowerCut));
-        [N1, N2, N3].into_iter().for_each(|node| self.world.start(node));
+        [N1, N2, N3]
+            .into_iter()
+            .for_each(|node| self.world.end(node, End::PowerCut));
+        [N1, N2, N3]
+            .into_iter()
+            .for_each(|node| self.world.start(node));
         self.leader();
         self.world.run_for(Duration::from_secs(1));
     }
 }
 
 const fn marker(serial: u32, outcome: Outcome) -> BatchRole {
-    BatchRole::Marker(Marker { outcome, serial: Serial(serial), coordinator_epoch: 1 })
+    BatchRole::Marker(Marker {
+        outcome,
+        serial: Serial(serial),
+        coordinator_epoch: 1,
+    })
 }
 
 #[test]
@@ -140,14 +184,23 @@ fn a_batch_is_rejected_if_its_marker_came_after_the_verification_began() {
     );
     let verified = it.check((7, 0, 0));
     it.end((7, 0, 1), Outcome::Abort);
-    assert_eq!(it.append((7, 0, 0), BatchRole::Transactional, verified), Err(ProduceError::Unverified));
+    assert_eq!(
+        it.append((7, 0, 0), BatchRole::Transactional, verified),
+        Err(ProduceError::Unverified)
+    );
     // Another producer's marker does not matter, but another leader does.
     let verified = it.check((7, 0, 0));
     it.end((8, 0, 1), Outcome::Abort);
-    assert!(it.append((7, 0, 0), BatchRole::Transactional, verified).is_ok());
+    assert!(
+        it.append((7, 0, 0), BatchRole::Transactional, verified)
+            .is_ok()
+    );
     let verified = it.check((9, 0, 0));
     it.restart_all();
-    assert_eq!(it.append((9, 0, 0), BatchRole::Transactional, verified), Err(ProduceError::Unverified));
+    assert_eq!(
+        it.append((9, 0, 0), BatchRole::Transactional, verified),
+        Err(ProduceError::Unverified)
+    );
     assert_eq!(
         it.append((7, 0, 1), BatchRole::Plain, Precondition::None),
         Err(ProduceError::TransactionState)
@@ -167,10 +220,20 @@ fn a_late_duplicate_of_a_marker_does_not_end_the_next_transaction() {
     // In version 2 the marker has the epoch of the next transaction's batches.
     assert!(!it.end((7, 1, 2), Outcome::Commit));
     assert_eq!(it.write((7, 1, 0)), Ok(4));
-    let repeated = it.append((7, 1, 3), marker(3, Outcome::Commit), Precondition::RaisesEpoch);
+    let repeated = it.append(
+        (7, 1, 3),
+        marker(3, Outcome::Commit),
+        Precondition::RaisesEpoch,
+    );
     assert!(repeated.expect("acknowledged").duplicate && it.end((7, 0, 1), Outcome::Abort));
     assert_eq!(it.stable(), 4);
-    assert_eq!(it.write((7, 0, 2)), Err(ProduceError::ProducerFenced { current: 1, found: 0 }));
+    assert_eq!(
+        it.write((7, 0, 2)),
+        Err(ProduceError::ProducerFenced {
+            current: 1,
+            found: 0
+        })
+    );
 }
 
 #[test]
@@ -179,10 +242,23 @@ fn a_marker_that_is_truncated_never_moves_the_last_stable_offset() {
     it.write((7, 0, 0)).expect("written");
     let old = it.leader();
     it.world.isolate(old);
-    let (reader, ending) =
-        (it.fetch(old, 0, 1), it.send(old, (7, 0, 1), marker(1, Outcome::Commit), Precondition::None));
-    assert!(it.world.produced(ending).is_err(), "a marker waits for a quorum, whatever the durability");
-    assert_eq!((it.stable_on(old), it.fetched(reader)), (0, Default::default()));
+    let (reader, ending) = (
+        it.fetch(old, 0, 1),
+        it.send(
+            old,
+            (7, 0, 1),
+            marker(1, Outcome::Commit),
+            Precondition::None,
+        ),
+    );
+    assert!(
+        it.world.produced(ending).is_err(),
+        "a marker waits for a quorum, whatever the durability"
+    );
+    assert_eq!(
+        (it.stable_on(old), it.fetched(reader)),
+        (0, Default::default())
+    );
     it.world.run_for(WAIT);
     it.world.heal();
     it.world.run_for(WAIT);
@@ -214,15 +290,30 @@ fn every_replica_has_the_same_transactions_after_a_deletion_and_a_restart() {
     let (leader, group, deadline) = (it.leader(), it.group, it.world.deadline(WAIT));
     assert_eq!(it.read(leader, 0), (vec![0, 1], vec![(1, 4)]));
     let up_to = DeleteUpTo::Offset(Offset(3));
-    let request = it.world.ask(leader, |request| Event::DeleteRecords { request, group, up_to, deadline });
-    assert_eq!(it.world.shard_answer(request), Reply::RecordsDeleted(Ok(Offset(3))));
+    let request = it.world.ask(leader, |request| Event::DeleteRecords {
+        request,
+        group,
+        up_to,
+        deadline,
+    });
+    assert_eq!(
+        it.world.shard_answer(request),
+        Reply::RecordsDeleted(Ok(Offset(3)))
+    );
     it.restart_all();
-    assert_eq!([N1, N2, N3].map(|node| it.stable_on(node)), [3; 3], "never below the start");
+    assert_eq!(
+        [N1, N2, N3].map(|node| it.stable_on(node)),
+        [3; 3],
+        "never below the start"
+    );
     it.end((9, 0, 1), Outcome::Abort);
     it.world.run_for(Duration::from_secs(1));
     for node in [N1, N2, N3] {
         let (offsets, aborted) = it.read(node, 3);
-        assert_eq!((offsets, aborted.iter().map(|it| it.1).collect()), (vec![3, 4, 5, 6], vec![4, 6]));
+        assert_eq!(
+            (offsets, aborted.iter().map(|it| it.1).collect()),
+            (vec![3, 4, 5, 6], vec![4, 6])
+        );
         assert!(aborted[0].0 <= 3);
     }
     it.world.assert_no_alarms();
@@ -231,7 +322,10 @@ fn every_replica_has_the_same_transactions_after_a_deletion_and_a_restart() {
 #[test]
 fn a_read_that_stops_at_many_aborts_still_lists_a_longer_transaction() {
     let mut it = Partition::new();
-    let (leader, count) = (it.leader(), u32::try_from(ABORTED_PER_READ).expect("small") + 5);
+    let (leader, count) = (
+        it.leader(),
+        u32::try_from(ABORTED_PER_READ).expect("small") + 5,
+    );
     it.write((1, 0, 0)).expect("written");
     for nth in 0..count {
         it.write((2, 0, nth)).expect("written");
@@ -239,7 +333,10 @@ fn a_read_that_stops_at_many_aborts_still_lists_a_longer_transaction() {
     }
     it.end((1, 0, 1), Outcome::Abort);
     let (offsets, aborted) = it.read(leader, 0);
-    assert_eq!((offsets.len(), aborted.len()), (2 * ABORTED_PER_READ + 1, ABORTED_PER_READ + 1));
+    assert_eq!(
+        (offsets.len(), aborted.len()),
+        (2 * ABORTED_PER_READ + 1, ABORTED_PER_READ + 1)
+    );
     assert_eq!(aborted.last(), Some(&(0, u64::from(2 * count + 1))));
 }
 
@@ -248,12 +345,18 @@ fn open_transactions_are_never_evicted_and_their_number_is_limited() {
     let mut it = Partition::new();
     let (leader, open_max) = (it.leader(), OPEN_TRANSACTIONS_MAX as u64);
     let verified = it.check((0, 0, 0));
-    let sent: Vec<_> =
-        (0..=open_max).map(|id| it.send(leader, (id, 0, 0), BatchRole::Transactional, verified)).collect();
-    let errors: Vec<_> = sent.into_iter().filter_map(|request| it.world.produced(request).err()).collect();
+    let sent: Vec<_> = (0..=open_max)
+        .map(|id| it.send(leader, (id, 0, 0), BatchRole::Transactional, verified))
+        .collect();
+    let errors: Vec<_> = sent
+        .into_iter()
+        .filter_map(|request| it.world.produced(request).err())
+        .collect();
     assert_eq!(errors, [ProduceError::Busy]);
     for id in open_max..=PRODUCERS_MAX as u64 + 10 {
-        it.world.produce_with(it.group, "r", (id, 0, 0)).expect("acknowledged");
+        it.world
+            .produce_with(it.group, "r", (id, 0, 0))
+            .expect("acknowledged");
     }
     it.restart_all();
     assert_eq!((it.stable(), it.check((0, 0, 1))), (0, Precondition::None));
@@ -266,12 +369,22 @@ fn open_transactions_are_never_evicted_and_their_number_is_limited() {
 fn an_operator_can_abort_only_an_open_transaction_in_its_epoch() {
     let mut it = Partition::new();
     let abort = |it: &mut Partition, epoch| {
-        it.append((7, epoch, 0), marker(0, Outcome::Abort), Precondition::None).err()
+        it.append((7, epoch, 0), marker(0, Outcome::Abort), Precondition::None)
+            .err()
     };
     assert_eq!(abort(&mut it, 0), Some(ProduceError::TransactionState));
     it.end((7, 3, 5), Outcome::Commit);
     it.write((7, 3, 0)).expect("written");
-    assert_eq!(abort(&mut it, 2), Some(ProduceError::ProducerFenced { current: 3, found: 2 }));
+    assert_eq!(
+        abort(&mut it, 2),
+        Some(ProduceError::ProducerFenced {
+            current: 3,
+            found: 2
+        })
+    );
     assert_eq!((abort(&mut it, 3), it.stable()), (None, 3));
-    assert!(it.end((7, 3, 5), Outcome::Commit), "the earlier serial is still known");
+    assert!(
+        it.end((7, 3, 5), Outcome::Commit),
+        "the earlier serial is still known"
+    );
 }

@@ -36,7 +36,9 @@ fn of_five_nodes_on(replicas: &[NodeId]) -> (World, GroupId) {
     let (mut world, group) = World::with_topic();
     for node in [N4, N5] {
         world.add(node);
-        world.register(node, Incarnation(node.0.into())).expect("registered");
+        world
+            .register(node, Incarnation(node.0.into()))
+            .expect("registered");
     }
     world.command(place(replicas)).expect("accepted");
     world.run_for(Duration::from_secs(10));
@@ -52,7 +54,9 @@ fn recovered() -> (World, GroupId) {
     world.end(N1, End::Killed);
     world.produce(group, "lost").expect("written");
     world.run_for(Duration::from_secs(3));
-    [N4, N5].into_iter().for_each(|node| world.end(node, End::Killed));
+    [N4, N5]
+        .into_iter()
+        .for_each(|node| world.end(node, End::Killed));
     world.start(N1);
     world.run_for(Duration::from_secs(3));
     let command = recover(&mut world, group, 1);
@@ -61,7 +65,13 @@ fn recovered() -> (World, GroupId) {
     let sent = world.send(N1, group, "new");
     world.produced(sent).expect("written");
     world.run_for(Duration::from_secs(3));
-    assert!(matches!(world.command(command), Err(ControllerError::InvalidRecovery { .. })), "not twice");
+    assert!(
+        matches!(
+            world.command(command),
+            Err(ControllerError::InvalidRecovery { .. })
+        ),
+        "not twice"
+    );
     (world, group)
 }
 
@@ -103,7 +113,10 @@ fn metadata_recovery_is_allowed_only_without_a_majority() {
         world.end(node, End::Killed);
         world.run_for(Duration::from_secs(5));
         lost.push((node, Incarnation(node.0.into())));
-        let refused = world.command_on(N1, ControllerCommand::RecoverMetadata { lost: lost.clone() });
+        let refused = world.command_on(
+            N1,
+            ControllerCommand::RecoverMetadata { lost: lost.clone() },
+        );
         assert_eq!(
             matches!(refused, Err(ControllerError::InvalidRecovery { .. })),
             node == N3,
@@ -111,7 +124,9 @@ fn metadata_recovery_is_allowed_only_without_a_majority() {
         );
     }
     world.run_for(Duration::from_secs(1));
-    world.command_on(N1, ControllerCommand::RecoverMetadata { lost }).expect("it leads");
+    world
+        .command_on(N1, ControllerCommand::RecoverMetadata { lost })
+        .expect("it leads");
     let command = recover(&mut world, group, 2);
     world.command(command).expect("accepted");
     world.produce(group, "b").expect("written");
@@ -122,51 +137,92 @@ fn metadata_recovery_is_allowed_only_without_a_majority() {
 #[test]
 fn metadata_recovery_rejects_unknown_disks_even_after_a_power_loss() {
     let mut world = World::registered();
-    [N1, N2, N3].into_iter().for_each(|node| world.end(node, End::PowerCut));
+    [N1, N2, N3]
+        .into_iter()
+        .for_each(|node| world.end(node, End::PowerCut));
     world.start(N1);
     world.run_for(Duration::from_secs(5));
-    let image = world.node(N1).process.as_ref().expect("it runs").shards[0].image().clone();
+    let image = world.node(N1).process.as_ref().expect("it runs").shards[0]
+        .image()
+        .clone();
     assert!(image.brokers.is_empty(), "no commit hint was saved");
     let without = |disk: fn(NodeId) -> u64| ControllerCommand::RecoverMetadata {
-        lost: [N2, N3].map(|node| (node, Incarnation(disk(node)))).to_vec(),
+        lost: [N2, N3]
+            .map(|node| (node, Incarnation(disk(node))))
+            .to_vec(),
     };
-    let refused = world.command_on(N1, without(|_| 77)).expect_err("those were other disks");
-    assert!(refused.to_string().contains("broker 2 was replaced or removed"), "{refused}");
-    assert_eq!(world.command_on(N1, without(|node| node.0.into())), Err(ControllerError::Busy), "accepted");
+    let refused = world
+        .command_on(N1, without(|_| 77))
+        .expect_err("those were other disks");
+    assert!(
+        refused
+            .to_string()
+            .contains("broker 2 was replaced or removed"),
+        "{refused}"
+    );
+    assert_eq!(
+        world.command_on(N1, without(|node| node.0.into())),
+        Err(ControllerError::Busy),
+        "accepted"
+    );
 }
 
 #[test]
 fn metadata_recovery_works_after_the_voters_have_changed() {
     let mut world = World::registered();
-    world.command(ControllerCommand::SetVoterCount { wanted: 3 }).expect("accepted");
+    world
+        .command(ControllerCommand::SetVoterCount { wanted: 3 })
+        .expect("accepted");
     world.run_for(Duration::from_secs(1));
-    [N2, N3].into_iter().for_each(|node| world.end(node, End::Killed));
+    [N2, N3]
+        .into_iter()
+        .for_each(|node| world.end(node, End::Killed));
     world.run_for(Duration::from_secs(5));
-    let lost = [N2, N3].map(|node| (node, Incarnation(node.0.into()))).to_vec();
+    let lost = [N2, N3]
+        .map(|node| (node, Incarnation(node.0.into())))
+        .to_vec();
     let recover = ControllerCommand::RecoverMetadata { lost };
-    assert_eq!(world.command_on(N1, recover.clone()), Err(ControllerError::Busy));
+    assert_eq!(
+        world.command_on(N1, recover.clone()),
+        Err(ControllerError::Busy)
+    );
     world.run_for(Duration::from_secs(600));
     world.command_on(N1, recover).expect("it leads");
-    let image = world.node(N1).process.as_ref().expect("it runs").shards[0].image().clone();
+    let image = world.node(N1).process.as_ref().expect("it runs").shards[0]
+        .image()
+        .clone();
     assert_eq!((image.recoveries, image.removed.len()), (1, 2));
 }
 
 #[test]
 fn an_interrupted_metadata_recovery_is_atomic() {
     let mut outcomes = BTreeSet::new();
-    for (micros, how) in (0..1500).step_by(150).flat_map(|at| [(at, End::Killed), (at, End::PowerCut)]) {
+    for (micros, how) in (0..1500)
+        .step_by(150)
+        .flat_map(|at| [(at, End::Killed), (at, End::PowerCut)])
+    {
         let mut world = World::registered();
         world.run_for(Duration::from_secs(3));
         world.end(N1, End::Killed);
         world.create_topic("theirs", 1);
-        [N2, N3].into_iter().for_each(|node| world.end(node, End::Killed));
+        [N2, N3]
+            .into_iter()
+            .for_each(|node| world.end(node, End::Killed));
         world.node(N1).sync_us = 300;
         world.start(N1);
         world.run_for(Duration::from_secs(5));
-        let lost = [N2, N3].map(|node| (node, Incarnation(node.0.into()))).to_vec();
-        let (command, deadline) =
-            (ControllerCommand::RecoverMetadata { lost }, world.deadline(Duration::from_secs(5)));
-        world.ask(N1, |request| Event::ControllerCommand { request, command, deadline });
+        let lost = [N2, N3]
+            .map(|node| (node, Incarnation(node.0.into())))
+            .to_vec();
+        let (command, deadline) = (
+            ControllerCommand::RecoverMetadata { lost },
+            world.deadline(Duration::from_secs(5)),
+        );
+        world.ask(N1, |request| Event::ControllerCommand {
+            request,
+            command,
+            deadline,
+        });
         world.run_for(Duration::from_micros(micros));
         world.end(N1, how);
 
@@ -175,13 +231,32 @@ fn an_interrupted_metadata_recovery_is_atomic() {
         world.run_for(Duration::from_secs(3));
         world.start(N1);
         world.run_for(Duration::from_secs(10));
-        let image = world.node(N1).process.as_ref().expect("it runs").shards[0].image().clone();
-        let outcome = (image.recoveries, image.removed.len(), image.topics.iter().count());
-        assert!([(0, 0, 1), (1, 2, 0)].contains(&outcome), "{how:?} after {micros} µs: {outcome:?}");
-        assert_eq!(world.describe(N1, GroupId::COORDINATOR).expect("there").failure, None);
+        let image = world.node(N1).process.as_ref().expect("it runs").shards[0]
+            .image()
+            .clone();
+        let outcome = (
+            image.recoveries,
+            image.removed.len(),
+            image.topics.iter().count(),
+        );
+        assert!(
+            [(0, 0, 1), (1, 2, 0)].contains(&outcome),
+            "{how:?} after {micros} µs: {outcome:?}"
+        );
+        assert_eq!(
+            world
+                .describe(N1, GroupId::COORDINATOR)
+                .expect("there")
+                .failure,
+            None
+        );
         outcomes.insert(outcome);
     }
-    assert_eq!(outcomes.len(), 2, "it was always interrupted too early, or too late");
+    assert_eq!(
+        outcomes.len(),
+        2,
+        "it was always interrupted too early, or too late"
+    );
 }
 
 #[test]
@@ -190,7 +265,10 @@ fn a_replica_that_never_had_a_leader_is_recovered() {
     world.muted.insert(GroupId(1));
     let group = world.create_topic("orders", 1);
     world.run_for(Duration::from_secs(3));
-    assert_eq!(world.describe(N1, group).expect("there").last.index.get(), 0);
+    assert_eq!(
+        world.describe(N1, group).expect("there").last.index.get(),
+        0
+    );
     let command = recover(&mut world, group, 0);
     world.command(command).expect("accepted");
     world.run_for(Duration::from_secs(1));
@@ -206,22 +284,52 @@ fn a_replica_that_never_had_a_leader_is_recovered() {
 /// Stops all nodes except node 1, whose replica of this Raft group is still joining and so may not vote yet.
 fn leave_a_joining_survivor(world: &mut World, group: GroupId, others: &[NodeId]) {
     world.run_for(Duration::from_secs(3));
-    others.iter().chain([&N1]).for_each(|node| world.end(*node, End::Killed));
-    world.node(N1).disk.live.get_mut(&group).expect("there").hard_state.joining = true;
+    others
+        .iter()
+        .chain([&N1])
+        .for_each(|node| world.end(*node, End::Killed));
+    world
+        .node(N1)
+        .disk
+        .live
+        .get_mut(&group)
+        .expect("there")
+        .hard_state
+        .joining = true;
     world.start(N1);
     world.run_for(Duration::from_secs(5));
 }
 
 /// Simulates a power loss on node 1 during an unsafe recovery. The recovery's log entry survives, but the Raft term and
 /// vote revert to their earlier values.
-fn interrupt_recovery(world: &mut World, group: GroupId, command: ControllerCommand, asked: NodeId) {
-    let (before, last) = (world.node(N1).disk.live[&group].hard_state, world.node(N1).last(group));
+fn interrupt_recovery(
+    world: &mut World,
+    group: GroupId,
+    command: ControllerCommand,
+    asked: NodeId,
+) {
+    let (before, last) = (
+        world.node(N1).disk.live[&group].hard_state,
+        world.node(N1).last(group),
+    );
     world.node(N1).sync_us = 20_000;
     let deadline = world.deadline(Duration::from_secs(5));
-    world.ask(asked, |request| Event::ControllerCommand { request, command, deadline });
-    world.until("the entry is written", |world| (world.node(N1).last(group) != last).then_some(()));
+    world.ask(asked, |request| Event::ControllerCommand {
+        request,
+        command,
+        deadline,
+    });
+    world.until("the entry is written", |world| {
+        (world.node(N1).last(group) != last).then_some(())
+    });
     world.end(N1, End::Killed);
-    world.node(N1).disk.live.get_mut(&group).expect("there").hard_state = before;
+    world
+        .node(N1)
+        .disk
+        .live
+        .get_mut(&group)
+        .expect("there")
+        .hard_state = before;
     world.start(N1);
     world.run_for(Duration::from_secs(5));
 }
@@ -231,7 +339,10 @@ fn a_joining_survivor_completes_an_interrupted_recovery() {
     let (mut world, group) = of_five_nodes_on(&[N1, N4, N5]);
     world.produce(group, "kept").expect("written");
     leave_a_joining_survivor(&mut world, group, &[N4, N5]);
-    let (command, leader) = (recover(&mut world, group, 1), world.leader(GroupId::COORDINATOR));
+    let (command, leader) = (
+        recover(&mut world, group, 1),
+        world.leader(GroupId::COORDINATOR),
+    );
     interrupt_recovery(&mut world, group, command, leader);
     let sent = world.send(N1, group, "new");
     world.produced(sent).expect("written");
@@ -244,13 +355,21 @@ fn a_joining_survivor_completes_an_interrupted_recovery() {
 fn an_interrupted_metadata_recovery_on_a_joining_survivor_can_be_retried() {
     let mut world = World::registered();
     leave_a_joining_survivor(&mut world, GroupId::COORDINATOR, &[N2, N3]);
-    let lost = [N2, N3].map(|node| (node, Incarnation(node.0.into()))).to_vec();
+    let lost = [N2, N3]
+        .map(|node| (node, Incarnation(node.0.into())))
+        .to_vec();
     let recover = ControllerCommand::RecoverMetadata { lost };
     interrupt_recovery(&mut world, GroupId::COORDINATOR, recover.clone(), N1);
-    assert_eq!(world.command_on(N1, recover.clone()), Err(ControllerError::Busy), "accepted");
+    assert_eq!(
+        world.command_on(N1, recover.clone()),
+        Err(ControllerError::Busy),
+        "accepted"
+    );
     world.run_for(Duration::from_secs(1));
     world.command_on(N1, recover).expect("it leads");
-    let image = world.node(N1).process.as_ref().expect("it runs").shards[0].image().clone();
+    let image = world.node(N1).process.as_ref().expect("it runs").shards[0]
+        .image()
+        .clone();
     assert_eq!(image.removed.len(), 2);
 }
 
@@ -258,7 +377,9 @@ fn an_interrupted_metadata_recovery_on_a_joining_survivor_can_be_retried() {
 fn a_partition_without_any_copy_restarts_empty_only_on_request() {
     let (mut world, group) = of_five_nodes_on(&[N4, N5]);
     world.produce(group, "lost").expect("written");
-    [N4, N5].into_iter().for_each(|node| world.end(node, End::Killed));
+    [N4, N5]
+        .into_iter()
+        .for_each(|node| world.end(node, End::Killed));
     world.run_for(Duration::from_secs(3));
     let on_the_first = |term| ControllerCommand::RecoverPartition {
         name: "orders".to_owned(),
@@ -267,14 +388,23 @@ fn a_partition_without_any_copy_restarts_empty_only_on_request() {
         term,
         assignment_epoch: 1,
     };
-    world.command(on_the_first(Term(1))).expect_err("broker 1 has no replica in that term");
+    world
+        .command(on_the_first(Term(1)))
+        .expect_err("broker 1 has no replica in that term");
     world.command(on_the_first(Term::ZERO)).expect("accepted");
     world.run_for(Duration::from_secs(1));
     let sent = world.send(N1, group, "new");
     world.produced(sent).expect("written");
     [N4, N5].into_iter().for_each(|node| world.start(node));
     world.run_for(Duration::from_secs(20));
-    assert_eq!(world.replicas("orders").expect("settled"), [N1, N5], "as many as before");
-    assert_eq!(world.node(N5).disk.live[&group].log.texts(), [(Offset::ZERO, "new".to_owned())]);
+    assert_eq!(
+        world.replicas("orders").expect("settled"),
+        [N1, N5],
+        "as many as before"
+    );
+    assert_eq!(
+        world.node(N5).disk.live[&group].log.texts(),
+        [(Offset::ZERO, "new".to_owned())]
+    );
     world.assert_no_alarms();
 }

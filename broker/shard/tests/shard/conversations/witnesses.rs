@@ -21,7 +21,9 @@ fn witnessed() -> (World, GroupId) {
     let (mut world, group) = World::with_topic();
     world.add(WITNESS);
     world.register(WITNESS, Incarnation(4)).expect("registered");
-    world.command(place(&[N1, N2, WITNESS], Some(WITNESS))).expect("accepted");
+    world
+        .command(place(&[N1, N2, WITNESS], Some(WITNESS)))
+        .expect("accepted");
     world.run_for(Duration::from_secs(5));
     world.produce(group, "a").expect("written");
     (world, group)
@@ -34,8 +36,11 @@ fn nothing_commits_on_one_copy_until_the_other_is_demoted_to_a_learner() {
         world.end(gone, End::Killed);
         world.run_for(Duration::from_secs(2));
         world.send(left, group, "b");
-        let committed = world
-            .until("a commit", |world| world.describe(left, group).filter(|it| it.high_watermark.get() == 2));
+        let committed = world.until("a commit", |world| {
+            world
+                .describe(left, group)
+                .filter(|it| it.high_watermark.get() == 2)
+        });
         assert_eq!(
             (committed.membership.voters, committed.membership.learners),
             (vec![left, WITNESS], vec![gone])
@@ -54,13 +59,18 @@ fn a_commit_waits_for_all_voting_copies_even_if_the_others_are_a_majority() {
     let ((mut world, group), fourth) = (witnessed(), NodeId(5));
     world.add(fourth);
     world.register(fourth, Incarnation(5)).expect("registered");
-    world.command(place(&[N1, N2, N3, fourth, WITNESS], None)).expect("accepted");
+    world
+        .command(place(&[N1, N2, N3, fourth, WITNESS], None))
+        .expect("accepted");
     world.run_for(Duration::from_secs(5));
     world.end(fourth, End::Killed);
     let leader = world.leader(group);
     world.send(leader, group, "b");
-    let committed = world
-        .until("a commit", |world| world.describe(leader, group).filter(|it| it.high_watermark.get() == 2));
+    let committed = world.until("a commit", |world| {
+        world
+            .describe(leader, group)
+            .filter(|it| it.high_watermark.get() == 2)
+    });
     assert_eq!(committed.membership.learners, [fourth]);
 }
 
@@ -74,15 +84,20 @@ fn neither_a_witness_nor_a_stale_copy_is_elected() {
     world.end(N1, End::Killed);
     world.start(N2);
     world.run_for(Duration::from_secs(30));
-    assert_eq!([N2, WITNESS].map(|node| world.describe(node, group).expect("there").leader), [None, None]);
+    assert_eq!(
+        [N2, WITNESS].map(|node| world.describe(node, group).expect("there").leader),
+        [None, None]
+    );
 }
 
 #[test]
 fn invalid_witness_assignments_are_rejected() {
     let (mut world, _) = witnessed();
-    for wrong in
-        [place(&[N1, N2, N3], Some(N3)), place(&[WITNESS, N1, N2], None), place(&[N1, WITNESS], None)]
-    {
+    for wrong in [
+        place(&[N1, N2, N3], Some(N3)),
+        place(&[WITNESS, N1, N2], None),
+        place(&[N1, WITNESS], None),
+    ] {
         assert!(world.command(wrong.clone()).is_err(), "{wrong:?}");
     }
 }
@@ -92,6 +107,11 @@ fn a_former_witness_cannot_become_a_full_replica() {
     let (mut world, _) = witnessed();
     world.command(place(&[N1, N2, N3], None)).expect("accepted");
     world.run_for(Duration::from_secs(10));
-    let refused = world.command(place(&[N1, N2, NodeId(4)], None)).expect_err("it would leave two copies");
-    assert!(refused.to_string().contains("has been a witness"), "{refused}");
+    let refused = world
+        .command(place(&[N1, N2, NodeId(4)], None))
+        .expect_err("it would leave two copies");
+    assert!(
+        refused.to_string().contains("has been a witness"),
+        "{refused}"
+    );
 }

@@ -15,9 +15,9 @@ use raftline_shard::config::{Joined, Timings, TopicDefaults};
 use raftline_shard::heartbeat::HeartbeatPayload;
 use raftline_shard::types::Precondition;
 use raftline_shard::types::{
-    ControllerCommand, ControllerError, ControllerReply, Durability, Event, FetchError, FetchRequest,
-    ProduceError, ProduceRequest, Produced, ReplicaDescription, Reply, RequestId, ServedBy, ShardAlarm,
-    SideMessage,
+    ControllerCommand, ControllerError, ControllerReply, Durability, Event, FetchError,
+    FetchRequest, ProduceError, ProduceRequest, Produced, ReplicaDescription, Reply, RequestId,
+    ServedBy, ShardAlarm, SideMessage,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,9 +28,19 @@ pub const SHARDS: u32 = 2;
 /// A message between two nodes.
 #[derive(Clone, Debug)]
 pub enum PeerMessage {
-    Side { group: GroupId, message: SideMessage },
-    Heartbeat { boot: BootId, sign: HeartbeatPayload },
-    Raft { group: GroupId, message: Message, entries: Vec<Stored> },
+    Side {
+        group: GroupId,
+        message: SideMessage,
+    },
+    Heartbeat {
+        boot: BootId,
+        sign: HeartbeatPayload,
+    },
+    Raft {
+        group: GroupId,
+        message: Message,
+        entries: Vec<Stored>,
+    },
 }
 
 pub struct World {
@@ -78,7 +88,10 @@ impl World {
     /// Starts three nodes.
     pub fn new() -> Self {
         let mut world = Self {
-            nodes: [N1, N2, N3].map(|id| (id, Node::new(id))).into_iter().collect(),
+            nodes: [N1, N2, N3]
+                .map(|id| (id, Node::new(id)))
+                .into_iter()
+                .collect(),
             now: Monotonic(1_000_000),
             wire: BTreeMap::new(),
             sent: 0,
@@ -112,7 +125,9 @@ impl World {
     pub fn registered() -> Self {
         let mut world = Self::new();
         for node in [N1, N2, N3] {
-            world.register(node, Incarnation(u64::from(node.get()))).expect("registers");
+            world
+                .register(node, Incarnation(u64::from(node.get())))
+                .expect("registers");
         }
         world
     }
@@ -128,7 +143,9 @@ impl World {
     fn clock(&self) -> Now {
         Now {
             monotonic: self.now,
-            wall: Timestamp(1_700_000_000_000 + i64::try_from(self.now.0 / 1000).expect("not that long")),
+            wall: Timestamp(
+                1_700_000_000_000 + i64::try_from(self.now.0 / 1000).expect("not that long"),
+            ),
         }
     }
 
@@ -159,8 +176,10 @@ impl World {
     fn connect(&mut self, id: NodeId) {
         for peer in self.running().into_iter().filter(|peer| *peer != id) {
             let now = self.now;
-            self.node(peer).with_heartbeats(|pulse, beats| pulse.connected(id, now, beats));
-            self.node(id).with_heartbeats(|pulse, beats| pulse.connected(peer, now, beats));
+            self.node(peer)
+                .with_heartbeats(|pulse, beats| pulse.connected(id, now, beats));
+            self.node(id)
+                .with_heartbeats(|pulse, beats| pulse.connected(peer, now, beats));
         }
     }
 
@@ -172,12 +191,17 @@ impl World {
             return;
         }
         for peer in self.running() {
-            self.node(peer).with_heartbeats(|pulse, beats| pulse.refused(id, beats));
+            self.node(peer)
+                .with_heartbeats(|pulse, beats| pulse.refused(id, beats));
         }
     }
 
     pub fn running(&self) -> Vec<NodeId> {
-        self.nodes.values().filter(|node| node.process.is_some()).map(|node| node.id).collect()
+        self.nodes
+            .values()
+            .filter(|node| node.process.is_some())
+            .map(|node| node.id)
+            .collect()
     }
 
     pub fn node(&mut self, id: NodeId) -> &mut Node {
@@ -210,9 +234,13 @@ impl World {
                 return found;
             }
             if !self.advance(end) {
-                let describe = |node: &Node| node.process.as_ref().map(|process| process.leaders.clone());
+                let describe =
+                    |node: &Node| node.process.as_ref().map(|process| process.leaders.clone());
                 let leaders: Vec<_> = self.nodes.values().map(describe).collect();
-                panic!("{what}: not within ten seconds; leaders {leaders:?}, alarms {:?}", self.alarms);
+                panic!(
+                    "{what}: not within ten seconds; leaders {leaders:?}, alarms {:?}",
+                    self.alarms
+                );
             }
         }
     }
@@ -220,19 +248,35 @@ impl World {
     /// Advances to the next event. Returns false if there is none by `end`.
     fn advance(&mut self, end: Monotonic) -> bool {
         let wire = self.wire.first_key_value().map(|((at, _), _)| *at);
-        let nodes = self.nodes.values().filter_map(|node| node.deadline(self.now));
-        let Some(next) = wire.into_iter().chain(nodes).min().filter(|next| *next <= end) else {
+        let nodes = self
+            .nodes
+            .values()
+            .filter_map(|node| node.deadline(self.now));
+        let Some(next) = wire
+            .into_iter()
+            .chain(nodes)
+            .min()
+            .filter(|next| *next <= end)
+        else {
             return false;
         };
         self.now = self.now.max(next);
-        while let Some(entry) = self.wire.first_entry().filter(|entry| entry.key().0 <= self.now) {
+        while let Some(entry) = self
+            .wire
+            .first_entry()
+            .filter(|entry| entry.key().0 <= self.now)
+        {
             let (from, to, message) = entry.remove();
             self.deliver(from, to, message);
         }
         let now = self.clock();
         for id in self.nodes.keys().copied().collect::<Vec<_>>() {
             let mut out = Outgoing::default();
-            if self.node(id).deadline(now.monotonic).is_some_and(|at| at <= now.monotonic) {
+            if self
+                .node(id)
+                .deadline(now.monotonic)
+                .is_some_and(|at| at <= now.monotonic)
+            {
                 self.node(id).turn(now, &mut out);
             }
             for (to, message) in out.messages {
@@ -257,22 +301,34 @@ impl World {
         if let Some(leader) = self.find_leader(GroupId::COORDINATOR) {
             let deadline = self.deadline(Duration::from_secs(5));
             for command in core::mem::take(&mut self.reports) {
-                self.ask(leader, |request| Event::ControllerCommand { request, command, deadline });
+                self.ask(leader, |request| Event::ControllerCommand {
+                    request,
+                    command,
+                    deadline,
+                });
             }
         }
     }
 
     fn post(&mut self, from: NodeId, to: NodeId, message: PeerMessage) {
-        let delays = self.network_faults.as_mut().map_or_else(|| vec![500], NetworkFaults::delays);
+        let delays = self
+            .network_faults
+            .as_mut()
+            .map_or_else(|| vec![500], NetworkFaults::delays);
         for delay_us in delays {
             self.sent += 1;
             let at = self.now + Duration::from_micros(delay_us);
-            self.wire.insert((at, self.sent), (from, to, message.clone()));
+            self.wire
+                .insert((at, self.sent), (from, to, message.clone()));
         }
     }
 
     fn deliver(&mut self, from: NodeId, to: NodeId, message: PeerMessage) {
-        let is_shunned = |group| [from, to].iter().any(|node| self.cut_replica == Some((group, *node)));
+        let is_shunned = |group| {
+            [from, to]
+                .iter()
+                .any(|node| self.cut_replica == Some((group, *node)))
+        };
         let muted = matches!(message, PeerMessage::Raft { group, .. } if self.muted.contains(&group) || is_shunned(group));
         if muted || self.cut.contains(&(from, to)) || !self.nodes.contains_key(&to) {
             return;
@@ -281,11 +337,21 @@ impl World {
             PeerMessage::Heartbeat { boot, sign } => {
                 let now = self.clock();
                 let now = self.node(to).clocks(now);
-                self.node(to).with_heartbeats(|pulse, beats| pulse.heard(from, boot, sign, now, beats));
+                self.node(to)
+                    .with_heartbeats(|pulse, beats| pulse.heard(from, boot, sign, now, beats));
                 return;
             }
-            PeerMessage::Side { group, message } => Event::Side { from, group, message, payload: None },
-            PeerMessage::Raft { group, message, entries } => Event::Peer {
+            PeerMessage::Side { group, message } => Event::Side {
+                from,
+                group,
+                message,
+                payload: None,
+            },
+            PeerMessage::Raft {
+                group,
+                message,
+                entries,
+            } => Event::Peer {
                 from,
                 group,
                 message,
@@ -301,7 +367,11 @@ impl World {
         RequestId(self.requests)
     }
 
-    pub fn ask(&mut self, node: NodeId, make: impl FnOnce(RequestId) -> Event<Payload>) -> RequestId {
+    pub fn ask(
+        &mut self,
+        node: NodeId,
+        make: impl FnOnce(RequestId) -> Event<Payload>,
+    ) -> RequestId {
         let request = self.request();
         self.node(node).submit(make(request));
         request
@@ -330,10 +400,16 @@ impl World {
     fn find_leader(&self, group: GroupId) -> Option<NodeId> {
         let views = |node: &Node| node.process.as_ref()?.leaders.get(&group).copied();
         let leads = |node: &&Node| views(node).is_some_and(|(role, _)| role == Role::Leader);
-        let leader = self.nodes.values().filter(leads).map(|node| node.id).find(|leader| {
-            let follows = |node: &&Node| views(node).is_some_and(|(_, known)| known == Some(*leader));
-            self.nodes.values().filter(follows).count() >= self.running().len().min(2)
-        })?;
+        let leader = self
+            .nodes
+            .values()
+            .filter(leads)
+            .map(|node| node.id)
+            .find(|leader| {
+                let follows =
+                    |node: &&Node| views(node).is_some_and(|(_, known)| known == Some(*leader));
+                self.nodes.values().filter(follows).count() >= self.running().len().min(2)
+            })?;
         Some(leader)
     }
 
@@ -343,7 +419,11 @@ impl World {
         command: ControllerCommand,
     ) -> Result<ControllerReply, ControllerError> {
         let deadline = self.deadline(Duration::from_secs(5));
-        let request = self.ask(node, |request| Event::ControllerCommand { request, command, deadline });
+        let request = self.ask(node, |request| Event::ControllerCommand {
+            request,
+            command,
+            deadline,
+        });
         match self.shard_answer(request) {
             Reply::Controller(outcome) => outcome,
             other => panic!("not the controller's answer: {other:?}"),
@@ -351,7 +431,10 @@ impl World {
     }
 
     /// Sends a command to the current controller, and waits for the reply.
-    pub fn command(&mut self, command: ControllerCommand) -> Result<ControllerReply, ControllerError> {
+    pub fn command(
+        &mut self,
+        command: ControllerCommand,
+    ) -> Result<ControllerReply, ControllerError> {
         let leader = self.leader(GroupId::COORDINATOR);
         self.command_on(leader, command)
     }
@@ -362,7 +445,13 @@ impl World {
         incarnation: Incarnation,
     ) -> Result<ControllerReply, ControllerError> {
         let grpc_address = format!("host-{node}:9000");
-        let broker = BrokerRecord { node, incarnation, grpc_address, rack: None, kafka: [].into() };
+        let broker = BrokerRecord {
+            node,
+            incarnation,
+            grpc_address,
+            rack: None,
+            kafka: [].into(),
+        };
         self.command(ControllerCommand::RegisterBroker(broker))
     }
 
@@ -385,7 +474,10 @@ impl World {
             name: name.to_owned(),
             partitions,
             replication: None,
-            configs: configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
+            configs: configs
+                .iter()
+                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+                .collect(),
             assignment: Vec::new(),
         }
     }
@@ -393,7 +485,10 @@ impl World {
     /// Changes a topic's config.
     pub fn configure(&mut self, topic: &str, config: &str, value: &str) {
         let configs = [(config.to_owned(), Some(value.to_owned()))].into();
-        let command = ControllerCommand::AlterTopic { name: topic.to_owned(), configs };
+        let command = ControllerCommand::AlterTopic {
+            name: topic.to_owned(),
+            configs,
+        };
         assert_eq!(self.command(command), Ok(ControllerReply::Done));
     }
 
@@ -401,7 +496,11 @@ impl World {
     pub fn group(&mut self, name: &str, partition: usize) -> GroupId {
         self.until("the topic on every node", |world| {
             let mut found = None;
-            for process in world.nodes.values().filter_map(|node| node.process.as_ref()) {
+            for process in world
+                .nodes
+                .values()
+                .filter_map(|node| node.process.as_ref())
+            {
                 for shard in &process.shards {
                     let image = shard.image();
                     let topic = image.topics.named(name)?;
@@ -451,7 +550,13 @@ impl World {
 
     /// Sends a node a batch with one record per word of `text`, without waiting for the reply.
     pub fn send(&mut self, node: NodeId, group: GroupId, text: &str) -> RequestId {
-        let make = self.produce_event(group, text, None, Durability::Quorum, Duration::from_secs(5));
+        let make = self.produce_event(
+            group,
+            text,
+            None,
+            Durability::Quorum,
+            Duration::from_secs(5),
+        );
         self.ask(node, make)
     }
 
@@ -462,8 +567,13 @@ impl World {
         text: &str,
         sequence: (u64, u16, u32),
     ) -> RequestId {
-        let make =
-            self.produce_event(group, text, Some(sequence), Durability::Quorum, Duration::from_secs(5));
+        let make = self.produce_event(
+            group,
+            text,
+            Some(sequence),
+            Durability::Quorum,
+            Duration::from_secs(5),
+        );
         self.ask(node, make)
     }
 
@@ -520,15 +630,22 @@ impl World {
     /// Waits for a fetch's reply, and returns its batches and high watermark.
     pub fn fetched(&mut self, request: RequestId) -> Result<(Vec<Text>, Offset), FetchError> {
         match self.answer(request) {
-            Answer::Records { texts, high_watermark, .. } => {
-                Ok((texts.into_iter().map(|(_, text)| text).collect(), high_watermark))
-            }
+            Answer::Records {
+                texts,
+                high_watermark,
+                ..
+            } => Ok((
+                texts.into_iter().map(|(_, text)| text).collect(),
+                high_watermark,
+            )),
             Answer::Shard(reply) => match *reply {
                 Reply::Fetched(Ok(empty)) => Ok((Vec::new(), empty.high_watermark)),
                 Reply::Fetched(Err(error)) => Err(error),
                 other => panic!("not a fetch's answer: {other:?}"),
             },
-            answer @ (Answer::Offset(_) | Answer::Snapshot(_)) => panic!("not a fetch's answer: {answer:?}"),
+            answer @ (Answer::Offset(_) | Answer::Snapshot(_)) => {
+                panic!("not a fetch's answer: {answer:?}")
+            }
         }
     }
 
@@ -551,7 +668,12 @@ impl World {
     pub fn converged(&mut self, group: GroupId) -> Vec<(Offset, Text)> {
         self.until("equal logs", |world| {
             let logs = world.nodes.values().filter(|node| node.process.is_some());
-            let mut logs = logs.map(|node| node.disk.live.get(&group).map(|files| files.log.entries.clone()));
+            let mut logs = logs.map(|node| {
+                node.disk
+                    .live
+                    .get(&group)
+                    .map(|files| files.log.entries.clone())
+            });
             let first = logs.next()??;
             logs.all(|log| log.as_ref() == Some(&first)).then_some(())
         });

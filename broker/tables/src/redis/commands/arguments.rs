@@ -8,7 +8,8 @@ use core::ops::Range;
 use raftline_proto::resp::{parse_integer, signed};
 
 pub(super) const SYNTAX: Failure = Cow::Borrowed("ERR syntax error");
-pub(super) const NOT_INTEGER: Failure = Cow::Borrowed("ERR value is not an integer or out of range");
+pub(super) const NOT_INTEGER: Failure =
+    Cow::Borrowed("ERR value is not an integer or out of range");
 pub(super) const NO_SUCH_KEY: Failure = Cow::Borrowed("ERR no such key");
 pub(super) const NOT_POSITIVE: &str = "ERR value is out of range, must be positive";
 
@@ -22,13 +23,22 @@ pub(super) enum End {
 impl End {
     /// Parses one of two words, of which the first names the low end.
     pub fn parse(argument: &[u8], words: [&str; 2]) -> Result<Self, Failure> {
-        let found = words.into_iter().zip([Self::Low, Self::High]).find(|(word, _)| is(argument, word));
+        let found = words
+            .into_iter()
+            .zip([Self::Low, Self::High])
+            .find(|(word, _)| is(argument, word));
         found.map(|(_, end)| end).ok_or(SYNTAX)
     }
 
     /// Returns the items in the order that starts at this end.
     pub fn walk<T>(self, mut items: impl DoubleEndedIterator<Item = T>) -> impl Iterator<Item = T> {
-        core::iter::from_fn(move || if self == Self::Low { items.next() } else { items.next_back() })
+        core::iter::from_fn(move || {
+            if self == Self::Low {
+                items.next()
+            } else {
+                items.next_back()
+            }
+        })
     }
 }
 
@@ -70,7 +80,9 @@ pub(super) fn integer(argument: &[u8]) -> Result<i64, Failure> {
 /// Parses an integer that can be negated.
 pub(super) fn negatable(argument: &[u8]) -> Result<i64, Failure> {
     let error = "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807";
-    Some(integer(argument)?).filter(|number| *number != i64::MIN).ok_or(error.into())
+    Some(integer(argument)?)
+        .filter(|number| *number != i64::MIN)
+        .ok_or(error.into())
 }
 
 /// Parses a count of at least `min`.
@@ -86,7 +98,13 @@ pub(super) fn magnitude(number: i64) -> usize {
 
 /// Converts inclusive indexes, which count from the end if they are negative, to ranks below `len`.
 pub(super) fn ranks(first: i64, last: i64, len: usize) -> Range<usize> {
-    let absolute = |index: i64| if index < 0 { index + signed(len) } else { index };
+    let absolute = |index: i64| {
+        if index < 0 {
+            index + signed(len)
+        } else {
+            index
+        }
+    };
     let clamped = |index: i64| magnitude(index.max(0)).min(len);
     let from = clamped(absolute(first));
     from..clamped(absolute(last).saturating_add(1)).max(from)
@@ -101,7 +119,11 @@ pub(super) fn pairs<'a>(args: &'a [&'a [u8]], from: usize) -> Result<&'a [[&'a [
 }
 
 pub(super) fn wrong_arity(args: &[&[u8]]) -> Failure {
-    format!("ERR wrong number of arguments for '{}' command", command_name(args)).into()
+    format!(
+        "ERR wrong number of arguments for '{}' command",
+        command_name(args)
+    )
+    .into()
 }
 
 pub(super) fn command_name(args: &[&[u8]]) -> String {

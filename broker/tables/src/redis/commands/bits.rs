@@ -8,7 +8,11 @@ use raftline_proto::resp::parse_integer;
 
 pub(super) fn get(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let (index, mask) = bit(args[2])?;
-    out.flag(db.string(args[1])?.and_then(|value| value.get(index)).is_some_and(|byte| byte & mask != 0));
+    out.flag(
+        db.string(args[1])?
+            .and_then(|value| value.get(index))
+            .is_some_and(|byte| byte & mask != 0),
+    );
     Ok(())
 }
 
@@ -25,7 +29,10 @@ pub(super) fn set(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     if index < old.len() && byte & mask == new_bit {
         return Ok(());
     }
-    db.update_string(args[1], &overwritten(old, index, &[byte & !mask | new_bit])?)
+    db.update_string(
+        args[1],
+        &overwritten(old, index, &[byte & !mask | new_bit])?,
+    )
 }
 
 pub(super) fn count(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
@@ -39,8 +46,14 @@ pub(super) fn count(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     };
     let value = db.string(args[1])?.unwrap_or_default();
     let ones_before = |bit: usize| {
-        let partial = value.get(bit / 8).map_or(0, |byte| byte & !(0xff >> (bit % 8)));
-        value[..bit / 8].iter().chain([&partial]).map(|byte| i64::from(byte.count_ones())).sum::<i64>()
+        let partial = value
+            .get(bit / 8)
+            .map_or(0, |byte| byte & !(0xff >> (bit % 8)));
+        value[..bit / 8]
+            .iter()
+            .chain([&partial])
+            .map(|byte| i64::from(byte.count_ones()))
+            .sum::<i64>()
     };
     let units = substring(first, last, value.len() * 8 / unit_bits);
     out.integer(ones_before(units.end * unit_bits) - ones_before(units.start * unit_bits));

@@ -17,23 +17,34 @@ pub(super) fn add(CommandCall { db, args, out }: CommandCall<'_>, increment: Opt
 }
 
 pub(super) fn subtract(call: CommandCall<'_>) -> Done {
-    let increment = integer(call.args[2])?.checked_neg().ok_or("ERR decrement would overflow")?;
+    let increment = integer(call.args[2])?
+        .checked_neg()
+        .ok_or("ERR decrement would overflow")?;
     add(call, Some(increment))
 }
 
 pub(super) fn add_float(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
-    let term = |text| parse_float(text).map(|number| (text, number)).ok_or(NOT_FLOAT);
-    let sum = add_decimals([term(db.string(args[1])?.unwrap_or(b"0"))?, term(args[2])?]).ok_or(NOT_FINITE)?;
+    let term = |text| {
+        parse_float(text)
+            .map(|number| (text, number))
+            .ok_or(NOT_FLOAT)
+    };
+    let sum = add_decimals([term(db.string(args[1])?.unwrap_or(b"0"))?, term(args[2])?])
+        .ok_or(NOT_FINITE)?;
     out.bulk(&sum);
     db.update_string(args[1], sum.as_bytes())
 }
 
 pub(super) fn add_to_field(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let (increment, mut hash) = (integer(args[3])?, db.open(args[1], Kind::Hash)?);
-    let old = db.content(&hash).get(args[2]).map_or(Some(0), |field| parse_integer(field.payload()));
+    let old = db
+        .content(&hash)
+        .get(args[2])
+        .map_or(Some(0), |field| parse_integer(field.payload()));
     let sum = checked_sum(old.ok_or("ERR hash value is not an integer")?, increment)?;
     out.integer(sum);
-    db.put(&mut hash, args[2], sum.to_string().as_bytes()).map(drop)
+    db.put(&mut hash, args[2], sum.to_string().as_bytes())
+        .map(drop)
 }
 
 pub(super) fn add_float_to_field(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
@@ -42,15 +53,22 @@ pub(super) fn add_float_to_field(CommandCall { db, args, out }: CommandCall<'_>)
         return Err("ERR value is NaN or Infinity".into());
     }
     let mut hash = db.open(args[1], Kind::Hash)?;
-    let old = db.content(&hash).get(args[2]).map_or(&b"0"[..], Cell::payload);
-    let old = (old, parse_float(old).ok_or("ERR hash value is not a float")?);
+    let old = db
+        .content(&hash)
+        .get(args[2])
+        .map_or(&b"0"[..], Cell::payload);
+    let old = (
+        old,
+        parse_float(old).ok_or("ERR hash value is not a float")?,
+    );
     let sum = add_decimals([old, (args[3], increment)]).ok_or(NOT_FINITE)?;
     out.bulk(&sum);
     db.put(&mut hash, args[2], sum.as_bytes()).map(drop)
 }
 
 fn checked_sum(old: i64, increment: i64) -> Result<i64, Failure> {
-    old.checked_add(increment).ok_or("ERR increment or decrement would overflow".into())
+    old.checked_add(increment)
+        .ok_or("ERR increment or decrement would overflow".into())
 }
 
 const NOT_FINITE: &str = "ERR increment would produce NaN or Infinity";

@@ -18,7 +18,9 @@ pub(super) fn contains(CommandCall { db, args, out }: CommandCall<'_>, kind: Kin
 
 pub(super) fn remove(CommandCall { db, args, out }: CommandCall<'_>, kind: Kind) -> Done {
     let mut collection = db.open(args[1], kind)?;
-    let removed = args[2..].iter().map(|name| db.remove(&mut collection, name).map(usize::from));
+    let removed = args[2..]
+        .iter()
+        .map(|name| db.remove(&mut collection, name).map(usize::from));
     out.count(removed.sum::<Result<_, _>>()?);
     Ok(())
 }

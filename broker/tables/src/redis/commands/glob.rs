@@ -13,7 +13,9 @@ pub fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
                 (pattern, text) = (rest, remaining)
             }
             _ => {
-                let Some((rest, [_, remaining @ ..])) = last_star else { return false };
+                let Some((rest, [_, remaining @ ..])) = last_star else {
+                    return false;
+                };
                 (pattern, text, last_star) = (rest, remaining, Some((rest, remaining)));
             }
         }
@@ -66,9 +68,13 @@ mod tests {
             ("", "", "a"),
         ] {
             assert!(
-                matches(pattern.as_bytes(), yes.as_bytes()) && !matches(pattern.as_bytes(), no.as_bytes())
+                matches(pattern.as_bytes(), yes.as_bytes())
+                    && !matches(pattern.as_bytes(), no.as_bytes())
             );
         }
-        assert!(!matches(&[b"a*".repeat(200), b"b".to_vec()].concat(), &[b'a'; 5000]));
+        assert!(!matches(
+            &[b"a*".repeat(200), b"b".to_vec()].concat(),
+            &[b'a'; 5000]
+        ));
     }
 }

@@ -7,32 +7,52 @@ use crate::redis::cell::{Cell, Kind};
 use crate::redis::database::{Database, Failure};
 
 pub(super) fn get(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
-    out.optional(db.read(args[1], Kind::Hash)?.get(args[2]).map(Cell::payload));
+    out.optional(
+        db.read(args[1], Kind::Hash)?
+            .get(args[2])
+            .map(Cell::payload),
+    );
     Ok(())
 }
 
 pub(super) fn get_many(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let hash = db.read(args[1], Kind::Hash)?;
     out.array(args.len() - 2);
-    args[2..].iter().for_each(|field| out.optional(hash.get(field).map(Cell::payload)));
+    args[2..]
+        .iter()
+        .for_each(|field| out.optional(hash.get(field).map(Cell::payload)));
     Ok(())
 }
 
 pub(super) fn get_all(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let fields = listed(db.read(args[1], Kind::Hash)?.elements.iter());
     out.map(fields.len());
-    fields.iter().flat_map(|field| [field.name(), field.payload()]).for_each(|part| out.bulk(part));
+    fields
+        .iter()
+        .flat_map(|field| [field.name(), field.payload()])
+        .for_each(|part| out.bulk(part));
     Ok(())
 }
 
 /// Returns the same part of every field.
-pub(super) fn list(CommandCall { db, args, out }: CommandCall<'_>, part: fn(&Cell) -> &[u8]) -> Done {
-    out.strings(listed(db.read(args[1], Kind::Hash)?.elements.iter()).into_iter().map(part));
+pub(super) fn list(
+    CommandCall { db, args, out }: CommandCall<'_>,
+    part: fn(&Cell) -> &[u8],
+) -> Done {
+    out.strings(
+        listed(db.read(args[1], Kind::Hash)?.elements.iter())
+            .into_iter()
+            .map(part),
+    );
     Ok(())
 }
 
 pub(super) fn value_length(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
-    out.count(db.read(args[1], Kind::Hash)?.get(args[2]).map_or(0, |field| field.payload().len()));
+    out.count(
+        db.read(args[1], Kind::Hash)?
+            .get(args[2])
+            .map_or(0, |field| field.payload().len()),
+    );
     Ok(())
 }
 
@@ -54,5 +74,8 @@ pub(super) fn set_if_absent(CommandCall { db, args, out }: CommandCall<'_>) -> D
 /// Writes the fields that follow the key, and returns the number of new ones.
 fn put_fields(db: &mut Database, args: &[&[u8]]) -> Result<usize, Failure> {
     let (fields, mut hash) = (pairs(args, 2)?, db.open(args[1], Kind::Hash)?);
-    fields.iter().map(|[name, value]| db.put(&mut hash, name, value).map(usize::from)).sum()
+    fields
+        .iter()
+        .map(|[name, value]| db.put(&mut hash, name, value).map(usize::from))
+        .sum()
 }

@@ -23,7 +23,11 @@ pub(super) fn size(CommandCall { db, out, .. }: CommandCall<'_>) -> Done {
 
 /// Starts a new epoch, which hides all keys at once. The leader deletes them afterwards.
 pub(super) fn flush(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
-    if args.len() > 2 || args.get(1).is_some_and(|mode| !is(mode, "sync") && !is(mode, "async")) {
+    if args.len() > 2
+        || args
+            .get(1)
+            .is_some_and(|mode| !is(mode, "sync") && !is(mode, "async"))
+    {
         return Err(SYNTAX);
     }
     db.store.summary.epoch += u64::from(db.store.key_count() > 0);
@@ -33,8 +37,9 @@ pub(super) fn flush(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 
 pub(super) fn keys(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let (store, pattern) = (&db.store, checked_pattern(args[1])?);
-    let keys =
-        store.keys_of(&store.owned(), 0).filter(|key| store.is_current(key) && matches(pattern, key.name()));
+    let keys = store
+        .keys_of(&store.owned(), 0)
+        .filter(|key| store.is_current(key) && matches(pattern, key.name()));
     out.strings(keys.map(Cell::name).collect::<Vec<_>>().into_iter());
     Ok(())
 }
@@ -42,18 +47,30 @@ pub(super) fn keys(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 pub(super) fn random_key(CommandCall { db, out, .. }: CommandCall<'_>) -> Done {
     let rank = db.random_below(db.store.cells(CollectionId::KEYS).len().max(1));
     let (store, owned) = (&db.store, db.store.owned());
-    let start = store.cells(CollectionId::KEYS).nth(rank).map_or(0, |key| key.position);
+    let start = store
+        .cells(CollectionId::KEYS)
+        .nth(rank)
+        .map_or(0, |key| key.position);
     let mut keys = store.keys_of(&owned, start).chain(store.keys_of(&owned, 0));
     out.optional(keys.find(|key| store.is_current(key)).map(Cell::name));
     Ok(())
 }
 
 pub(super) fn scan(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
-    let (cursor, options) = (parse_cursor(args[1])?, ScanOptions::parse(&args[2..], None)?);
+    let (cursor, options) = (
+        parse_cursor(args[1])?,
+        ScanOptions::parse(&args[2..], None)?,
+    );
     let (store, owned) = (&db.store, db.store.owned());
     let (mut keys, next) = page(store.keys_of(&owned, cursor), options.count);
-    let has_type = |key: &Cell| options.type_name.is_none_or(|name| is(name, key.info().type_name()));
-    keys.retain(|key| store.is_current(key) && has_type(key) && matches(options.pattern, key.name()));
+    let has_type = |key: &Cell| {
+        options
+            .type_name
+            .is_none_or(|name| is(name, key.info().type_name()))
+    };
+    keys.retain(|key| {
+        store.is_current(key) && has_type(key) && matches(options.pattern, key.name())
+    });
     // At the end of a region, the scan continues in the next one.
     begin_page(out, next.unwrap_or(first_position(owned.end % SLOTS)));
     out.strings(keys.into_iter().map(Cell::name));
@@ -69,7 +86,11 @@ pub(super) fn scan_elements(CommandCall { db, args, out }: CommandCall<'_>, kind
     };
     cells.retain(|cell| matches(options.pattern, cell.name()));
     begin_page(out, next.unwrap_or(0));
-    let parts = if kind == Kind::Set || options.omits_payloads { 1 } else { 2 };
+    let parts = if kind == Kind::Set || options.omits_payloads {
+        1
+    } else {
+        2
+    };
     out.array(cells.len() * parts);
     cells
         .iter()
@@ -88,14 +109,21 @@ struct ScanOptions<'a> {
 impl<'a> ScanOptions<'a> {
     /// Parses the options for the elements of a collection, or for keys if `kind` is `None`.
     fn parse(arguments: &[&'a [u8]], kind: Option<Kind>) -> Result<Self, Failure> {
-        let mut options = Self { pattern: b"*", count: 10, type_name: None, omits_payloads: false };
+        let mut options = Self {
+            pattern: b"*",
+            count: 10,
+            type_name: None,
+            omits_payloads: false,
+        };
         let mut arguments = arguments.iter().copied();
         while let Some(word) = arguments.next() {
             let mut value = || arguments.next().ok_or(SYNTAX);
             match kind {
                 _ if is(word, "match") => options.pattern = checked_pattern(value()?)?,
                 _ if is(word, "count") => {
-                    let count = Some(integer(value()?)?).filter(|count| *count > 0).ok_or(SYNTAX)?;
+                    let count = Some(integer(value()?)?)
+                        .filter(|count| *count > 0)
+                        .ok_or(SYNTAX)?;
                     options.count = magnitude(count).min(SCAN_COUNT_MAX);
                 }
                 None if is(word, "type") => options.type_name = Some(checked_type(value()?)?),
@@ -112,7 +140,11 @@ impl<'a> ScanOptions<'a> {
 fn page<'a>(cells: impl Iterator<Item = &'a Cell>, count: usize) -> (Vec<&'a Cell>, Option<u64>) {
     let mut page: Vec<&Cell> = Vec::new();
     for cell in cells {
-        if page.len() >= count && page.last().is_some_and(|last| last.position != cell.position) {
+        if page.len() >= count
+            && page
+                .last()
+                .is_some_and(|last| last.position != cell.position)
+        {
             return (page, Some(cell.position));
         }
         page.push(cell);
@@ -126,7 +158,10 @@ fn begin_page(out: &mut ReplyWriter, cursor: u64) {
 }
 
 fn parse_cursor(argument: &[u8]) -> Result<u64, Failure> {
-    str::from_utf8(argument).ok().and_then(|text| text.parse().ok()).ok_or("ERR invalid cursor".into())
+    str::from_utf8(argument)
+        .ok()
+        .and_then(|text| text.parse().ok())
+        .ok_or("ERR invalid cursor".into())
 }
 
 fn checked_pattern(pattern: &[u8]) -> Result<&[u8], Failure> {
@@ -136,6 +171,10 @@ fn checked_pattern(pattern: &[u8]) -> Result<&[u8], Failure> {
 }
 
 fn checked_type(name: &[u8]) -> Result<&[u8], Failure> {
-    let is_known = ["string", "hash", "set", "zset", "list", "stream"].iter().any(|known| is(name, known));
-    is_known.then_some(name).ok_or_else(|| format!("ERR unknown type name '{}'", shown(name)).into())
+    let is_known = ["string", "hash", "set", "zset", "list", "stream"]
+        .iter()
+        .any(|known| is(name, known));
+    is_known
+        .then_some(name)
+        .ok_or_else(|| format!("ERR unknown type name '{}'", shown(name)).into())
 }

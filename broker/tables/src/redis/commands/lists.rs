@@ -4,8 +4,8 @@
 //! cell, and so does an insertion while there is a free position between the neighbours.
 
 use super::arguments::{
-    End, MultiPop, NO_SUCH_KEY, NOT_POSITIVE, SYNTAX, at_least, integer, is, magnitude, negatable, ranks,
-    wrong_arity,
+    End, MultiPop, NO_SUCH_KEY, NOT_POSITIVE, SYNTAX, at_least, integer, is, magnitude, negatable,
+    ranks, wrong_arity,
 };
 use super::{CommandCall, Done};
 use crate::redis::cell::{Cell, Kind, item_name};
@@ -22,7 +22,9 @@ const SIDES: [&str; 2] = ["left", "right"];
 
 pub(super) fn push(CommandCall { db, args, out }: CommandCall<'_>, end: End) -> Done {
     let mut list = db.open(args[1], Kind::List)?;
-    args[2..].iter().try_for_each(|value| push_one(db, &mut list, end, value))?;
+    args[2..]
+        .iter()
+        .try_for_each(|value| push_one(db, &mut list, end, value))?;
     out.count(db.content(&list).len());
     Ok(())
 }
@@ -39,7 +41,10 @@ pub(super) fn pop(CommandCall { db, args, out }: CommandCall<'_>, end: End) -> D
     if args.len() > 3 {
         return Err(wrong_arity(args));
     }
-    let count = args.get(2).map(|count| at_least(0, count, NOT_POSITIVE)).transpose()?;
+    let count = args
+        .get(2)
+        .map(|count| at_least(0, count, NOT_POSITIVE))
+        .transpose()?;
     let exists = db.store.key(args[1]).is_some();
     let items = take(db, args[1], end, count.unwrap_or(1))?;
     match count {
@@ -64,13 +69,23 @@ pub(super) fn pop_first_of(CommandCall { db, args, out }: CommandCall<'_>) -> Do
 }
 
 pub(super) fn move_item(call: CommandCall<'_>) -> Done {
-    let (from, to) = (End::parse(call.args[3], SIDES)?, End::parse(call.args[4], SIDES)?);
+    let (from, to) = (
+        End::parse(call.args[3], SIDES)?,
+        End::parse(call.args[4], SIDES)?,
+    );
     move_between(call, from, to)
 }
 
-pub(super) fn move_between(CommandCall { db, args, out }: CommandCall<'_>, from: End, to: End) -> Done {
+pub(super) fn move_between(
+    CommandCall { db, args, out }: CommandCall<'_>,
+    from: End,
+    to: End,
+) -> Done {
     let mut source = db.open(args[1], Kind::List)?;
-    let item = from.walk(db.content(&source).elements.iter()).next().cloned();
+    let item = from
+        .walk(db.content(&source).elements.iter())
+        .next()
+        .cloned();
     out.optional(item.as_ref().map(Cell::payload));
     let Some(item) = item else { return Ok(()) };
     // The push comes first, so that rotating a list of one item does not delete its key and time to live.
@@ -80,15 +95,23 @@ pub(super) fn move_between(CommandCall { db, args, out }: CommandCall<'_>, from:
 
 pub(super) fn get(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let items = &db.read(args[1], Kind::List)?.elements;
-    let item = if items.is_empty() { None } else { at_index(items, integer(args[2])?) };
+    let item = if items.is_empty() {
+        None
+    } else {
+        at_index(items, integer(args[2])?)
+    };
     out.optional(item.map(Cell::payload));
     Ok(())
 }
 
 pub(super) fn set(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let mut list = db.open(args[1], Kind::List)?;
-    let items = Some(&db.content(&list).elements).filter(|items| !items.is_empty()).ok_or(NO_SUCH_KEY)?;
-    let item = at_index(items, integer(args[2])?).ok_or("ERR index out of range")?.clone();
+    let items = Some(&db.content(&list).elements)
+        .filter(|items| !items.is_empty())
+        .ok_or(NO_SUCH_KEY)?;
+    let item = at_index(items, integer(args[2])?)
+        .ok_or("ERR index out of range")?
+        .clone();
     out.ok();
     db.put(&mut list, item.name(), args[3]).map(drop)
 }
@@ -103,26 +126,45 @@ pub(super) fn range(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 }
 
 pub(super) fn trim(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
-    let (first, last, mut list) = (integer(args[2])?, integer(args[3])?, db.open(args[1], Kind::List)?);
+    let (first, last, mut list) = (
+        integer(args[2])?,
+        integer(args[3])?,
+        db.open(args[1], Kind::List)?,
+    );
     let items = &db.content(&list).elements;
     let kept = ranks(first, last, items.len());
-    let removed: Vec<Cell> =
-        items.range(0..kept.start).chain(items.range(kept.end..items.len())).cloned().collect();
+    let removed: Vec<Cell> = items
+        .range(0..kept.start)
+        .chain(items.range(kept.end..items.len()))
+        .cloned()
+        .collect();
     out.ok();
     db.remove_all(&mut list, &removed)
 }
 
 pub(super) fn remove(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let (count, mut list) = (negatable(args[2])?, db.open(args[1], Kind::List)?);
-    let items = if count < 0 { End::High } else { End::Low }.walk(db.content(&list).elements.iter());
-    let limit = if count == 0 { usize::MAX } else { magnitude(count) };
-    let removed: Vec<Cell> = items.filter(|item| item.payload() == args[3]).take(limit).cloned().collect();
+    let items =
+        if count < 0 { End::High } else { End::Low }.walk(db.content(&list).elements.iter());
+    let limit = if count == 0 {
+        usize::MAX
+    } else {
+        magnitude(count)
+    };
+    let removed: Vec<Cell> = items
+        .filter(|item| item.payload() == args[3])
+        .take(limit)
+        .cloned()
+        .collect();
     out.count(removed.len());
     db.remove_all(&mut list, &removed)
 }
 
 pub(super) fn insert(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
-    let (side, mut list) = (End::parse(args[2], ["before", "after"])?, db.open(args[1], Kind::List)?);
+    let (side, mut list) = (
+        End::parse(args[2], ["before", "after"])?,
+        db.open(args[1], Kind::List)?,
+    );
     let items = &db.content(&list).elements;
     let Some(pivot) = items.iter().position(|item| item.payload() == args[3]) else {
         out.integer(if items.is_empty() { 0 } else { -1 });
@@ -141,7 +183,9 @@ pub(super) fn find(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     for option in args[3..].chunks(2) {
         match option {
             [word, value] if is(word, "rank") => {
-                rank = Some(negatable(value)?).filter(|it| *it != 0).ok_or(ZERO_RANK)?
+                rank = Some(negatable(value)?)
+                    .filter(|it| *it != 0)
+                    .ok_or(ZERO_RANK)?
             }
             [word, value] if is(word, "count") => {
                 count = Some(at_least(0, value, "ERR COUNT can't be negative")?)
@@ -153,11 +197,20 @@ pub(super) fn find(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
         }
     }
     let items = &db.read(args[1], Kind::List)?.elements;
-    let (from, or_all) =
-        (if rank < 0 { End::High } else { End::Low }, |limit| if limit == 0 { usize::MAX } else { limit });
-    let indexed = from.walk(0..items.len()).zip(from.walk(items.iter())).take(or_all(examined));
-    let matches = indexed.filter(|(_, item)| item.payload() == args[2]).skip(magnitude(rank) - 1);
-    let indexes: Vec<usize> = matches.take(or_all(count.unwrap_or(1))).map(|(index, _)| index).collect();
+    let (from, or_all) = (if rank < 0 { End::High } else { End::Low }, |limit| {
+        if limit == 0 { usize::MAX } else { limit }
+    });
+    let indexed = from
+        .walk(0..items.len())
+        .zip(from.walk(items.iter()))
+        .take(or_all(examined));
+    let matches = indexed
+        .filter(|(_, item)| item.payload() == args[2])
+        .skip(magnitude(rank) - 1);
+    let indexes: Vec<usize> = matches
+        .take(or_all(count.unwrap_or(1)))
+        .map(|(index, _)| index)
+        .collect();
     match count {
         Some(_) => out.array(indexes.len()),
         None if indexes.is_empty() => out.null(),
@@ -174,26 +227,46 @@ const NO_POSITION: &str = "ERR no item can be added here, because the list has r
     insertions at this place. Move its items to a new list";
 
 fn at_index(items: &SortedCells, index: i64) -> Option<&Cell> {
-    items.nth(if index < 0 { items.len().checked_sub(magnitude(index))? } else { magnitude(index) })
+    items.nth(if index < 0 {
+        items.len().checked_sub(magnitude(index))?
+    } else {
+        magnitude(index)
+    })
 }
 
 fn take(db: &mut Database, name: &[u8], end: End, count: usize) -> Result<Vec<Cell>, Failure> {
     let mut list = db.open(name, Kind::List)?;
-    let items: Vec<Cell> = end.walk(db.content(&list).elements.iter()).take(count).cloned().collect();
+    let items: Vec<Cell> = end
+        .walk(db.content(&list).elements.iter())
+        .take(count)
+        .cloned()
+        .collect();
     db.remove_all(&mut list, &items).map(|()| items)
 }
 
 fn push_one(db: &mut Database, list: &mut OpenCollection<'_>, end: End, value: &[u8]) -> Done {
     let items = &db.content(list).elements;
     let position = match end {
-        End::Low => items.first().map(|first| first.position.checked_sub(STRIDE)),
+        End::Low => items
+            .first()
+            .map(|first| first.position.checked_sub(STRIDE)),
         End::High => items.last().map(|last| last.position.checked_add(STRIDE)),
     };
-    db.put(list, item_name(position.unwrap_or(Some(1 << 63)).ok_or(NO_POSITION)?).as_bytes(), value).map(drop)
+    db.put(
+        list,
+        item_name(position.unwrap_or(Some(1 << 63)).ok_or(NO_POSITION)?).as_bytes(),
+        value,
+    )
+    .map(drop)
 }
 
 /// Inserts an item at `rank`, between two others. If no position is free there, the nearest items are spread out.
-fn insert_inside(db: &mut Database, list: &mut OpenCollection<'_>, rank: usize, value: &[u8]) -> Done {
+fn insert_inside(
+    db: &mut Database,
+    list: &mut OpenCollection<'_>,
+    rank: usize,
+    value: &[u8],
+) -> Done {
     let items = &db.content(list).elements;
     let position = |rank| items.nth(rank).map_or(0, |item| item.position);
     let mut radius = 0;
@@ -201,18 +274,28 @@ fn insert_inside(db: &mut Database, list: &mut OpenCollection<'_>, rank: usize, 
     let (moved, base, stride) = loop {
         let moved = rank - radius.min(rank - 1)..items.len().min(rank + radius);
         let (base, gaps) = (position(moved.start - 1), moved.len() as u64 + 2);
-        let limit = items.nth(moved.end).map_or(base.saturating_add(gaps * STRIDE), |item| item.position);
+        let limit = items
+            .nth(moved.end)
+            .map_or(base.saturating_add(gaps * STRIDE), |item| item.position);
         let stride = (limit - base) / gaps;
         if stride >= if radius == 0 { 1 } else { SPREAD_STRIDE_MIN } {
             break (moved, base, stride);
         }
-        radius = Some(radius * 2 + 1).filter(|radius| *radius <= items.len() * 2).ok_or(NO_POSITION)?;
+        radius = Some(radius * 2 + 1)
+            .filter(|radius| *radius <= items.len() * 2)
+            .ok_or(NO_POSITION)?;
     };
     let old: Vec<Cell> = items.range(moved.clone()).cloned().collect();
-    old.iter().try_for_each(|item| db.remove(list, item.name()).map(drop))?;
+    old.iter()
+        .try_for_each(|item| db.remove(list, item.name()).map(drop))?;
     let (before, after) = old.split_at(rank - moved.start);
-    let values = before.iter().map(Cell::payload).chain([value]).chain(after.iter().map(Cell::payload));
-    (1..)
-        .zip(values)
-        .try_for_each(|(nth, value)| db.put(list, item_name(base + nth * stride).as_bytes(), value).map(drop))
+    let values = before
+        .iter()
+        .map(Cell::payload)
+        .chain([value])
+        .chain(after.iter().map(Cell::payload));
+    (1..).zip(values).try_for_each(|(nth, value)| {
+        db.put(list, item_name(base + nth * stride).as_bytes(), value)
+            .map(drop)
+    })
 }

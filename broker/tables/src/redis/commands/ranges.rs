@@ -20,12 +20,19 @@ pub(super) enum By {
 
 pub(super) fn count(CommandCall { db, args, out }: CommandCall<'_>, by: By) -> Done {
     let bounds = Bounds::parse(by, args[2], args[3])?;
-    out.count(bounds.ranks(&db.read(args[1], Kind::SortedSet)?.by_score, End::Low).len());
+    out.count(
+        bounds
+            .ranks(&db.read(args[1], Kind::SortedSet)?.by_score, End::Low)
+            .len(),
+    );
     Ok(())
 }
 
 pub(super) fn remove(CommandCall { db, args, out }: CommandCall<'_>, by: By) -> Done {
-    let (bounds, mut set) = (Bounds::parse(by, args[2], args[3])?, db.open(args[1], Kind::SortedSet)?);
+    let (bounds, mut set) = (
+        Bounds::parse(by, args[2], args[3])?,
+        db.open(args[1], Kind::SortedSet)?,
+    );
     let all = &db.content(&set).by_score;
     let members: Vec<Cell> = all.range(bounds.ranks(all, End::Low)).cloned().collect();
     out.count(members.len());
@@ -33,7 +40,10 @@ pub(super) fn remove(CommandCall { db, args, out }: CommandCall<'_>, by: By) -> 
 }
 
 /// Implements `ZRANGE`, and the older commands whose name fixes the kind of bounds and the direction.
-pub(super) fn read(CommandCall { db, args, out }: CommandCall<'_>, fixed: Option<(By, End)>) -> Done {
+pub(super) fn read(
+    CommandCall { db, args, out }: CommandCall<'_>,
+    fixed: Option<(By, End)>,
+) -> Done {
     let query = RangeQuery::parse(&args[2..], fixed)?;
     let all = &db.read(args[1], Kind::SortedSet)?.by_score;
     let ranks = query.ranks(all);
@@ -47,8 +57,9 @@ pub(super) fn read(CommandCall { db, args, out }: CommandCall<'_>, fixed: Option
 }
 
 pub(super) fn store(call: CommandCall<'_>) -> Done {
-    let query =
-        Some(RangeQuery::parse(&call.args[3..], None)?).filter(|query| !query.has_scores).ok_or(SYNTAX)?;
+    let query = Some(RangeQuery::parse(&call.args[3..], None)?)
+        .filter(|query| !query.has_scores)
+        .ok_or(SYNTAX)?;
     let all = &call.db.read(call.args[2], Kind::SortedSet)?.by_score;
     let members: Vec<Cell> = all.range(query.ranks(all)).cloned().collect();
     scores::store(call, &members)
@@ -89,20 +100,37 @@ impl<'a> RangeQuery<'a> {
                 );
             }
             (By::Name, _) if has_scores => {
-                return Err("ERR syntax error, WITHSCORES not supported in combination with BYLEX".into());
+                return Err(
+                    "ERR syntax error, WITHSCORES not supported in combination with BYLEX".into(),
+                );
             }
             (By::Rank, _) | (_, End::Low) => Bounds::parse(by, arguments[0], arguments[1])?,
             (_, End::High) => Bounds::parse(by, arguments[1], arguments[0])?,
         };
-        Ok(Self { bounds, from, limit: if by == By::Rank { (0, -1) } else { limit }, has_scores })
+        Ok(Self {
+            bounds,
+            from,
+            limit: if by == By::Rank { (0, -1) } else { limit },
+            has_scores,
+        })
     }
 
     fn ranks(&self, all: &SortedCells) -> Range<usize> {
         let within = self.bounds.ranks(all, self.from);
-        let at_most = |number: i64, max: usize| if number < 0 { max } else { magnitude(number).min(max) };
+        let at_most = |number: i64, max: usize| {
+            if number < 0 {
+                max
+            } else {
+                magnitude(number).min(max)
+            }
+        };
         let skipped = at_most(self.limit.0, within.len());
         let count = at_most(self.limit.1, within.len() - skipped);
-        let start = if self.from == End::Low { within.start + skipped } else { within.end - skipped - count };
+        let start = if self.from == End::Low {
+            within.start + skipped
+        } else {
+            within.end - skipped - count
+        };
         start..start + count
     }
 }
@@ -122,7 +150,9 @@ enum Bound<'a> {
 impl<'a> Bounds<'a> {
     fn parse(by: By, low: &'a [u8], high: &'a [u8]) -> Result<Self, Failure> {
         let score = |text: &[u8]| {
-            let (number, is_open) = text.strip_prefix(b"(").map_or((text, false), |number| (number, true));
+            let (number, is_open) = text
+                .strip_prefix(b"(")
+                .map_or((text, false), |number| (number, true));
             let score = parse_float(number).ok_or("ERR min or max is not a float")?;
             Ok::<_, Failure>(Bound::Score(score_position(score), is_open))
         };
@@ -144,7 +174,11 @@ impl<'a> Bounds<'a> {
         match self {
             Self::Ranks(first, last) => {
                 let counted = ranks(*first, *last, all.len());
-                if from == End::Low { counted } else { all.len() - counted.end..all.len() - counted.start }
+                if from == End::Low {
+                    counted
+                } else {
+                    all.len() - counted.end..all.len() - counted.start
+                }
             }
             Self::Values(low, high) => {
                 let start = low.rank(all, End::Low);

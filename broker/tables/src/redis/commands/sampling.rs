@@ -20,7 +20,8 @@ pub(super) fn sample(CommandCall { db, args, out }: CommandCall<'_>, kind: Kind)
     };
     if count.is_some_and(|count| count < 0 && count.unsigned_abs() > SAMPLES_MAX) {
         return Err(
-            "ERR value is out of range: a negative count can request at most 1,000,000 elements".into()
+            "ERR value is out of range: a negative count can request at most 1,000,000 elements"
+                .into(),
         );
     }
     let len = db.read(args[1], kind)?.len();
@@ -31,7 +32,9 @@ pub(super) fn sample(CommandCall { db, args, out }: CommandCall<'_>, kind: Kind)
     let cells = db.read(args[1], kind)?.elements.pick(ranks.into_iter());
     match count {
         None => out.optional(cells.first().map(|cell| cell.name())),
-        Some(_) => Layout::of_option(has_payloads, out).write(out, kind, cells.len(), cells.into_iter()),
+        Some(_) => {
+            Layout::of_option(has_payloads, out).write(out, kind, cells.len(), cells.into_iter())
+        }
     }
     Ok(())
 }
@@ -40,10 +43,19 @@ pub(super) fn pop(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     if args.len() > 3 {
         return Err(SYNTAX);
     }
-    let count = args.get(2).map(|count| at_least(0, count, NOT_POSITIVE)).transpose()?;
+    let count = args
+        .get(2)
+        .map(|count| at_least(0, count, NOT_POSITIVE))
+        .transpose()?;
     let mut set = db.open(args[1], Kind::Set)?;
     let ranks = distinct_ranks(db, db.content(&set).len(), count.unwrap_or(1));
-    let members: Vec<Cell> = db.content(&set).elements.pick(ranks.into_iter()).into_iter().cloned().collect();
+    let members: Vec<Cell> = db
+        .content(&set)
+        .elements
+        .pick(ranks.into_iter())
+        .into_iter()
+        .cloned()
+        .collect();
     if count.is_some() {
         out.set(members.len());
         members.iter().for_each(|member| out.bulk(member.name()));

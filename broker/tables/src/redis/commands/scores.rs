@@ -12,12 +12,16 @@ use raftline_proto::resp::reply::ReplyWriter;
 /// Implements `ZADD`, and `ZINCRBY` if `always_increments` is set.
 pub(super) fn add(CommandCall { db, args, out }: CommandCall<'_>, always_increments: bool) -> Done {
     const OPTIONS: [&str; 6] = ["nx", "xx", "gt", "lt", "ch", "incr"];
-    let option_count =
-        args[2..].iter().take_while(|word| OPTIONS.iter().any(|option| is(word, option))).count();
+    let option_count = args[2..]
+        .iter()
+        .take_while(|word| OPTIONS.iter().any(|option| is(word, option)))
+        .count();
     let (options, rest) = args[2..].split_at(option_count);
     let [nx, xx, gt, lt, counts_changed, incr] =
         OPTIONS.map(|option| options.iter().any(|word| is(word, option)));
-    let (pairs @ [_, ..], []) = rest.as_chunks::<2>() else { return Err(SYNTAX) };
+    let (pairs @ [_, ..], []) = rest.as_chunks::<2>() else {
+        return Err(SYNTAX);
+    };
     let increments = incr || always_increments;
     if nx && xx {
         return Err("ERR XX and NX options at the same time are not compatible".into());
@@ -26,8 +30,11 @@ pub(super) fn add(CommandCall { db, args, out }: CommandCall<'_>, always_increme
     } else if increments && pairs.len() > 1 {
         return Err("ERR INCR option supports a single increment-element pair".into());
     }
-    let scores: Vec<f64> =
-        pairs.iter().map(|[score, _]| parse_float(score)).collect::<Option<_>>().ok_or(NOT_FLOAT)?;
+    let scores: Vec<f64> = pairs
+        .iter()
+        .map(|[score, _]| parse_float(score))
+        .collect::<Option<_>>()
+        .ok_or(NOT_FLOAT)?;
     let (mut set, mut counted, mut result) = (db.open(args[1], Kind::SortedSet)?, 0, None);
     for ([_, member], score) in pairs.iter().zip(scores) {
         let old = db.content(&set).get(member).map(Cell::score);
@@ -55,14 +62,21 @@ pub(super) fn add(CommandCall { db, args, out }: CommandCall<'_>, always_increme
 }
 
 pub(super) fn get(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
-    write_score(out, db.read(args[1], Kind::SortedSet)?.get(args[2]).map(Cell::payload));
+    write_score(
+        out,
+        db.read(args[1], Kind::SortedSet)?
+            .get(args[2])
+            .map(Cell::payload),
+    );
     Ok(())
 }
 
 pub(super) fn get_many(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let set = db.read(args[1], Kind::SortedSet)?;
     out.array(args.len() - 2);
-    args[2..].iter().for_each(|member| write_score(out, set.get(member).map(Cell::payload)));
+    args[2..]
+        .iter()
+        .for_each(|member| write_score(out, set.get(member).map(Cell::payload)));
     Ok(())
 }
 
@@ -82,11 +96,17 @@ pub(super) fn rank(CommandCall { db, args, out }: CommandCall<'_>, from: End) ->
         return Ok(());
     };
     let place = (score_position(member.score()), member.name());
-    let rank = set.by_score.rank(|other| (other.position, other.name()) < place);
+    let rank = set
+        .by_score
+        .rank(|other| (other.position, other.name()) < place);
     if has_score {
         out.array(2);
     }
-    out.count(if from == End::Low { rank } else { set.len() - 1 - rank });
+    out.count(if from == End::Low {
+        rank
+    } else {
+        set.len() - 1 - rank
+    });
     if has_score {
         out.double(member.payload());
     }
@@ -97,9 +117,16 @@ pub(super) fn pop(CommandCall { db, args, out }: CommandCall<'_>, end: End) -> D
     if args.len() > 3 {
         return Err(SYNTAX);
     }
-    let count = args.get(2).map(|count| at_least(0, count, NOT_POSITIVE)).transpose()?;
+    let count = args
+        .get(2)
+        .map(|count| at_least(0, count, NOT_POSITIVE))
+        .transpose()?;
     let members = take(db, args[1], end, count.unwrap_or(1))?;
-    let layout = if count.is_some() { Layout::of_option(true, out) } else { Layout::Flat };
+    let layout = if count.is_some() {
+        Layout::of_option(true, out)
+    } else {
+        Layout::Flat
+    };
     layout.write(out, Kind::SortedSet, members.len(), members.iter());
     Ok(())
 }
@@ -121,12 +148,19 @@ pub(super) fn pop_first_of(CommandCall { db, args, out }: CommandCall<'_>) -> Do
 pub(super) fn store(CommandCall { db, args, out }: CommandCall<'_>, members: &[Cell]) -> Done {
     out.count(members.len());
     let mut target = db.replace(args[1], Kind::SortedSet)?;
-    members.iter().try_for_each(|member| db.put(&mut target, member.name(), member.payload()).map(drop))
+    members.iter().try_for_each(|member| {
+        db.put(&mut target, member.name(), member.payload())
+            .map(drop)
+    })
 }
 
 fn take(db: &mut Database, name: &[u8], end: End, count: usize) -> Result<Vec<Cell>, Failure> {
     let mut set = db.open(name, Kind::SortedSet)?;
-    let members: Vec<Cell> = end.walk(db.content(&set).by_score.iter()).take(count).cloned().collect();
+    let members: Vec<Cell> = end
+        .walk(db.content(&set).by_score.iter())
+        .take(count)
+        .cloned()
+        .collect();
     db.remove_all(&mut set, &members).map(|()| members)
 }
 

@@ -21,7 +21,8 @@ pub(super) enum SetOperation {
 impl SetOperation {
     /// Returns one cell for each member of the result. There must be at least one set.
     pub fn members<'a>(self, sets: &[&'a Collection]) -> Vec<&'a Cell> {
-        let has = |set: &&Collection, cell: &Cell| set.elements.get(cell.position, cell.name()).is_some();
+        let has =
+            |set: &&Collection, cell: &Cell| set.elements.get(cell.position, cell.name()).is_some();
         match self {
             Self::Union => {
                 let mut all: Vec<&Cell> = sets.iter().flat_map(|set| set.elements.iter()).collect();
@@ -31,11 +32,17 @@ impl SetOperation {
             }
             Self::Intersection => {
                 let smallest = sets.iter().min_by_key(|set| set.len()).unwrap_or(&sets[0]);
-                smallest.elements.iter().filter(|cell| sets.iter().all(|set| has(set, cell))).collect()
+                smallest
+                    .elements
+                    .iter()
+                    .filter(|cell| sets.iter().all(|set| has(set, cell)))
+                    .collect()
             }
-            Self::Difference => {
-                sets[0].elements.iter().filter(|cell| !sets[1..].iter().any(|set| has(set, cell))).collect()
-            }
+            Self::Difference => sets[0]
+                .elements
+                .iter()
+                .filter(|cell| !sets[1..].iter().any(|set| has(set, cell)))
+                .collect(),
         }
     }
 }
@@ -48,7 +55,9 @@ pub(super) fn add(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 pub(super) fn contains_many(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let set = db.read(args[1], Kind::Set)?;
     out.array(args.len() - 2);
-    args[2..].iter().for_each(|member| out.flag(set.get(member).is_some()));
+    args[2..]
+        .iter()
+        .for_each(|member| out.flag(set.get(member).is_some()));
     Ok(())
 }
 
@@ -65,18 +74,30 @@ pub(super) fn move_member(CommandCall { db, args, out }: CommandCall<'_>) -> Don
     Ok(())
 }
 
-pub(super) fn combine(CommandCall { db, args, out }: CommandCall<'_>, operation: SetOperation) -> Done {
+pub(super) fn combine(
+    CommandCall { db, args, out }: CommandCall<'_>,
+    operation: SetOperation,
+) -> Done {
     let members = listed(operation.members(&read_sets(db, &args[1..])?).into_iter());
     out.set(members.len());
     members.iter().for_each(|member| out.bulk(member.name()));
     Ok(())
 }
 
-pub(super) fn store(CommandCall { db, args, out }: CommandCall<'_>, operation: SetOperation) -> Done {
-    let members: Vec<Cell> = operation.members(&read_sets(db, &args[2..])?).into_iter().cloned().collect();
+pub(super) fn store(
+    CommandCall { db, args, out }: CommandCall<'_>,
+    operation: SetOperation,
+) -> Done {
+    let members: Vec<Cell> = operation
+        .members(&read_sets(db, &args[2..])?)
+        .into_iter()
+        .cloned()
+        .collect();
     out.count(members.len());
     let mut target = db.replace(args[1], Kind::Set)?;
-    members.iter().try_for_each(|member| db.put(&mut target, member.name(), &[]).map(drop))
+    members
+        .iter()
+        .try_for_each(|member| db.put(&mut target, member.name(), &[]).map(drop))
 }
 
 pub(super) fn count_intersection(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
@@ -84,7 +105,12 @@ pub(super) fn count_intersection(CommandCall { db, args, out }: CommandCall<'_>)
     let split = args[2..].split_at_checked(key_count);
     let (keys, options) = split.ok_or("ERR Number of keys can't be greater than number of args")?;
     let limit = parse_limit(options)?;
-    out.count(SetOperation::Intersection.members(&read_sets(db, keys)?).len().min(limit));
+    out.count(
+        SetOperation::Intersection
+            .members(&read_sets(db, keys)?)
+            .len()
+            .min(limit),
+    );
     Ok(())
 }
 
@@ -98,7 +124,12 @@ pub(super) fn parse_limit(options: &[&[u8]]) -> Result<usize, Failure> {
 }
 
 fn read_sets<'a>(db: &'a Database, names: &[&[u8]]) -> Result<Vec<&'a Collection>, Failure> {
-    checked_inputs(names.iter().map(|name| db.read(name, Kind::Set)).collect::<Result<_, _>>()?)
+    checked_inputs(
+        names
+            .iter()
+            .map(|name| db.read(name, Kind::Set))
+            .collect::<Result<_, _>>()?,
+    )
 }
 
 /// Rejects inputs that would occupy the region's thread for many seconds, such as one large set named many times.
@@ -112,7 +143,10 @@ pub(super) fn checked_inputs(sets: Vec<&Collection>) -> Result<Vec<&Collection>,
 /// Adds members, and returns the number of new ones.
 fn add_members(db: &mut Database, name: &[u8], members: &[&[u8]]) -> Result<usize, Failure> {
     let mut set = db.open(name, Kind::Set)?;
-    let mut add =
-        |member| Ok(usize::from(db.content(&set).get(member).is_none() && db.put(&mut set, member, &[])?));
+    let mut add = |member| {
+        Ok(usize::from(
+            db.content(&set).get(member).is_none() && db.put(&mut set, member, &[])?,
+        ))
+    };
     members.iter().map(|member| add(member)).sum()
 }

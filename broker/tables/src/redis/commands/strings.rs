@@ -17,7 +17,9 @@ pub(super) fn get(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 
 pub(super) fn get_many(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     out.array(args.len() - 1);
-    args[1..].iter().for_each(|name| out.optional(db.string(name).unwrap_or(None)));
+    args[1..]
+        .iter()
+        .for_each(|name| out.optional(db.string(name).unwrap_or(None)));
     Ok(())
 }
 
@@ -35,7 +37,11 @@ pub(super) fn get_range(CommandCall { db, args, out }: CommandCall<'_>) -> Done 
 
 /// Converts inclusive indexes into a string. Unlike in a list, an end before the start of the string means index 0.
 pub(super) fn substring(first: i64, last: i64, len: usize) -> Range<usize> {
-    if last < 0 && first < 0 && first > last { 0..0 } else { ranks(first, last.max(-signed(len)), len) }
+    if last < 0 && first < 0 && first > last {
+        0..0
+    } else {
+        ranks(first, last.max(-signed(len)), len)
+    }
 }
 
 pub(super) fn set(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
@@ -56,24 +62,37 @@ pub(super) fn set(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
         (false, true) => out.ok(),
         (false, false) => out.null(),
     }
-    if is_allowed { db.set_string(name, args[2], expires_at) } else { Ok(()) }
+    if is_allowed {
+        db.set_string(name, args[2], expires_at)
+    } else {
+        Ok(())
+    }
 }
 
 pub(super) fn set_expiring(CommandCall { db, args, out }: CommandCall<'_>, unit: TimeUnit) -> Done {
     out.ok();
-    db.set_string(args[1], args[3], Some(unit.positive_deadline(args[2], db.now, args)?))
+    db.set_string(
+        args[1],
+        args[3],
+        Some(unit.positive_deadline(args[2], db.now, args)?),
+    )
 }
 
 pub(super) fn set_many(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     out.ok();
-    pairs(args, 1)?.iter().try_for_each(|[name, value]| db.set_string(name, value, None))
+    pairs(args, 1)?
+        .iter()
+        .try_for_each(|[name, value]| db.set_string(name, value, None))
 }
 
 pub(super) fn set_many_if_absent(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let pairs = pairs(args, 1)?;
     let are_absent = pairs.iter().all(|[name, _]| db.store.key(name).is_none());
     out.flag(are_absent);
-    pairs.iter().filter(|_| are_absent).try_for_each(|[name, value]| db.set_string(name, value, None))
+    pairs
+        .iter()
+        .filter(|_| are_absent)
+        .try_for_each(|[name, value]| db.set_string(name, value, None))
 }
 
 pub(super) fn get_and_set(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
@@ -87,8 +106,11 @@ pub(super) fn get_and_delete(CommandCall { db, args, out }: CommandCall<'_>) -> 
 }
 
 pub(super) fn get_and_expire(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
-    let SetOptions { lifetime, condition: None, returns_old: false } =
-        SetOptions::parse(&args[2..], "persist")?
+    let SetOptions {
+        lifetime,
+        condition: None,
+        returns_old: false,
+    } = SetOptions::parse(&args[2..], "persist")?
     else {
         return Err(SYNTAX);
     };
@@ -99,7 +121,14 @@ pub(super) fn get_and_expire(CommandCall { db, args, out }: CommandCall<'_>) -> 
     let key = db.string_key(args[1])?.cloned();
     out.optional(key.as_ref().map(Cell::value));
     match key.filter(|key| lifetime.is_some() && key.info().expires_at.or(expires_at).is_some()) {
-        Some(key) => db.set_key(args[1], KeyInfo { expires_at, ..key.info() }, key.value()),
+        Some(key) => db.set_key(
+            args[1],
+            KeyInfo {
+                expires_at,
+                ..key.info()
+            },
+            key.value(),
+        ),
         None => Ok(()),
     }
 }
@@ -117,7 +146,9 @@ pub(super) fn append(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 }
 
 pub(super) fn set_range(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
-    let offset = Some(integer(args[2])?).filter(|offset| *offset >= 0).ok_or("ERR offset is out of range")?;
+    let offset = Some(integer(args[2])?)
+        .filter(|offset| *offset >= 0)
+        .ok_or("ERR offset is out of range")?;
     let old = db.string(args[1])?.unwrap_or_default();
     if args[3].is_empty() {
         out.count(old.len());
@@ -180,7 +211,11 @@ impl<'a> SetOptions<'a> {
                     _ if is(word, "ifeq") => Condition::Equal(arguments.next().ok_or(SYNTAX)?),
                     _ => return Err(SYNTAX),
                 };
-                if options.condition.replace(condition).is_some_and(|earlier| earlier != condition) {
+                if options
+                    .condition
+                    .replace(condition)
+                    .is_some_and(|earlier| earlier != condition)
+                {
                     return Err(SYNTAX);
                 }
             }
@@ -191,7 +226,9 @@ impl<'a> SetOptions<'a> {
     fn set_lifetime(&mut self, lifetime: Lifetime<'a>) -> Done {
         match (self.lifetime.replace(lifetime), lifetime) {
             (None, _) | (Some(Lifetime::Keyword), Lifetime::Keyword) => Ok(()),
-            (Some(Lifetime::Until(earlier, _)), Lifetime::Until(unit, _)) if earlier == unit => Ok(()),
+            (Some(Lifetime::Until(earlier, _)), Lifetime::Until(unit, _)) if earlier == unit => {
+                Ok(())
+            }
             _ => Err(SYNTAX),
         }
     }

@@ -13,14 +13,18 @@ use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 
-pub(super) fn combine(CommandCall { db, args, out }: CommandCall<'_>, operation: SetOperation) -> Done {
+pub(super) fn combine(
+    CommandCall { db, args, out }: CommandCall<'_>,
+    operation: SetOperation,
+) -> Done {
     let (members, has_scores) = evaluate(read_inputs(db, args, 1)?, operation, format_signed)?;
     Layout::of_option(has_scores, out).write(out, Kind::SortedSet, members.len(), members.iter());
     Ok(())
 }
 
 pub(super) fn store(call: CommandCall<'_>, operation: SetOperation) -> Done {
-    let (members, false) = evaluate(read_inputs(call.db, call.args, 2)?, operation, format_score)? else {
+    let (members, false) = evaluate(read_inputs(call.db, call.args, 2)?, operation, format_score)?
+    else {
         return Err(SYNTAX);
     };
     scores::store(call, &members)
@@ -34,7 +38,11 @@ pub(super) fn count_intersection(CommandCall { db, args, out }: CommandCall<'_>)
 
 /// Formats a score that is returned without being stored. Redis keeps the sign of such a zero.
 fn format_signed(score: f64) -> String {
-    if score == 0.0 && score.is_sign_negative() { "-0".into() } else { format_score(score) }
+    if score == 0.0 && score.is_sign_negative() {
+        "-0".into()
+    } else {
+        format_score(score)
+    }
 }
 
 /// The input sets of a command, and the options after their keys.
@@ -48,11 +56,23 @@ fn read_inputs<'a>(
 ) -> Result<InputSets<'a>, Failure> {
     let count = integer(args[count_at])?;
     if count < 1 {
-        return Err(format!("ERR at least 1 input key is needed for '{}' command", command_name(args)).into());
+        return Err(format!(
+            "ERR at least 1 input key is needed for '{}' command",
+            command_name(args)
+        )
+        .into());
     }
-    let (names, options) = args[count_at + 1..].split_at_checked(magnitude(count)).ok_or(SYNTAX)?;
-    let read = |name: &&[u8]| db.read(name, Kind::SortedSet).or_else(|_| db.read(name, Kind::Set));
-    Ok((checked_inputs(names.iter().map(read).collect::<Result<_, _>>()?)?, options))
+    let (names, options) = args[count_at + 1..]
+        .split_at_checked(magnitude(count))
+        .ok_or(SYNTAX)?;
+    let read = |name: &&[u8]| {
+        db.read(name, Kind::SortedSet)
+            .or_else(|_| db.read(name, Kind::Set))
+    };
+    Ok((
+        checked_inputs(names.iter().map(read).collect::<Result<_, _>>()?)?,
+        options,
+    ))
 }
 
 /// Returns the members of the result in order, and whether `WITHSCORES` was given.
@@ -69,15 +89,30 @@ fn evaluate(
         if is(word, "withscores") {
             has_scores = true;
         } else if is_weighted && is(word, "weights") && rest.len() >= sets.len() {
-            let parsed = rest[..sets.len()].iter().map(|weight| parse_float(weight)).collect::<Option<_>>();
-            (weights, options) = (parsed.ok_or("ERR weight value is not a float")?, &rest[sets.len()..]);
+            let parsed = rest[..sets.len()]
+                .iter()
+                .map(|weight| parse_float(weight))
+                .collect::<Option<_>>();
+            (weights, options) = (
+                parsed.ok_or("ERR weight value is not a float")?,
+                &rest[sets.len()..],
+            );
         } else {
-            let (name, rest) =
-                rest.split_first().filter(|_| is_weighted && is(word, "aggregate")).ok_or(SYNTAX)?;
+            let (name, rest) = rest
+                .split_first()
+                .filter(|_| is_weighted && is(word, "aggregate"))
+                .ok_or(SYNTAX)?;
             let min = |first: f64, next: f64| if next < first { next } else { first };
             let max = |first: f64, next: f64| if next > first { next } else { first };
             let known = [("sum", sum), ("min", min), ("max", max)];
-            (aggregate, options) = (known.into_iter().find(|(it, _)| is(name, it)).ok_or(SYNTAX)?.1, rest);
+            (aggregate, options) = (
+                known
+                    .into_iter()
+                    .find(|(it, _)| is(name, it))
+                    .ok_or(SYNTAX)?
+                    .1,
+                rest,
+            );
         }
     }
     // Redis adds the scores from the smallest set to the largest, and the order matters for infinities.
@@ -87,12 +122,27 @@ fn evaluate(
     let scored = |member: &Cell| {
         let terms = inputs.iter().filter_map(|(set, weight)| {
             let cell = set.elements.get(member.position, member.name())?;
-            Some(zero_if_nan(weight * if cell.payload().is_empty() { 1.0 } else { cell.score() }))
+            Some(zero_if_nan(
+                weight
+                    * if cell.payload().is_empty() {
+                        1.0
+                    } else {
+                        cell.score()
+                    },
+            ))
         });
-        let score = terms.reduce(|total, term| zero_if_nan(aggregate(total, term))).unwrap_or(0.0);
-        Cell::new(score_position(score), member.name(), [format(score).as_bytes(), &[]])
+        let score = terms
+            .reduce(|total, term| zero_if_nan(aggregate(total, term)))
+            .unwrap_or(0.0);
+        Cell::new(
+            score_position(score),
+            member.name(),
+            [format(score).as_bytes(), &[]],
+        )
     };
     let mut members: Vec<Cell> = operation.members(&sets).into_iter().map(scored).collect();
-    members.sort_unstable_by(|left, right| (left.position, left.name()).cmp(&(right.position, right.name())));
+    members.sort_unstable_by(|left, right| {
+        (left.position, left.name()).cmp(&(right.position, right.name()))
+    });
     Ok((members, has_scores))
 }

@@ -6,10 +6,18 @@ use super::*;
 fn a_planned_change_is_seen_by_later_writes_but_not_by_reads() {
     let mut world = World::new();
     world.run([put("a", "1"), put("b", "1")]);
-    let sent = [put("a", "2"), delete("b"), put("c", "3"), put_if_created("c", 0, put_request("c", "4"))];
+    let sent = [
+        put("a", "2"),
+        delete("b"),
+        put("c", "3"),
+        put_if_created("c", 0, put_request("c", "4")),
+    ];
     let [first, .., compare] = sent.map(|operation| world.send(operation));
     assert_eq!(world.contents(), "a=1 b=1");
-    assert!(world.answers.is_empty() && world.unconfirmed.is_empty(), "every answer waits for the commit");
+    assert!(
+        world.answers.is_empty() && world.unconfirmed.is_empty(),
+        "every answer waits for the commit"
+    );
     world.commit();
     assert_eq!(world.contents(), "a=2 c=3");
     assert!(world.answers[&first].is_ok());
@@ -20,13 +28,24 @@ fn a_planned_change_is_seen_by_later_writes_but_not_by_reads() {
 fn a_write_that_changes_nothing_needs_a_confirmed_leader() {
     let mut world = World::new();
     world.run([put("a", "1")]);
-    let with_lease = Operation::Put(PutRequest { lease: 9, ..put_request("a", "2") });
+    let with_lease = Operation::Put(PutRequest {
+        lease: 9,
+        ..put_request("a", "2")
+    });
     let renewal = Operation::KeepAlive(LeaseKeepAliveRequest { id: 9 });
-    for unchanged in
-        [put_if_created("a", 0, put_request("a", "2")), delete("b"), with_lease, renewal, compact(99)]
-    {
+    for unchanged in [
+        put_if_created("a", 0, put_request("a", "2")),
+        delete("b"),
+        with_lease,
+        renewal,
+        compact(99),
+    ] {
         let id = world.send(unchanged);
-        assert!(world.unconfirmed.contains_key(&id) && world.answers.is_empty() && world.planned.is_empty());
+        assert!(
+            world.unconfirmed.contains_key(&id)
+                && world.answers.is_empty()
+                && world.planned.is_empty()
+        );
     }
 }
 
@@ -43,7 +62,11 @@ fn an_answer_that_rests_on_a_failed_append_is_not_sent() {
         let before: Vec<_> = world.table.records().collect();
         let write = world.send(put("a", "1"));
         let compare = world.send(put_if_created("a", 0, put_request("a", "2")));
-        for more in [delete("kept"), Operation::Grant(LeaseGrantRequest { ttl: 5, id: 1 }), compact(3)] {
+        for more in [
+            delete("kept"),
+            Operation::Grant(LeaseGrantRequest { ttl: 5, id: 1 }),
+            compact(3),
+        ] {
             world.send(more);
         }
         world.abort(abort);
@@ -52,7 +75,11 @@ fn an_answer_that_rests_on_a_failed_append_is_not_sent() {
             (&Err(error), &Err(TableError::Unavailable))
         );
         assert!(world.table.records().eq(before) && world.unconfirmed.is_empty());
-        assert!(succeeded(&world.ask(put_if_created("a", 0, put_request("a", "2")))));
+        assert!(succeeded(&world.ask(put_if_created(
+            "a",
+            0,
+            put_request("a", "2")
+        ))));
         assert_eq!(world.revision(), 3);
     }
 }
@@ -61,13 +88,18 @@ fn an_answer_that_rests_on_a_failed_append_is_not_sent() {
 fn over_the_quota_only_writes_that_do_not_grow_the_table_pass() {
     let mut world = World::new();
     world.run([put("a", "12345"), put("b", "12345")]);
-    world.table.configure(&[("raftline.table.quota.bytes".to_owned(), "150".to_owned())].into());
+    world
+        .table
+        .configure(&[("raftline.table.quota.bytes".to_owned(), "150".to_owned())].into());
     let grant = Operation::Grant(LeaseGrantRequest { ttl: 5, id: 1 });
     for grows in [put("c", ""), put("a", "123456"), grant] {
         assert_eq!(world.ask(grows), Err(TableError::QuotaExceeded));
     }
     world.run([put("a", "54321"), delete("b"), put("a", "1234567")]);
-    assert_eq!((world.contents(), world.revision()), ("a=1234567".to_owned(), 6));
+    assert_eq!(
+        (world.contents(), world.revision()),
+        ("a=1234567".to_owned(), 6)
+    );
 }
 
 #[test]
@@ -75,8 +107,15 @@ fn a_change_that_does_not_fit_one_batch_is_rejected_whole() {
     let mut world = World::new();
     let long = "k".repeat(1 << 20);
     world.run((0..11).map(|number| put(&format!("{number}{long}"), "")));
-    let all = DeleteRangeRequest { key: bytes("\0"), range_end: bytes("\0"), prev_kv: false };
-    assert_eq!(world.ask(Operation::DeleteRange(all)), Err(TableError::ChangeTooLarge));
+    let all = DeleteRangeRequest {
+        key: bytes("\0"),
+        range_end: bytes("\0"),
+        prev_kv: false,
+    };
+    assert_eq!(
+        world.ask(Operation::DeleteRange(all)),
+        Err(TableError::ChangeTooLarge)
+    );
     assert_eq!((world.table.usage().keys, world.revision()), (11, 12));
 }
 
@@ -84,13 +123,27 @@ fn a_change_that_does_not_fit_one_batch_is_rejected_whole() {
 fn a_response_over_the_limit_is_rejected() {
     let mut world = World::new();
     world.run([put("a", &"v".repeat(1 << 20))]);
-    let range = RangeRequest { key: bytes("a"), ..RangeRequest::default() };
-    let read = RequestOp { request: Some(request_op::Request::RequestRange(range)) };
-    let write = RequestOp { request: Some(request_op::Request::RequestPut(put_request("b", ""))) };
+    let range = RangeRequest {
+        key: bytes("a"),
+        ..RangeRequest::default()
+    };
+    let read = RequestOp {
+        request: Some(request_op::Request::RequestRange(range)),
+    };
+    let write = RequestOp {
+        request: Some(request_op::Request::RequestPut(put_request("b", ""))),
+    };
     let success = [vec![write], vec![read; 64]].concat();
-    let txn = Operation::Txn(TxnRequest { success, ..TxnRequest::default() });
+    let txn = Operation::Txn(TxnRequest {
+        success,
+        ..TxnRequest::default()
+    });
     assert_eq!(world.ask(txn), Err(TableError::ResponseTooLarge));
-    assert_eq!(world.table.usage().keys, 1, "the transaction's put was undone");
+    assert_eq!(
+        world.table.usage().keys,
+        1,
+        "the transaction's put was undone"
+    );
 }
 
 #[test]
@@ -114,16 +167,33 @@ fn a_broker_without_memory_rejects_growth_as_leader_and_fails_as_follower() {
 fn a_transaction_is_serializable_only_if_it_consists_of_serializable_ranges() {
     use raftline_machines::machine::Freshness::{ReplicaLinearizable, ReplicaLocal};
     use request_op::Request::{RequestRange, RequestTxn};
-    let range = |serializable| RequestRange(RangeRequest { serializable, ..RangeRequest::default() });
+    let range = |serializable| {
+        RequestRange(RangeRequest {
+            serializable,
+            ..RangeRequest::default()
+        })
+    };
     for (requests, expected) in [
         (vec![range(true)], ReplicaLocal),
         (vec![range(true), range(false)], ReplicaLinearizable),
         (vec![], ReplicaLinearizable),
         (vec![RequestTxn(TxnRequest::default())], ReplicaLinearizable),
     ] {
-        let success = requests.into_iter().map(|request| RequestOp { request: Some(request) }).collect();
-        let txn = Operation::Txn(TxnRequest { success, ..TxnRequest::default() });
-        assert_eq!(raftline_tables::tables::freshness(&txn), expected, "{txn:?}");
+        let success = requests
+            .into_iter()
+            .map(|request| RequestOp {
+                request: Some(request),
+            })
+            .collect();
+        let txn = Operation::Txn(TxnRequest {
+            success,
+            ..TxnRequest::default()
+        });
+        assert_eq!(
+            raftline_tables::tables::freshness(&txn),
+            expected,
+            "{txn:?}"
+        );
     }
 }
 

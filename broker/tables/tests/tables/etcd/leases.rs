@@ -7,11 +7,15 @@ fn grant(id: i64, ttl: i64) -> Operation {
 }
 
 fn put_leased(key: &str, lease: i64) -> Operation {
-    Operation::Put(PutRequest { lease, ..put_request(key, "") })
+    Operation::Put(PutRequest {
+        lease,
+        ..put_request(key, "")
+    })
 }
 
 fn renew(world: &mut World, id: i64) -> i64 {
-    let Ok(Outcome::KeepAlive(renewed)) = world.ask(Operation::KeepAlive(LeaseKeepAliveRequest { id }))
+    let Ok(Outcome::KeepAlive(renewed)) =
+        world.ask(Operation::KeepAlive(LeaseKeepAliveRequest { id }))
     else {
         panic!("no renewal")
     };
@@ -28,12 +32,24 @@ fn after(world: &mut World, seconds: u64) -> String {
 #[test]
 fn expiry_deletes_a_leases_keys_in_one_revision() {
     let mut world = World::new();
-    world.run([grant(1, 10), put_leased("a", 1), put_leased("b", 1), put_leased("c", 1), put("c", "free")]);
+    world.run([
+        grant(1, 10),
+        put_leased("a", 1),
+        put_leased("b", 1),
+        put_leased("c", 1),
+        put("c", "free"),
+    ]);
     assert_eq!(after(&mut world, 9), "a= b= c=free");
     assert_eq!(renew(&mut world, 1), 10);
     assert_eq!(after(&mut world, 9), "a= b= c=free");
-    assert_eq!((after(&mut world, 1), world.revision()), ("c=free".to_owned(), 6));
-    assert_eq!((renew(&mut world, 1), world.table.next_deadline()), (0, None));
+    assert_eq!(
+        (after(&mut world, 1), world.revision()),
+        ("c=free".to_owned(), 6)
+    );
+    assert_eq!(
+        (renew(&mut world, 1), world.table.next_deadline()),
+        (0, None)
+    );
 }
 
 #[test]
@@ -41,10 +57,18 @@ fn a_holder_that_was_paused_past_its_lease_fails_its_fenced_write() {
     let mut world = World::new();
     world.run([grant(1, 5), put_leased("lock/1", 1)]);
     let token = world.revision();
-    assert!(succeeded(&world.ask(put_if_created("lock/1", token, put_request("data", "first")))));
+    assert!(succeeded(&world.ask(put_if_created(
+        "lock/1",
+        token,
+        put_request("data", "first")
+    ))));
     after(&mut world, 5);
     world.run([grant(1, 5), put_leased("lock/1", 1)]);
-    assert!(!succeeded(&world.ask(put_if_created("lock/1", token, put_request("data", "late")))));
+    assert!(!succeeded(&world.ask(put_if_created(
+        "lock/1",
+        token,
+        put_request("data", "late")
+    ))));
     assert_eq!(world.contents(), "data=first lock/1=");
 }
 
@@ -57,7 +81,11 @@ fn a_stalled_leader_that_was_replaced_neither_revokes_nor_renews() {
     assert_eq!(world.contents(), "a=", "the expiry is only planned");
     world.fail_over();
     assert_eq!(world.answers[&renewal], Err(TableError::Unavailable));
-    assert_eq!(after(&mut world, 4), "a=", "the new leader grants the whole time again");
+    assert_eq!(
+        after(&mut world, 4),
+        "a=",
+        "the new leader grants the whole time again"
+    );
     assert_eq!(after(&mut world, 1), "");
 }
 
@@ -70,7 +98,10 @@ fn an_expiry_that_could_not_be_appended_is_repeated() {
     world.abort(Abort::DiskFull);
     assert_eq!(after(&mut world, 1), "");
     after(&mut world, 1);
-    assert_eq!((world.table.usage().leases, world.table.next_deadline()), (0, None));
+    assert_eq!(
+        (world.table.usage().leases, world.table.next_deadline()),
+        (0, None)
+    );
 }
 
 #[test]
@@ -81,11 +112,17 @@ fn a_renewal_waits_while_an_expiry_may_still_commit() {
     world.abort(Abort::Unknown);
     let renewal = || Operation::KeepAlive(LeaseKeepAliveRequest { id: 1 });
     let first = world.send(renewal());
-    assert!(!world.unconfirmed.contains_key(&first), "the lease may have ended");
+    assert!(
+        !world.unconfirmed.contains_key(&first),
+        "the lease may have ended"
+    );
     world.commit();
     assert!(matches!(&world.answers[&first], Ok(Outcome::KeepAlive(renewed)) if renewed.ttl == 5));
     let second = world.send(renewal());
-    assert!(world.unconfirmed.contains_key(&second), "later renewals write nothing");
+    assert!(
+        world.unconfirmed.contains_key(&second),
+        "later renewals write nothing"
+    );
 }
 
 #[test]
@@ -115,7 +152,11 @@ fn a_lease_holds_only_as_many_keys_as_one_batch_can_delete() {
     let mut world = World::new();
     world.run([grant(1, 5)]);
     let long = "k".repeat(1 << 20);
-    let refused = (0..9).find_map(|number| world.ask(put_leased(&format!("{number}{long}"), 1)).err());
-    assert_eq!((refused, world.table.usage().keys), (Some(TableError::LeaseFull), 7));
+    let refused =
+        (0..9).find_map(|number| world.ask(put_leased(&format!("{number}{long}"), 1)).err());
+    assert_eq!(
+        (refused, world.table.usage().keys),
+        (Some(TableError::LeaseFull), 7)
+    );
     assert_eq!(after(&mut world, 5), "");
 }

@@ -21,7 +21,9 @@ fn history_reaches_back_to_the_logs_compaction_point() {
     world.run([put("a", "4")]);
     world.fail_over();
     assert_eq!(world.ask(range_at(3)), Err(TableError::Compacted));
-    assert!(matches!(world.ask(range_at(4)), Ok(Outcome::Range(found)) if found.kvs[0].value == "3"));
+    assert!(
+        matches!(world.ask(range_at(4)), Ok(Outcome::Range(found)) if found.kvs[0].value == "3")
+    );
 }
 
 #[test]
@@ -47,7 +49,11 @@ fn a_follower_in_the_middle_of_a_compacted_log_is_incomplete() {
     world.compact_log();
     let (mut follower, middle) = (empty_table(CLUSTER), world.log.len() - 2);
     feed(&mut follower, &world.log[..middle]).expect("the log is valid");
-    assert_eq!(follower.caught_up(), Integrity::Incomplete, "the table never held only b");
+    assert_eq!(
+        follower.caught_up(),
+        Integrity::Incomplete,
+        "the table never held only b"
+    );
     feed(&mut follower, &world.log[middle..]).expect("the log is valid");
     assert_eq!(follower.caught_up(), Integrity::Exact);
 }
@@ -55,7 +61,11 @@ fn a_follower_in_the_middle_of_a_compacted_log_is_incomplete() {
 #[test]
 fn a_users_key_cannot_collide_with_the_bookkeeping() {
     let mut world = World::new();
-    world.run([put("__raftline/summary", "1"), put("__raftline/key/x", "2"), put("__raftline/lease/01", "")]);
+    world.run([
+        put("__raftline/summary", "1"),
+        put("__raftline/key/x", "2"),
+        put("__raftline/lease/01", ""),
+    ]);
     let before = world.contents();
     world.compact_log();
     world.fail_over();
@@ -78,7 +88,10 @@ fn the_revision_leaps_after_a_recovery_or_a_restore() {
         world.run([put("a", "2")]);
         (world.log, world.now.wall.0) = (backup, world.now.wall.0 + 1);
         world.take_over(CLUSTER + 2, Term(2));
-        assert!(world.revision() > leapt + 1, "a second restore of the backup repeats no revision");
+        assert!(
+            world.revision() > leapt + 1,
+            "a second restore of the backup repeats no revision"
+        );
     }
 }
 
@@ -88,14 +101,27 @@ fn the_record_format_is_stable() {
     let mut world = World::new();
     world.run([Operation::Grant(LeaseGrantRequest { ttl: 5, id: 255 })]);
     world.run([
-        Operation::Put(PutRequest { lease: 255, ..put_request("a", "1") }),
+        Operation::Put(PutRequest {
+            lease: 255,
+            ..put_request("a", "1")
+        }),
         put("b", ""),
         delete("b"),
     ]);
     let shown = |record: &EncodedRecord| {
-        let headers = record.headers.iter().map(|(name, value)| format!(" {name}:{}", value.escape_ascii()));
-        let value = record.value.as_ref().map_or("null".to_owned(), |value| value.escape_ascii().to_string());
-        format!("{}={value}{}", record.key.escape_ascii(), headers.collect::<String>())
+        let headers = record
+            .headers
+            .iter()
+            .map(|(name, value)| format!(" {name}:{}", value.escape_ascii()));
+        let value = record
+            .value
+            .as_ref()
+            .map_or("null".to_owned(), |value| value.escape_ascii().to_string());
+        format!(
+            "{}={value}{}",
+            record.key.escape_ascii(),
+            headers.collect::<String>()
+        )
     };
     let log: Vec<String> = world.log.iter().flatten().map(shown).collect();
     let expected = [

@@ -1,16 +1,16 @@
 //! Decodes the legacy record format that [`super`] describes.
 
 use super::{
-    CURRENT_VERSION_WITH_EPOCHS, MEMBER_VERSION_WITH_CLASSIC, MEMBER_VERSION_WITH_EXPRESSION, RecordError,
-    VALUE_VERSION,
+    CURRENT_VERSION_WITH_EPOCHS, MEMBER_VERSION_WITH_CLASSIC, MEMBER_VERSION_WITH_EXPRESSION,
+    RecordError, VALUE_VERSION,
 };
 use crate::consumer_groups::limits::{
     ASSIGNED_PARTITIONS_MAX, ASSIGNED_TOPICS_MAX, GROUP_BYTES_MAX, MEMBERS_MAX, PROTOCOLS_MAX,
     SUBSCRIBED_TOPICS_MAX,
 };
 use crate::consumer_groups::record::{
-    Assignment, ClassicMemberValue, ClassicSupport, ClassicValue, ConsumerMemberValue, ConsumerValue,
-    CurrentValue, GroupRecord, MemberState, OffsetValue, PartitionEpochs,
+    Assignment, ClassicMemberValue, ClassicSupport, ClassicValue, ConsumerMemberValue,
+    ConsumerValue, CurrentValue, GroupRecord, MemberState, OffsetValue, PartitionEpochs,
 };
 use crate::consumer_groups::types::GroupProtocol;
 use alloc::borrow::ToOwned;
@@ -32,7 +32,12 @@ pub(super) fn offset(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> EarlierRead<
             commit_timestamp: Timestamp(i64(reader)?),
         })
     })?;
-    Ok(GroupRecord::Offset { group, topic, partition, value })
+    Ok(GroupRecord::Offset {
+        group,
+        topic,
+        partition,
+        value,
+    })
 }
 
 pub(super) fn classic(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> EarlierRead<GroupRecord> {
@@ -44,27 +49,51 @@ pub(super) fn classic(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> EarlierRead
             protocol: optional_text(reader)?,
             leader: optional_text(reader)?,
             state_timestamp: Timestamp(i64(reader)?),
-            members: list(reader, MEMBERS_MAX, CLASSIC_MEMBER_BYTES_MIN, classic_member)?,
+            members: list(
+                reader,
+                MEMBERS_MAX,
+                CLASSIC_MEMBER_BYTES_MIN,
+                classic_member,
+            )?,
         })
     })?;
     Ok(GroupRecord::Classic { group, value })
 }
 
-pub(super) fn consumer(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> EarlierRead<[GroupRecord; 2]> {
+pub(super) fn consumer(
+    key: &mut Reader<'_>,
+    bytes: Option<&[u8]>,
+) -> EarlierRead<[GroupRecord; 2]> {
     let group = text(key)?;
     let value = value(bytes, |reader| {
         let (epoch, target_epoch) = (i32(reader)?, i32(reader)?);
         let (topics_digest, epoch_timestamp) = (reader.u64()?, Timestamp(i64(reader)?));
-        Ok((ConsumerValue { epoch, topics_digest, epoch_timestamp }, target_epoch))
+        Ok((
+            ConsumerValue {
+                epoch,
+                topics_digest,
+                epoch_timestamp,
+            },
+            target_epoch,
+        ))
     })?;
     let (value, target_epoch) = value.unzip();
     Ok([
-        GroupRecord::Consumer { group: group.clone(), value },
-        GroupRecord::ConsumerTargetEpoch { group, value: target_epoch },
+        GroupRecord::Consumer {
+            group: group.clone(),
+            value,
+        },
+        GroupRecord::ConsumerTargetEpoch {
+            group,
+            value: target_epoch,
+        },
     ])
 }
 
-pub(super) fn consumer_member(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> EarlierRead<GroupRecord> {
+pub(super) fn consumer_member(
+    key: &mut Reader<'_>,
+    bytes: Option<&[u8]>,
+) -> EarlierRead<GroupRecord> {
     let (group, member_id) = (text(key)?, text(key)?);
     let value = versioned(bytes, MEMBER_VERSION_WITH_CLASSIC, |version, reader| {
         let value = ConsumerMemberValue {
@@ -73,34 +102,64 @@ pub(super) fn consumer_member(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Ear
             client_id: text(reader)?,
             client_host: text(reader)?,
             rebalance_timeout_ms: reader.u32()?,
-            subscribed_topics: list(reader, SUBSCRIBED_TOPICS_MAX, 2, text)?.into_iter().collect(),
+            subscribed_topics: list(reader, SUBSCRIBED_TOPICS_MAX, 2, text)?
+                .into_iter()
+                .collect(),
             subscribed_regex: None,
             server_assignor: optional_text(reader)?,
             classic: None,
         };
         let with_expression = version == MEMBER_VERSION_WITH_EXPRESSION;
-        let subscribed_regex = if with_expression { Some(text(reader)?) } else { None };
-        let classic = if version == MEMBER_VERSION_WITH_CLASSIC {
-            let session_timeout_ms = reader.u32()?;
-            let protocols = list(reader, PROTOCOLS_MAX, 6, |reader| {
-                Ok(GroupProtocol { name: text(reader)?, metadata: byte_string(reader)? })
-            })?;
-            Some(ClassicSupport { session_timeout_ms, protocols })
+        let subscribed_regex = if with_expression {
+            Some(text(reader)?)
         } else {
             None
         };
-        Ok(ConsumerMemberValue { subscribed_regex, classic, ..value })
+        let classic = if version == MEMBER_VERSION_WITH_CLASSIC {
+            let session_timeout_ms = reader.u32()?;
+            let protocols = list(reader, PROTOCOLS_MAX, 6, |reader| {
+                Ok(GroupProtocol {
+                    name: text(reader)?,
+                    metadata: byte_string(reader)?,
+                })
+            })?;
+            Some(ClassicSupport {
+                session_timeout_ms,
+                protocols,
+            })
+        } else {
+            None
+        };
+        Ok(ConsumerMemberValue {
+            subscribed_regex,
+            classic,
+            ..value
+        })
     })?;
-    Ok(GroupRecord::ConsumerMember { group, member_id, value })
+    Ok(GroupRecord::ConsumerMember {
+        group,
+        member_id,
+        value,
+    })
 }
 
-pub(super) fn consumer_target(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> EarlierRead<GroupRecord> {
+pub(super) fn consumer_target(
+    key: &mut Reader<'_>,
+    bytes: Option<&[u8]>,
+) -> EarlierRead<GroupRecord> {
     let (group, member_id) = (text(key)?, text(key)?);
     let value = value(bytes, assignment)?;
-    Ok(GroupRecord::ConsumerTarget { group, member_id, value })
+    Ok(GroupRecord::ConsumerTarget {
+        group,
+        member_id,
+        value,
+    })
 }
 
-pub(super) fn consumer_current(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> EarlierRead<GroupRecord> {
+pub(super) fn consumer_current(
+    key: &mut Reader<'_>,
+    bytes: Option<&[u8]>,
+) -> EarlierRead<GroupRecord> {
     let (group, member_id) = (text(key)?, text(key)?);
     let value = versioned(bytes, CURRENT_VERSION_WITH_EPOCHS, |version, reader| {
         let value = CurrentValue {
@@ -117,10 +176,21 @@ pub(super) fn consumer_current(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Ea
             earlier_epochs: PartitionEpochs::new(),
         };
         let with_epochs = version == CURRENT_VERSION_WITH_EPOCHS;
-        let earlier_epochs = if with_epochs { partition_epochs(reader)? } else { PartitionEpochs::new() };
-        Ok(CurrentValue { earlier_epochs, ..value })
+        let earlier_epochs = if with_epochs {
+            partition_epochs(reader)?
+        } else {
+            PartitionEpochs::new()
+        };
+        Ok(CurrentValue {
+            earlier_epochs,
+            ..value
+        })
     })?;
-    Ok(GroupRecord::ConsumerCurrent { group, member_id, value })
+    Ok(GroupRecord::ConsumerCurrent {
+        group,
+        member_id,
+        value,
+    })
 }
 
 /// Decodes a whole record value, which must have version 1. Returns `None` for a tombstone.
@@ -141,7 +211,9 @@ fn versioned<T>(
     let mut reader = Reader::new(bytes);
     let version = reader.u8()?;
     if !(VALUE_VERSION..=newest).contains(&version) {
-        return Err(RecordError::Version { found: i16::from(version) });
+        return Err(RecordError::Version {
+            found: i16::from(version),
+        });
     }
     let value = read(version, &mut reader)?;
     reader.finish()?;
@@ -173,7 +245,9 @@ fn assignment(reader: &mut Reader<'_>) -> EarlierRead<Assignment> {
 fn partition_epochs(reader: &mut Reader<'_>) -> EarlierRead<PartitionEpochs> {
     let topics = list(reader, ASSIGNED_TOPICS_MAX, 6, |reader| {
         let topic = text(reader)?;
-        let epochs = list(reader, ASSIGNED_PARTITIONS_MAX, 8, |reader| Ok((i32(reader)?, i32(reader)?)))?;
+        let epochs = list(reader, ASSIGNED_PARTITIONS_MAX, 8, |reader| {
+            Ok((i32(reader)?, i32(reader)?))
+        })?;
         Ok((topic, epochs.into_iter().collect()))
     })?;
     Ok(topics.into_iter().collect())

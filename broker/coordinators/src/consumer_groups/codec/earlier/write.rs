@@ -1,12 +1,12 @@
 //! Encodes the legacy format of [`super`], to test its decoder. The caller supplies a group's target epoch separately.
 
 use super::{
-    CURRENT_VERSION_WITH_EPOCHS, MEMBER_VERSION_WITH_CLASSIC, MEMBER_VERSION_WITH_EXPRESSION, VALUE_VERSION,
-    text,
+    CURRENT_VERSION_WITH_EPOCHS, MEMBER_VERSION_WITH_CLASSIC, MEMBER_VERSION_WITH_EXPRESSION,
+    VALUE_VERSION, text,
 };
 use crate::consumer_groups::record::{
-    Assignment, ClassicValue, ConsumerMemberValue, ConsumerValue, CurrentValue, GroupRecord, MemberState,
-    OffsetValue, PartitionEpochs,
+    Assignment, ClassicValue, ConsumerMemberValue, ConsumerValue, CurrentValue, GroupRecord,
+    MemberState, OffsetValue, PartitionEpochs,
 };
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -35,15 +35,15 @@ pub(super) fn value(record: &GroupRecord, target_epoch: i32) -> Option<Vec<u8>> 
 
 fn version(record: &GroupRecord) -> u8 {
     match record {
-        GroupRecord::ConsumerMember { value: Some(value), .. } if value.classic.is_some() => {
-            MEMBER_VERSION_WITH_CLASSIC
-        }
-        GroupRecord::ConsumerMember { value: Some(value), .. } if value.subscribed_regex.is_some() => {
-            MEMBER_VERSION_WITH_EXPRESSION
-        }
-        GroupRecord::ConsumerCurrent { value: Some(value), .. } if !value.earlier_epochs.is_empty() => {
-            CURRENT_VERSION_WITH_EPOCHS
-        }
+        GroupRecord::ConsumerMember {
+            value: Some(value), ..
+        } if value.classic.is_some() => MEMBER_VERSION_WITH_CLASSIC,
+        GroupRecord::ConsumerMember {
+            value: Some(value), ..
+        } if value.subscribed_regex.is_some() => MEMBER_VERSION_WITH_EXPRESSION,
+        GroupRecord::ConsumerCurrent {
+            value: Some(value), ..
+        } if !value.earlier_epochs.is_empty() => CURRENT_VERSION_WITH_EPOCHS,
         GroupRecord::Offset { .. }
         | GroupRecord::PendingOffset { .. }
         | GroupRecord::Classic { .. }

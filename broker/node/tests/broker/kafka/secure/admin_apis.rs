@@ -35,16 +35,33 @@ async fn acls_are_created_described_and_deleted_in_every_version() {
             .with_resource_type(resource_type)
             .with_resource_name(text(name))
             .with_resource_pattern_type(pattern);
-        acl.with_principal(text("User:ann")).with_host(text(host)).with_operation(3).with_permission_type(3)
+        acl.with_principal(text("User:ann"))
+            .with_host(text(host))
+            .with_operation(3)
+            .with_permission_type(3)
     });
     for version in 1..=3 {
-        let results =
-            root.ask(version, &CreateAclsRequest::default().with_creations(creations.to_vec())).await.results;
+        let results = root
+            .ask(
+                version,
+                &CreateAclsRequest::default().with_creations(creations.to_vec()),
+            )
+            .await
+            .results;
         assert_eq!(
-            results.iter().map(|result| result.error_code).collect::<Vec<_>>(),
+            results
+                .iter()
+                .map(|result| result.error_code)
+                .collect::<Vec<_>>(),
             [0, 0, 0, 0, 42, 42, 42, 42]
         );
-        assert!(results[7].error_message.as_ref().unwrap().contains("delegation tokens are not supported"));
+        assert!(
+            results[7]
+                .error_message
+                .as_ref()
+                .unwrap()
+                .contains("delegation tokens are not supported")
+        );
         let any = DescribeAclsRequest::default()
             .with_principal_filter(None)
             .with_host_filter(None)
@@ -64,20 +81,36 @@ async fn acls_are_created_described_and_deleted_in_every_version() {
             (6, None, 1, 0),
         ] {
             let found = root.ask(version, &filter(of, name, pattern)).await;
-            assert_eq!((found.error_code, found.resources.len()), (0, count), "{of} {name:?} {pattern}");
+            assert_eq!(
+                (found.error_code, found.resources.len()),
+                (0, count),
+                "{of} {name:?} {pattern}"
+            );
         }
         let of_host = DeleteAclsFilter::default()
             .with_resource_type_filter(1)
             .with_resource_name_filter(None)
             .with_pattern_type_filter(1)
             .with_principal_filter(None);
-        let of_host = of_host.with_host_filter(Some(text("*"))).with_operation(3).with_permission_type(1);
+        let of_host = of_host
+            .with_host_filter(Some(text("*")))
+            .with_operation(3)
+            .with_permission_type(1);
         let deleted = root
-            .ask(version, &DeleteAclsRequest::default().with_filters(vec![of_host, <_>::default()]))
+            .ask(
+                version,
+                &DeleteAclsRequest::default().with_filters(vec![of_host, <_>::default()]),
+            )
             .await
             .filter_results;
-        assert_eq!((deleted[0].matching_acls.len(), deleted[1].error_code), (2, 42));
-        assert_eq!(root.ask(version, &filter(1, None, 1)).await.resources.len(), 2);
+        assert_eq!(
+            (deleted[0].matching_acls.len(), deleted[1].error_code),
+            (2, 42)
+        );
+        assert_eq!(
+            root.ask(version, &filter(1, None, 1)).await.resources.len(),
+            2
+        );
     }
     secured.stop().await;
 }
@@ -104,8 +137,11 @@ async fn credentials_are_set_described_and_deleted() {
             .with_salt("s".into())
             .with_salted_password(salted.clone().into())
     });
-    let deletions =
-        ["ann", "h"].map(|user| ScramCredentialDeletion::default().with_name(text(user)).with_mechanism(2));
+    let deletions = ["ann", "h"].map(|user| {
+        ScramCredentialDeletion::default()
+            .with_name(text(user))
+            .with_mechanism(2)
+    });
     let results = root
         .ask(
             0,
@@ -116,27 +152,55 @@ async fn credentials_are_set_described_and_deleted() {
         .await
         .results;
     assert_eq!(
-        results.iter().map(|result| result.error_code).collect::<Vec<_>>(),
+        results
+            .iter()
+            .map(|result| result.error_code)
+            .collect::<Vec<_>>(),
         [0, 0, 93, 93, 93, 33, 92, 91]
     );
     let mut described = async |users: &[&str]| {
-        let users = users.iter().map(|user| UserName::default().with_name(text(user))).collect();
+        let users = users
+            .iter()
+            .map(|user| UserName::default().with_name(text(user)))
+            .collect();
         let results = root
-            .ask(0, &DescribeUserScramCredentialsRequest::default().with_users(Some(users)))
+            .ask(
+                0,
+                &DescribeUserScramCredentialsRequest::default().with_users(Some(users)),
+            )
             .await
             .results;
         results
             .iter()
             .map(|it| {
-                (it.error_code, it.credential_infos.iter().map(|it| (it.mechanism, it.iterations)).collect())
+                (
+                    it.error_code,
+                    it.credential_infos
+                        .iter()
+                        .map(|it| (it.mechanism, it.iterations))
+                        .collect(),
+                )
             })
             .collect::<Vec<(_, Vec<_>)>>()
     };
-    assert_eq!(described(&[]).await, [(0, vec![(1, 4096)]), (0, vec![(2, 8192)])]);
-    assert_eq!(described(&["bob", "bob", "g"]).await, [(92, vec![]), (91, vec![])]);
+    assert_eq!(
+        described(&[]).await,
+        [(0, vec![(1, 4096)]), (0, vec![(2, 8192)])]
+    );
+    assert_eq!(
+        described(&["bob", "bob", "g"]).await,
+        [(92, vec![]), (91, vec![])]
+    );
     for (login, is_taken) in [(("bob", "pen"), true), (("ann", "pencil"), false)] {
         assert_eq!(
-            scram(&mut Connection::open(&secured.kafka("sasl")).await, 2, Sha512, login).await.is_ok(),
+            scram(
+                &mut Connection::open(&secured.kafka("sasl")).await,
+                2,
+                Sha512,
+                login
+            )
+            .await
+            .is_ok(),
             is_taken
         );
     }
@@ -148,11 +212,19 @@ async fn credentials_are_set_described_and_deleted() {
 pub fn quota(entity: &str, key: &str, rate: f64) -> AlterClientQuotasRequest {
     let parts = entity.split(',').map(|part| {
         let mut words = part.split('=').map(text);
-        EntityData::default().with_entity_type(words.next().unwrap()).with_entity_name(words.next())
+        EntityData::default()
+            .with_entity_type(words.next().unwrap())
+            .with_entity_name(words.next())
     });
-    let change = OpData::default().with_key(text(key)).with_value(rate).with_remove(rate == 0.0);
-    AlterClientQuotasRequest::default()
-        .with_entries(vec![EntryData::default().with_entity(parts.collect()).with_ops(vec![change])])
+    let change = OpData::default()
+        .with_key(text(key))
+        .with_value(rate)
+        .with_remove(rate == 0.0);
+    AlterClientQuotasRequest::default().with_entries(vec![
+        EntryData::default()
+            .with_entity(parts.collect())
+            .with_ops(vec![change]),
+    ])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -176,7 +248,11 @@ async fn quotas_are_set_and_described_in_every_version() {
             (quota("user,ip", KEY, 1.0), 42),
             (quota("group", KEY, 1.0), 42),
         ] {
-            assert_eq!(root.ask(version, &request).await.entries[0].error_code, code, "{request:?}");
+            assert_eq!(
+                root.ask(version, &request).await.entries[0].error_code,
+                code,
+                "{request:?}"
+            );
         }
         for (match_type, is_strict, sum) in [
             (None, false, 15.0),
@@ -200,7 +276,12 @@ async fn quotas_are_set_and_described_in_every_version() {
                 )
                 .await;
             assert_eq!(
-                found.entries.unwrap().iter().map(|entry| entry.values[0].value).sum::<f64>(),
+                found
+                    .entries
+                    .unwrap()
+                    .iter()
+                    .map(|entry| entry.values[0].value)
+                    .sum::<f64>(),
                 sum,
                 "{match_type:?} {is_strict}"
             );
@@ -225,13 +306,33 @@ async fn grpc_reflection_needs_describe_on_the_cluster() {
             ..<_>::default()
         })
     };
-    let mut ask =
-        async |request| client.server_reflection_info(request).await.map_err(|status| status.code());
-    assert_eq!(ask(tonic::Request::new(list())).await.unwrap_err(), tonic::Code::Unauthenticated);
-    assert_eq!(ask(secured.request_as("ann", list())).await.unwrap_err(), tonic::Code::PermissionDenied);
-    let said =
-        format!("{:?}", ask(secured.request_as("root", list())).await.unwrap().get_mut().message().await);
-    assert!(said.contains("raftline.api.v1.Broker") && !said.contains("peer"), "{said}");
+    let mut ask = async |request| {
+        client
+            .server_reflection_info(request)
+            .await
+            .map_err(|status| status.code())
+    };
+    assert_eq!(
+        ask(tonic::Request::new(list())).await.unwrap_err(),
+        tonic::Code::Unauthenticated
+    );
+    assert_eq!(
+        ask(secured.request_as("ann", list())).await.unwrap_err(),
+        tonic::Code::PermissionDenied
+    );
+    let said = format!(
+        "{:?}",
+        ask(secured.request_as("root", list()))
+            .await
+            .unwrap()
+            .get_mut()
+            .message()
+            .await
+    );
+    assert!(
+        said.contains("raftline.api.v1.Broker") && !said.contains("peer"),
+        "{said}"
+    );
     assert!(said.contains("raftline.queues.v1.Queues"), "{said}");
     secured.stop().await;
 }
@@ -243,10 +344,22 @@ async fn a_mutation_rate_does_not_fail_the_other_quotas_of_a_change() {
     for (rate, mutation_rate) in [(1000.0, 5.0), (2000.0, 0.0)] {
         let mut request = quota("user=ann", "controller_mutation_rate", mutation_rate);
         assert_eq!(root.ask(1, &request).await.entries[0].error_code, 0);
-        request.entries[0].ops.push(OpData::default().with_key(text("producer_byte_rate")).with_value(rate));
+        request.entries[0].ops.push(
+            OpData::default()
+                .with_key(text("producer_byte_rate"))
+                .with_value(rate),
+        );
         assert_eq!(root.ask(1, &request).await.entries[0].error_code, 0);
-        let entries = root.ask(1, &DescribeClientQuotasRequest::default()).await.entries.unwrap();
-        let values: Vec<_> = entries[0].values.iter().map(|value| (&*value.key, value.value)).collect();
+        let entries = root
+            .ask(1, &DescribeClientQuotasRequest::default())
+            .await
+            .entries
+            .unwrap();
+        let values: Vec<_> = entries[0]
+            .values
+            .iter()
+            .map(|value| (&*value.key, value.value))
+            .collect();
         assert_eq!(values, [("producer_byte_rate", rate)]);
     }
     secured.stop().await;

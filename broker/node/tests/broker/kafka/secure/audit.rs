@@ -22,9 +22,17 @@ async fn events(secured: &SecuredBroker) -> Vec<Value> {
     };
     until(async || {
         let found = values(
-            secured.grpc().fetch(secured.request_as("auditor", request.clone())).await.unwrap().get_ref(),
+            secured
+                .grpc()
+                .fetch(secured.request_as("auditor", request.clone()))
+                .await
+                .unwrap()
+                .get_ref(),
         );
-        found.last()?.contains("auditor").then(|| found.iter().map(|event| event.parse().unwrap()).collect())
+        found
+            .last()?
+            .contains("auditor")
+            .then(|| found.iter().map(|event| event.parse().unwrap()).collect())
     })
     .await
 }
@@ -39,48 +47,96 @@ fn line(event: &Value) -> String {
 async fn changes_through_every_api_are_audited_and_clients_cannot_write_the_log() {
     let secured = SecuredBroker::start("").await;
     let (mut root, mut grpc) = (secured.connect("root").await, secured.grpc());
-    for sample in
-        samples(root.topic_id("t").await).iter().filter(|sample| sample.version == sample.api.last_version())
+    for sample in samples(root.topic_id("t").await)
+        .iter()
+        .filter(|sample| sample.version == sample.api.last_version())
     {
         sample.ask(&mut secured.connect("root").await).await;
     }
-    root.ask(1, &quota("user=ann", "request_percentage", 50.0)).await;
-    secured.http(&secured.bearer("root"), "PUT /config/t-key", r#"{"compatibility": "NONE"}"#).await;
-    let set = [("retention.ms".into(), "77".into()), ("ssl.key.password".into(), "planted".into())].into();
-    grpc.alter_topic(
-        secured.request_as("root", api::AlterTopicRequest { name: "t".into(), set, reset: Vec::new() }),
-    )
+    root.ask(1, &quota("user=ann", "request_percentage", 50.0))
+        .await;
+    secured
+        .http(
+            &secured.bearer("root"),
+            "PUT /config/t-key",
+            r#"{"compatibility": "NONE"}"#,
+        )
+        .await;
+    let set = [
+        ("retention.ms".into(), "77".into()),
+        ("ssl.key.password".into(), "planted".into()),
+    ]
+    .into();
+    grpc.alter_topic(secured.request_as(
+        "root",
+        api::AlterTopicRequest {
+            name: "t".into(),
+            set,
+            reset: Vec::new(),
+        },
+    ))
     .await
     .unwrap();
     grpc.metadata(secured.request_as(
         "root",
-        api::MetadataRequest { topics: vec!["new".into()], auto_create: true, consistency: 0 },
+        api::MetadataRequest {
+            topics: vec!["new".into()],
+            auto_create: true,
+            consistency: 0,
+        },
     ))
     .await
     .unwrap();
-    grpc.transfer(secured.request_as("root", api::TransferRequest { topic: "t".into(), ..<_>::default() }))
-        .await
-        .unwrap();
-    grpc.count_voters(secured.request_as("root", api::CountVotersRequest { wanted: 1 })).await.unwrap();
-    grpc.recover_partition(
-        secured.request_as(
-            "root",
-            api::RecoverPartitionRequest { topic: "t".into(), node: 7, ..<_>::default() },
-        ),
-    )
+    grpc.transfer(secured.request_as(
+        "root",
+        api::TransferRequest {
+            topic: "t".into(),
+            ..<_>::default()
+        },
+    ))
     .await
     .unwrap();
-    grpc.delete_topic(
-        secured.request_as("root", api::DeleteTopicRequest { name: "__audit".into(), id: String::new() }),
-    )
+    grpc.count_voters(secured.request_as("root", api::CountVotersRequest { wanted: 1 }))
+        .await
+        .unwrap();
+    grpc.recover_partition(secured.request_as(
+        "root",
+        api::RecoverPartitionRequest {
+            topic: "t".into(),
+            node: 7,
+            ..<_>::default()
+        },
+    ))
+    .await
+    .unwrap();
+    grpc.delete_topic(secured.request_as(
+        "root",
+        api::DeleteTopicRequest {
+            name: "__audit".into(),
+            id: String::new(),
+        },
+    ))
     .await
     .unwrap();
     let events = events(&secured).await;
-    assert_eq!(root.produce(9, "__audit", 0, batch(0, &["forged"])).await.error_code, 17);
+    assert_eq!(
+        root.produce(9, "__audit", 0, batch(0, &["forged"]))
+            .await
+            .error_code,
+        17
+    );
     secured.grant(Allow, "ann", "all topic:*").await;
-    let erasing =
-        secured.request_as("ann", api::AlterTopicRequest { name: "__audit".into(), ..<_>::default() });
-    assert_eq!(grpc.alter_topic(erasing).await.unwrap_err().code(), tonic::Code::PermissionDenied);
+    let erasing = secured.request_as(
+        "ann",
+        api::AlterTopicRequest {
+            name: "__audit".into(),
+            ..<_>::default()
+        },
+    );
+    assert_eq!(
+        grpc.alter_topic(erasing).await.unwrap_err().code(),
+        tonic::Code::PermissionDenied
+    );
     let lines: Vec<_> = events.iter().map(line).collect();
     for expected in [
         "GRPC create-topic topic:t done",
@@ -98,13 +154,19 @@ async fn changes_through_every_api_are_audited_and_clients_cannot_write_the_log(
         "GRPC delete-topic topic:__audit failed",
         "GRPC create-acl topic:__audit done",
     ] {
-        assert!(lines.contains(&format!("User:root {expected}")), "{expected} is not in {lines:#?}");
+        assert!(
+            lines.contains(&format!("User:root {expected}")),
+            "{expected} is not in {lines:#?}"
+        );
     }
     assert!(events.iter().all(
-        |event| event["address"].as_str().unwrap().starts_with("127.0.0.1:") && event["time_ms"].is_u64()
+        |event| event["address"].as_str().unwrap().starts_with("127.0.0.1:")
+            && event["time_ms"].is_u64()
     ));
     assert!(
-        Value::from(events).to_string().contains(r#"{"retention.ms":"77","ssl.key.password":"(hidden)"}"#)
+        Value::from(events)
+            .to_string()
+            .contains(r#"{"retention.ms":"77","ssl.key.password":"(hidden)"}"#)
     );
     secured.stop().await;
 }
@@ -114,20 +176,37 @@ async fn denials_are_audited_and_rate_limited() {
     for (mode, code, outcome) in [("enforce", 29, "denied"), ("log", 0, "would-be-denied")] {
         let secured = SecuredBroker::start(&format!("--acls={mode}")).await;
         for user in ["ann", "planted"] {
-            Connection::open(&secured.kafka("sasl")).await.log_in_with_password(user, "planted").await;
+            Connection::open(&secured.kafka("sasl"))
+                .await
+                .log_in_with_password(user, "planted")
+                .await;
         }
         let mut ann = secured.connect("ann").await;
         for nth in 0..300 {
             assert_eq!(ann.described("t").await.error_code, code);
             ann.described(&format!("t{nth}")).await;
         }
-        let refusals: Vec<_> =
-            events(&secured).await.into_iter().filter(|event| event["outcome"] != "done").collect();
-        assert_eq!(line(&refusals[0]), "User:ANONYMOUS SASL login user:ann unauthenticated");
-        assert_eq!(line(&refusals[2]), format!("User:ann SASL describe topic:t {outcome}"));
+        let refusals: Vec<_> = events(&secured)
+            .await
+            .into_iter()
+            .filter(|event| event["outcome"] != "done")
+            .collect();
+        assert_eq!(
+            line(&refusals[0]),
+            "User:ANONYMOUS SASL login user:ann unauthenticated"
+        );
+        assert_eq!(
+            line(&refusals[2]),
+            format!("User:ann SASL describe topic:t {outcome}")
+        );
         assert_eq!(refusals[4]["details"]["left_out"], 1);
         assert!(refusals.len() <= 22 && !Value::from(refusals).to_string().contains("planted"));
-        assert_eq!(secured.metric(r#"requests_denied_total{door="kafka"}"#).await, 600.0);
+        assert_eq!(
+            secured
+                .metric(r#"requests_denied_total{door="kafka"}"#)
+                .await,
+            600.0
+        );
         secured.stop().await;
     }
 }
@@ -136,10 +215,20 @@ async fn denials_are_audited_and_rate_limited() {
 async fn failed_changes_are_rate_limited_in_the_audit_log() {
     let secured = SecuredBroker::start("").await;
     for nth in 0..200 {
-        let request = api::DeleteTopicRequest { name: format!("gone{nth}"), id: String::new() };
-        secured.grpc().delete_topic(secured.request_as("root", request)).await.unwrap();
+        let request = api::DeleteTopicRequest {
+            name: format!("gone{nth}"),
+            id: String::new(),
+        };
+        secured
+            .grpc()
+            .delete_topic(secured.request_as("root", request))
+            .await
+            .unwrap();
     }
-    let failures = events(&secured).await.into_iter().filter(|event| event["action"] == "delete-topic");
+    let failures = events(&secured)
+        .await
+        .into_iter()
+        .filter(|event| event["action"] == "delete-topic");
     assert!((40..=100).contains(&failures.count()));
     secured.stop().await;
 }
@@ -148,21 +237,54 @@ async fn failed_changes_are_rate_limited_in_the_audit_log() {
 async fn allow_everyone_does_not_expose_the_audit_log_or_super_users() {
     let secured = SecuredBroker::start("--allow-everyone-if-no-acl-found").await;
     let erase = async || {
-        let request = api::AlterTopicRequest { name: "__audit".into(), ..<_>::default() };
-        secured.grpc().alter_topic(secured.request_as("ann", request)).await
+        let request = api::AlterTopicRequest {
+            name: "__audit".into(),
+            ..<_>::default()
+        };
+        secured
+            .grpc()
+            .alter_topic(secured.request_as("ann", request))
+            .await
     };
-    assert!(erase().await.unwrap_err().message().contains("and `alter` on the cluster"));
-    secured.grant(Allow, "ann", "alter-configs topic:__audit").await;
+    assert!(
+        erase()
+            .await
+            .unwrap_err()
+            .message()
+            .contains("and `alter` on the cluster")
+    );
+    secured
+        .grant(Allow, "ann", "alter-configs topic:__audit")
+        .await;
     erase().await.unwrap();
-    for (by, user, is_denied) in [("ann", "root", true), ("ann", "bob", false), ("root", "root", false)] {
-        let request = api::SetUserRequest { name: user.into(), ..<_>::default() };
+    for (by, user, is_denied) in [
+        ("ann", "root", true),
+        ("ann", "bob", false),
+        ("root", "root", false),
+    ] {
+        let request = api::SetUserRequest {
+            name: user.into(),
+            ..<_>::default()
+        };
         assert_eq!(
-            secured.grpc().set_user(secured.request_as(by, request)).await.unwrap().get_ref().error.is_some(),
+            secured
+                .grpc()
+                .set_user(secured.request_as(by, request))
+                .await
+                .unwrap()
+                .get_ref()
+                .error
+                .is_some(),
             is_denied
         );
-        let deletion = ScramCredentialDeletion::default().with_name(text(user)).with_mechanism(1);
+        let deletion = ScramCredentialDeletion::default()
+            .with_name(text(user))
+            .with_mechanism(1);
         let request = AlterUserScramCredentialsRequest::default().with_deletions(vec![deletion]);
-        assert_eq!(secured.connect(by).await.ask(0, &request).await.results[0].error_code == 31, is_denied);
+        assert_eq!(
+            secured.connect(by).await.ask(0, &request).await.results[0].error_code == 31,
+            is_denied
+        );
     }
     secured.stop().await;
 }

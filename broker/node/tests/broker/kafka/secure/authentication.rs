@@ -29,10 +29,17 @@ pub async fn scram(
     assert_eq!(connection.handshake(1, mechanism.name()).await, 0);
     let (client, first) = ScramClient::begin(mechanism, user, nonce());
     let (proof, expected) = client
-        .prove(&connection.authenticate(version, &first).await.auth_bytes, &Secret::new(password))
+        .prove(
+            &connection.authenticate(version, &first).await.auth_bytes,
+            &Secret::new(password),
+        )
         .unwrap();
     let last = connection.authenticate(version, &proof).await;
-    if last.error_code == 0 && expected.is(&last.auth_bytes) { Ok(()) } else { Err(format!("{last:?}")) }
+    if last.error_code == 0 && expected.is(&last.auth_bytes) {
+        Ok(())
+    } else {
+        Err(format!("{last:?}"))
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -42,7 +49,9 @@ async fn every_mechanism_logs_in_with_every_version() {
     for version in 0..=2 {
         for mechanism in ScramMechanism::ALL {
             let mut connection = unauthenticated_connection(&secured).await;
-            scram(&mut connection, version, *mechanism, ("ann", "pencil")).await.unwrap();
+            scram(&mut connection, version, *mechanism, ("ann", "pencil"))
+                .await
+                .unwrap();
             assert_eq!(connection.described("t").await.error_code, 0);
         }
     }
@@ -50,13 +59,32 @@ async fn every_mechanism_logs_in_with_every_version() {
     let mut bare = unauthenticated_connection(&secured).await;
     assert_eq!(bare.handshake(0, "PLAIN").await, 0);
     bare.send_bytes(&sized(b"\0ann\0pencil")).await;
-    assert_eq!((bare.frame().await.unwrap().len(), bare.described("t").await.error_code), (0, 0));
     assert_eq!(
-        unauthenticated_connection(&secured).await.log_in_with_password("ann", "pencil").await.error_code,
+        (
+            bare.frame().await.unwrap().len(),
+            bare.described("t").await.error_code
+        ),
+        (0, 0)
+    );
+    assert_eq!(
+        unauthenticated_connection(&secured)
+            .await
+            .log_in_with_password("ann", "pencil")
+            .await
+            .error_code,
         0
     );
-    assert!(secured.http(ANN, "GET /subjects", "").await.starts_with("HTTP/1.1 200"));
-    assert_eq!(secured.metric("passwords_hashed_total").await, 1.0, "the password is remembered");
+    assert!(
+        secured
+            .http(ANN, "GET /subjects", "")
+            .await
+            .starts_with("HTTP/1.1 200")
+    );
+    assert_eq!(
+        secured.metric("passwords_hashed_total").await,
+        1.0,
+        "the password is remembered"
+    );
     secured.stop().await;
 }
 
@@ -67,50 +95,115 @@ const ANN: &str = "Basic YW5uOnBlbmNpbA==";
 async fn wrong_password_and_unknown_user_get_the_same_delayed_failure() {
     let secured = SecuredBroker::start("").await;
     assert_eq!(
-        unauthenticated_connection(&secured).await.log_in_with_password("ann", "pencil").await.error_code,
+        unauthenticated_connection(&secured)
+            .await
+            .log_in_with_password("ann", "pencil")
+            .await
+            .error_code,
         0
     );
     let (began, mut told) = (Instant::now(), Vec::new());
     for (user, password) in [("ann", "pen"), ("bob", "pencil")] {
-        let (mut one, mut other) =
-            (unauthenticated_connection(&secured).await, unauthenticated_connection(&secured).await);
-        told.push(scram(&mut one, 2, ScramMechanism::Sha512, (user, password)).await.unwrap_err());
-        told.push(format!("{:?}", other.log_in_with_password(user, password).await));
+        let (mut one, mut other) = (
+            unauthenticated_connection(&secured).await,
+            unauthenticated_connection(&secured).await,
+        );
+        told.push(
+            scram(&mut one, 2, ScramMechanism::Sha512, (user, password))
+                .await
+                .unwrap_err(),
+        );
+        told.push(format!(
+            "{:?}",
+            other.log_in_with_password(user, password).await
+        ));
         assert!(!one.is_served().await && !other.is_served().await);
     }
-    assert!(told.iter().all(|said| *said == told[0] && said.contains("error_code: 58")), "{told:?}");
+    assert!(
+        told.iter()
+            .all(|said| *said == told[0] && said.contains("error_code: 58")),
+        "{told:?}"
+    );
     assert!(began.elapsed().as_millis() >= 100 + 200 + 400 + 800);
-    assert_eq!(secured.metric(r#"logins_total{outcome="failed"}"#).await, 4.0);
+    assert_eq!(
+        secured.metric(r#"logins_total{outcome="failed"}"#).await,
+        4.0
+    );
     secured.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nothing_reaches_a_handler_before_the_login_is_complete() {
-    let secured = SecuredBroker::start("--acls=off --sasl-mechanisms=SCRAM-SHA-256,OAUTHBEARER").await;
+    let secured =
+        SecuredBroker::start("--acls=off --sasl-mechanisms=SCRAM-SHA-256,OAUTHBEARER").await;
     let handshake = |version, mechanism| {
-        frame(version, 0, &SaslHandshakeRequest::default().with_mechanism(text(mechanism)))
+        frame(
+            version,
+            0,
+            &SaslHandshakeRequest::default().with_mechanism(text(mechanism)),
+        )
     };
     let message = |message: &'static str| {
-        frame(2, 0, &SaslAuthenticateRequest::default().with_auth_bytes(message.into()))
+        frame(
+            2,
+            0,
+            &SaslAuthenticateRequest::default().with_auth_bytes(message.into()),
+        )
     };
     let (begin, first) = (handshake(1, "SCRAM-SHA-256"), message("n,,n=ann,r=1"));
     for (what, frames, answers) in [
         ("skips it", vec![], 0),
         ("skips the handshake", vec![message("\0ann\0pencil")], 0),
         ("stops after the handshake", vec![begin.clone()], 1),
-        ("stops after the challenge", vec![begin.clone(), first.clone()], 2),
-        ("repeats its first message", vec![begin.clone(), first.clone(), first], 3),
-        ("repeats the handshake", vec![begin.clone(), begin.clone()], 1),
-        ("takes a weaker mechanism", vec![handshake(1, "PLAIN"), message("\0ann\0pencil")], 1),
-        ("speaks another one than it said", vec![begin, message("\0ann\0pencil")], 2),
-        ("takes the old handshake", vec![handshake(0, "SCRAM-SHA-256")], 1),
-        ("dawdles", vec![frame(0, 0, &ApiVersionsRequest::default()); 20], 8),
-        ("announces much", vec![(1_i32 << 20).to_be_bytes().to_vec().into()], 0),
+        (
+            "stops after the challenge",
+            vec![begin.clone(), first.clone()],
+            2,
+        ),
+        (
+            "repeats its first message",
+            vec![begin.clone(), first.clone(), first],
+            3,
+        ),
+        (
+            "repeats the handshake",
+            vec![begin.clone(), begin.clone()],
+            1,
+        ),
+        (
+            "takes a weaker mechanism",
+            vec![handshake(1, "PLAIN"), message("\0ann\0pencil")],
+            1,
+        ),
+        (
+            "speaks another one than it said",
+            vec![begin, message("\0ann\0pencil")],
+            2,
+        ),
+        (
+            "takes the old handshake",
+            vec![handshake(0, "SCRAM-SHA-256")],
+            1,
+        ),
+        (
+            "dawdles",
+            vec![frame(0, 0, &ApiVersionsRequest::default()); 20],
+            8,
+        ),
+        (
+            "announces much",
+            vec![(1_i32 << 20).to_be_bytes().to_vec().into()],
+            0,
+        ),
     ] {
         let mut connection = unauthenticated_connection(&secured).await;
         connection
             .send_bytes(
-                &[&frames.concat()[..], &frame(9, 0, &produce(-1, "t", 0, batch(0, &["a"])))].concat(),
+                &[
+                    &frames.concat()[..],
+                    &frame(9, 0, &produce(-1, "t", 0, batch(0, &["a"]))),
+                ]
+                .concat(),
             )
             .await;
         for _ in 0..answers {
@@ -118,8 +211,21 @@ async fn nothing_reaches_a_handler_before_the_login_is_complete() {
         }
         assert_eq!(connection.frame().await, None, "a client that {what}");
     }
-    assert!(secured.http(ANN, "GET /subjects", "").await.contains("PLAIN is not among"));
-    assert_eq!(secured.connect("root").await.fetch(12, "t", 0, 0).await.high_watermark, 0);
+    assert!(
+        secured
+            .http(ANN, "GET /subjects", "")
+            .await
+            .contains("PLAIN is not among")
+    );
+    assert_eq!(
+        secured
+            .connect("root")
+            .await
+            .fetch(12, "t", 0, 0)
+            .await
+            .high_watermark,
+        0
+    );
     secured.stop().await;
 }
 
@@ -131,13 +237,21 @@ async fn connection_cannot_change_its_user() {
         Connection::open(&secured.kafka("open")).await,
         Connection::open(&secured.kafka("optional")).await,
     );
-    assert_eq!(ann.log_in_with_password("ann", "pencil").await.session_lifetime_ms, 0);
+    assert_eq!(
+        ann.log_in_with_password("ann", "pencil")
+            .await
+            .session_lifetime_ms,
+        0
+    );
     for connection in [&mut ann, &mut open, &mut optional] {
         assert!(connection.is_served().await);
         assert_eq!(connection.handshake(1, "OAUTHBEARER").await, 34);
         assert_eq!(
             connection
-                .authenticate(2, &format!("n,,\x01auth={}\x01\x01", secured.bearer("root")))
+                .authenticate(
+                    2,
+                    &format!("n,,\x01auth={}\x01\x01", secured.bearer("root"))
+                )
                 .await
                 .error_code,
             34
@@ -146,7 +260,12 @@ async fn connection_cannot_change_its_user() {
     }
     let (mut one, mut other) = (secured.connect("ann").await, secured.connect("ann").await);
     assert_eq!(
-        (one.log_in_with_token(&secured.bearer("root")).await.error_code, other.handshake(1, "PLAIN").await),
+        (
+            one.log_in_with_token(&secured.bearer("root"))
+                .await
+                .error_code,
+            other.handshake(1, "PLAIN").await
+        ),
         (58, 34)
     );
     assert!(!one.is_served().await && !other.is_served().await);
@@ -176,34 +295,96 @@ async fn login_expires_unless_it_is_renewed() {
     let from = Some(api::fetch_request::From::Start(true));
     let mut subscription = secured
         .grpc()
-        .subscribe(with_header(&short, api::FetchRequest { topic: "t".into(), from, ..<_>::default() }))
+        .subscribe(with_header(
+            &short,
+            api::FetchRequest {
+                topic: "t".into(),
+                from,
+                ..<_>::default()
+            },
+        ))
         .await
         .unwrap()
         .into_inner();
-    let (mut renewing, mut lapsing) =
-        (unauthenticated_connection(&secured).await, unauthenticated_connection(&secured).await);
+    let (mut renewing, mut lapsing) = (
+        unauthenticated_connection(&secured).await,
+        unauthenticated_connection(&secured).await,
+    );
     for connection in [&mut renewing, &mut lapsing] {
-        assert!((1..=4000).contains(&connection.log_in_with_token(&short).await.session_lifetime_ms));
+        assert!(
+            (1..=4000).contains(
+                &connection
+                    .log_in_with_token(&short)
+                    .await
+                    .session_lifetime_ms
+            )
+        );
     }
     until(async || (!lapsing.is_served().await).then_some(())).await;
-    until(async || secured.grpc().metadata(with_header(&short, <_>::default())).await.err()).await;
-    assert!(renewing.log_in_with_token(&secured.bearer("root")).await.session_lifetime_ms > 4000);
-    assert_eq!(renewing.produce(9, "t", 0, batch(0, &["a"])).await.error_code, 0);
+    until(async || {
+        secured
+            .grpc()
+            .metadata(with_header(&short, <_>::default()))
+            .await
+            .err()
+    })
+    .await;
+    assert!(
+        renewing
+            .log_in_with_token(&secured.bearer("root"))
+            .await
+            .session_lifetime_ms
+            > 4000
+    );
+    assert_eq!(
+        renewing
+            .produce(9, "t", 0, batch(0, &["a"]))
+            .await
+            .error_code,
+        0
+    );
     let mut producing = crate::common::ProduceStream { requests, replies };
-    assert!(producing.produce_error(<_>::default()).await.message.contains("expired"));
-    assert!(subscription.message().await.unwrap().unwrap().batches.is_empty());
-    assert!(subscription.message().await.unwrap().unwrap().error.unwrap().message.contains("expired"));
+    assert!(
+        producing
+            .produce_error(<_>::default())
+            .await
+            .message
+            .contains("expired")
+    );
+    assert!(
+        subscription
+            .message()
+            .await
+            .unwrap()
+            .unwrap()
+            .batches
+            .is_empty()
+    );
+    assert!(
+        subscription
+            .message()
+            .await
+            .unwrap()
+            .unwrap()
+            .error
+            .unwrap()
+            .message
+            .contains("expired")
+    );
     secured.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ticket_identifies_its_user_until_the_password_changes() {
     let secured = SecuredBroker::start("").await;
-    let channel = tonic::transport::Endpoint::from_shared(format!("http://{}", secured.broker.address))
-        .unwrap()
-        .connect_lazy();
-    let ((client, first), (sender, requests)) =
-        (ScramClient::begin(ScramMechanism::Sha256, "ann", nonce()), tokio::sync::mpsc::channel(2));
+    let channel =
+        tonic::transport::Endpoint::from_shared(format!("http://{}", secured.broker.address))
+            .unwrap()
+            .connect_lazy();
+    let ((client, first), (sender, requests)) = (
+        ScramClient::begin(ScramMechanism::Sha256, "ann", nonce()),
+        tokio::sync::mpsc::channel(2),
+    );
     let mut replies = AuthenticationClient::new(channel)
         .authenticate(ReceiverStream::new(requests))
         .await
@@ -211,31 +392,57 @@ async fn ticket_identifies_its_user_until_the_password_changes() {
         .into_inner();
     let mut step = async |message: String| {
         sender
-            .send(api::AuthenticateRequest { mechanism: "SCRAM-SHA-256".into(), message: message.into() })
+            .send(api::AuthenticateRequest {
+                mechanism: "SCRAM-SHA-256".into(),
+                message: message.into(),
+            })
             .await
             .unwrap();
         replies.message().await.unwrap().unwrap()
     };
-    let proof = client.prove(&step(first).await.message, &Secret::new("pencil")).unwrap().0;
+    let proof = client
+        .prove(&step(first).await.message, &Secret::new("pencil"))
+        .unwrap()
+        .0;
     let ticket = step(proof).await.ticket;
     let said = async |header: &str| {
-        secured.grpc().list_users(with_header(header, <_>::default())).await.unwrap_err().message().to_owned()
+        secured
+            .grpc()
+            .list_users(with_header(header, <_>::default()))
+            .await
+            .unwrap_err()
+            .message()
+            .to_owned()
     };
-    assert!(said(&format!("Ticket AAAAAAAA{}", &ticket[8..])).await.contains("not valid"));
+    assert!(
+        said(&format!("Ticket AAAAAAAA{}", &ticket[8..]))
+            .await
+            .contains("not valid")
+    );
     let ticket = format!("Ticket {ticket}");
     assert!(
-        said(&ticket).await.starts_with("User:ann lacks") && said(ANN).await.starts_with("User:ann lacks")
+        said(&ticket).await.starts_with("User:ann lacks")
+            && said(ANN).await.starts_with("User:ann lacks")
     );
     assert_eq!(
-        secured.grpc().metadata(api::MetadataRequest::default()).await.unwrap_err().code(),
+        secured
+            .grpc()
+            .metadata(api::MetadataRequest::default())
+            .await
+            .unwrap_err()
+            .code(),
         tonic::Code::Unauthenticated,
         "the same connection"
     );
     let mut own = crate::common::connect(&secured.broker.address).await;
-    own.metadata(with_header(ANN, <_>::default())).await.unwrap();
+    own.metadata(with_header(ANN, <_>::default()))
+        .await
+        .unwrap();
     secured.set_password("another").await;
     assert!(
-        own.metadata(with_header(ANN, <_>::default())).await.is_err()
+        own.metadata(with_header(ANN, <_>::default()))
+            .await
+            .is_err()
             && said(&ticket).await.contains("not valid")
     );
     secured.stop().await;
@@ -259,10 +466,18 @@ async fn unauthenticated_connections_have_a_time_and_byte_limit() {
     }
     // Frames of an unknown type, which HTTP/2 ignores, followed by a ping, which it would answer.
     let unknown = [&[0, 0x40, 0, 0xee, 0, 0, 0, 0, 0][..], &[0; 0x4000]].concat();
-    drop(waiting[3].write_all(&[&unknown.repeat(20)[..], b"\0\0\x08\x06\0\0\0\0\0too late"].concat()).await);
+    drop(
+        waiting[3]
+            .write_all(&[&unknown.repeat(20)[..], b"\0\0\x08\x06\0\0\0\0\0too late"].concat())
+            .await,
+    );
     for mut stream in waiting {
         let mut said = Vec::new();
-        drop(timeout(TEST_TIMEOUT / 2, stream.read_to_end(&mut said)).await.expect("it is closed"));
+        drop(
+            timeout(TEST_TIMEOUT / 2, stream.read_to_end(&mut said))
+                .await
+                .expect("it is closed"),
+        );
         assert!(!String::from_utf8_lossy(&said).contains("too late"));
     }
     assert!(known.is_served().await);
@@ -271,9 +486,15 @@ async fn unauthenticated_connections_have_a_time_and_byte_limit() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn token_with_an_unknown_key_triggers_a_jwks_fetch() {
-    let (old, new, listener) =
-        (TokenIssuer::new("old"), TokenIssuer::new("new"), TcpListener::bind("127.0.0.1:0").await.unwrap());
-    let flags = format!("--oauth-jwks=http://{}/keys --grpc=# --acls=off", listener.local_addr().unwrap());
+    let (old, new, listener) = (
+        TokenIssuer::new("old"),
+        TokenIssuer::new("new"),
+        TcpListener::bind("127.0.0.1:0").await.unwrap(),
+    );
+    let flags = format!(
+        "--oauth-jwks=http://{}/keys --grpc=# --acls=off",
+        listener.local_addr().unwrap()
+    );
     let (publish, published) = tokio::sync::watch::channel(old.jwks());
     let issuing = tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
@@ -294,7 +515,11 @@ async fn token_with_an_unknown_key_triggers_a_jwks_fetch() {
     publish.send_replace(new.jwks());
     assert_eq!((code(&new).await, code(&old).await), (0, 58));
     issuing.abort();
-    assert_eq!((code(&old).await, code(&new).await), (58, 0), "while the issuer is down");
+    assert_eq!(
+        (code(&old).await, code(&new).await),
+        (58, 0),
+        "while the issuer is down"
+    );
     secured.stop().await;
 }
 
@@ -302,7 +527,11 @@ async fn token_with_an_unknown_key_triggers_a_jwks_fetch() {
 async fn an_emptied_jwks_revokes_every_key() {
     let secured = SecuredBroker::start("").await;
     let code = async || {
-        unauthenticated_connection(&secured).await.log_in_with_token(&secured.bearer("ann")).await.error_code
+        unauthenticated_connection(&secured)
+            .await
+            .log_in_with_token(&secured.bearer("ann"))
+            .await
+            .error_code
     };
     for emptied in [r#"{"keys": []}"#, ""] {
         for (jwks, expected) in [(emptied, 58), (&secured.issuer.jwks(), 0)] {
@@ -318,9 +547,13 @@ async fn a_token_may_name_its_audience_in_another_claim_but_not_a_reserved_user(
     // The setup's tokens have the issuer `i`, which stands in for a client id here.
     let secured = SecuredBroker::start("--oauth-audience-claim=iss --oauth-audience=i").await;
     for (user, expected) in [("ann", 0), ("ANONYMOUS", 58), ("*", 58)] {
-        let token = secured.issuer.sign(&format!(r#"{{"iss": "i", "sub": "{user}", "exp": 99999999999}}"#));
-        let response =
-            unauthenticated_connection(&secured).await.log_in_with_token(&format!("Bearer {token}")).await;
+        let token = secured.issuer.sign(&format!(
+            r#"{{"iss": "i", "sub": "{user}", "exp": 99999999999}}"#
+        ));
+        let response = unauthenticated_connection(&secured)
+            .await
+            .log_in_with_token(&format!("Bearer {token}"))
+            .await;
         assert_eq!(response.error_code, expected, "{user}");
     }
     secured.stop().await;

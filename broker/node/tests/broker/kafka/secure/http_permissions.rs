@@ -113,42 +113,86 @@ ResetMode DELETE /mode/t-value alter-configs topic:t";
 fn permission_table_covers_every_http_route() {
     let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../api-http/src")).unwrap();
     // The crate root defines `serve` and declares no routes.
-    let files = files.map(|file| file.unwrap().path()).filter(|path| !path.ends_with("lib.rs"));
-    let sources: String = files.filter_map(|path| std::fs::read_to_string(path).ok()).collect();
+    let files = files
+        .map(|file| file.unwrap().path())
+        .filter(|path| !path.ends_with("lib.rs"));
+    let sources: String = files
+        .filter_map(|path| std::fs::read_to_string(path).ok())
+        .collect();
     let named = sources.split(".serve(").skip(1).map(|call| {
-        call.split('"').skip(1).step_by(2).find(|text| text.chars().all(char::is_alphabetic)).unwrap()
+        call.split('"')
+            .skip(1)
+            .step_by(2)
+            .find(|text| text.chars().all(char::is_alphabetic))
+            .unwrap()
     });
     let mut lines: Vec<_> = HTTP_PERMISSIONS.lines().collect();
     for api in named {
-        let at = lines.iter().position(|line| line.starts_with(&format!("{api} ")));
-        lines.remove(at.unwrap_or_else(|| panic!("add the permissions that each route of {api} needs")));
+        let at = lines
+            .iter()
+            .position(|line| line.starts_with(&format!("{api} ")));
+        lines.remove(
+            at.unwrap_or_else(|| panic!("add the permissions that each route of {api} needs")),
+        );
     }
-    assert_eq!(lines.len(), 6, "only the routes with an optional subject have two lines: {lines:?}");
+    assert_eq!(
+        lines.len(),
+        6,
+        "only the routes with an optional subject have two lines: {lines:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_http_route_requires_its_permissions() {
     let secured = start_with_resources().await;
     let configs = [("raftline.table".to_owned(), "etcd".to_owned())].into();
-    let table = pb::CreateTopicRequest { name: "table".into(), partitions: 1, configs, ..<_>::default() };
-    let created = secured.grpc().create_topic(secured.request_as("root", table)).await.unwrap();
+    let table = pb::CreateTopicRequest {
+        name: "table".into(),
+        partitions: 1,
+        configs,
+        ..<_>::default()
+    };
+    let created = secured
+        .grpc()
+        .create_topic(secured.request_as("root", table))
+        .await
+        .unwrap();
     assert_eq!(created.into_inner().error, None);
     let join = m::ShareGroupHeartbeatRequest::default()
         .with_group_id(text("workers").into())
         .with_member_id(text("worker"))
         .with_subscribed_topic_names(Some(vec![name("t")]));
-    until(async || (secured.connect("root").await.ask(1, &join).await.error_code == 0).then_some(())).await;
-    let registered = secured.http(&secured.bearer("root"), "POST /subjects/t-value/versions", SCHEMA).await;
-    let table = HTTP_PERMISSIONS.replace("GUID", &registered.split_once(r#""guid":""#).unwrap().1[..36]);
+    until(async || {
+        (secured.connect("root").await.ask(1, &join).await.error_code == 0).then_some(())
+    })
+    .await;
+    let registered = secured
+        .http(
+            &secured.bearer("root"),
+            "POST /subjects/t-value/versions",
+            SCHEMA,
+        )
+        .await;
+    let table = HTTP_PERMISSIONS.replace(
+        "GUID",
+        &registered.split_once(r#""guid":""#).unwrap().1[..36],
+    );
     for line in table.lines() {
         let words: Vec<_> = line.splitn(4, ' ').chain([""]).collect();
         let (api, request, rights) = (words[0], words[1..3].join(" "), words[3]);
-        let is_refused = secured.http("", &request, SCHEMA).await.starts_with("HTTP/1.1 401");
-        let is_public = matches!((api, rights), ("DescribeHealth" | "ConsoleFile" | "ConsoleSession", ""));
+        let is_refused = secured
+            .http("", &request, SCHEMA)
+            .await
+            .starts_with("HTTP/1.1 401");
+        let is_public = matches!(
+            (api, rights),
+            ("DescribeHealth" | "ConsoleFile" | "ConsoleSession", "")
+        );
         assert_eq!(is_refused, !is_public, "{request} without a login");
         for (user, lacking) in users(&secured, rights).await {
             let said = secured.http(&secured.bearer(&user), &request, SCHEMA).await;
-            let lists = api.starts_with("ListS") && !["ListSchemaTypes", "ListSchemaIds"].contains(&api);
+            let lists =
+                api.starts_with("ListS") && !["ListSchemaTypes", "ListSchemaIds"].contains(&api);
             let is_denied = if lists {
                 !said.contains("t-value")
             } else {

@@ -48,7 +48,11 @@ pub(super) async fn start_with_resources() -> SecuredBroker {
     .await;
     assert!(
         secured
-            .http(&secured.bearer("root"), "POST /subjects/t-value/versions", SCHEMA)
+            .http(
+                &secured.bearer("root"),
+                "POST /subjects/t-value/versions",
+                SCHEMA
+            )
             .await
             .contains(r#""id":1"#)
     );
@@ -57,12 +61,19 @@ pub(super) async fn start_with_resources() -> SecuredBroker {
 }
 
 fn offset(topic: &str) -> pb::CommittedOffset {
-    pb::CommittedOffset { topic: topic.into(), offset: Some(0), ..<_>::default() }
+    pb::CommittedOffset {
+        topic: topic.into(),
+        offset: Some(0),
+        ..<_>::default()
+    }
 }
 
 /// Creates the users for testing the permissions in `rights`. Returns each user with the permission that it lacks, if
 /// any. In `rights`, `|` separates alternative permissions.
-pub(super) async fn users<'a>(secured: &SecuredBroker, rights: &'a str) -> Vec<(String, Option<&'a str>)> {
+pub(super) async fn users<'a>(
+    secured: &SecuredBroker,
+    rights: &'a str,
+) -> Vec<(String, Option<&'a str>)> {
     let mut users = vec![("nobody".to_owned(), rights.split_terminator(", ").next())];
     for enough in rights.split_terminator(" | ") {
         secured.grant(Allow, enough, enough).await;
@@ -70,8 +81,16 @@ pub(super) async fn users<'a>(secured: &SecuredBroker, rights: &'a str) -> Vec<(
     }
     for right in rights.split_terminator(", ") {
         let user = format!("all but {right}");
-        secured.grant(Allow, &user, "all topic:*, all group:*, all transactional-id:*, all cluster").await;
-        secured.grant(Deny, &user, &right.replace(" | ", ", ")).await;
+        secured
+            .grant(
+                Allow,
+                &user,
+                "all topic:*, all group:*, all transactional-id:*, all cluster",
+            )
+            .await;
+        secured
+            .grant(Deny, &user, &right.replace(" | ", ", "))
+            .await;
         users.push((user, Some(right)));
     }
     users
@@ -89,7 +108,9 @@ const fn kafka_permissions(api: Api) -> &'static str {
         EndTxn => "write transactional-id:x",
         DescribeTransactions | ListTransactions => "describe transactional-id:x",
         Fetch | DescribeProducers => "read topic:t",
-        ListOffsets | Metadata | OffsetForLeaderEpoch | DescribeTopicPartitions => "describe topic:t",
+        ListOffsets | Metadata | OffsetForLeaderEpoch | DescribeTopicPartitions => {
+            "describe topic:t"
+        }
         CreateTopics => "create topic:t | create cluster",
         DeleteTopics => "delete topic:gone | delete cluster",
         DeleteRecords => "delete topic:t",
@@ -101,7 +122,9 @@ const fn kafka_permissions(api: Api) -> &'static str {
         OffsetDelete | DeleteShareGroupOffsets => "delete group:g, read topic:t",
         JoinGroup | Heartbeat | LeaveGroup | SyncGroup | ShareAcknowledge => "read group:g",
         ConsumerGroupHeartbeat | ShareGroupHeartbeat => "read group:g, describe topic:t",
-        FindCoordinator | DescribeGroups | ConsumerGroupDescribe | ShareGroupDescribe => "describe group:g",
+        FindCoordinator | DescribeGroups | ConsumerGroupDescribe | ShareGroupDescribe => {
+            "describe group:g"
+        }
         ListGroups => "describe group:g | describe cluster",
         DeleteGroups => "delete group:gone",
         DescribeAcls
@@ -129,28 +152,46 @@ async fn every_kafka_api_requires_its_permissions() {
         let api = versions[0].api;
         let users = users(&secured, kafka_permissions(api)).await;
         for sample in versions {
-            let answered = sample.ask(&mut Connection::open(&secured.kafka("sasl")).await).await;
+            let answered = sample
+                .ask(&mut Connection::open(&secured.kafka("sasl")).await)
+                .await;
             assert_eq!(
                 answered.is_some(),
                 matches!(api, Api::ApiVersions | Api::SaslHandshake),
                 "{api} without a login"
             );
-            let mut connections =
-                vec![("anonymous", users[0].1, Connection::open(&secured.kafka("open")).await)];
+            let mut connections = vec![(
+                "anonymous",
+                users[0].1,
+                Connection::open(&secured.kafka("open")).await,
+            )];
             for (user, lacking) in &users {
                 connections.push((user, *lacking, secured.connect(user).await));
             }
             for (user, lacking, mut connection) in connections {
                 let said = sample.ask(&mut connection).await.unwrap();
                 let found = match api {
-                    Api::ListTransactions => (!said.contains(r#""x""#)).then_some("transactional-id"),
+                    Api::ListTransactions => {
+                        (!said.contains(r#""x""#)).then_some("transactional-id")
+                    }
                     Api::ListGroups => (!said.contains(r#""g""#)).then_some("group"),
-                    _ => [(29, "topic"), (30, "group"), (31, "cluster"), (53, "transactional-id")]
-                        .into_iter()
-                        .find_map(|(code, of)| said.contains(&format!("error_code: {code}")).then_some(of)),
+                    _ => [
+                        (29, "topic"),
+                        (30, "group"),
+                        (31, "cluster"),
+                        (53, "transactional-id"),
+                    ]
+                    .into_iter()
+                    .find_map(|(code, of)| {
+                        said.contains(&format!("error_code: {code}")).then_some(of)
+                    }),
                 };
                 let expected = lacking.and_then(|right| right.split([' ', ':']).nth(1));
-                assert_eq!(found, expected, "{api} version {} by `{user}`: {said}", sample.version);
+                assert_eq!(
+                    found, expected,
+                    "{api} version {} by `{user}`: {said}",
+                    sample.version
+                );
             }
         }
     }
@@ -166,31 +207,63 @@ fn grpc_permissions(method: &str) -> (&'static str, Vec<u8>) {
             request.encode_to_vec()
         }};
     }
-    let of_t = || [pb::TopicPartitions { topic: "t".into(), partitions: vec![0] }];
+    let of_t = || {
+        [pb::TopicPartitions {
+            topic: "t".into(),
+            partitions: vec![0],
+        }]
+    };
     let naming = || pb::SchemaText {
-        references: vec![pb::SchemaReference { subject: "named".into(), ..<_>::default() }],
+        references: vec![pb::SchemaReference {
+            subject: "named".into(),
+            ..<_>::default()
+        }],
         ..<_>::default()
     };
     match method {
         "Authenticate" | "Check" | "Watch" => ("", Vec::new()),
         "Produce" | "TraceProduce" => ("write topic:t", request!(ProduceRequest, topic: "t")),
         "ProduceAt" => {
-            let produce = pb::ProduceRequest { topic: "t".into(), ..<_>::default() };
-            ("write topic:t", request!(ProduceAtRequest, produce: produce))
+            let produce = pb::ProduceRequest {
+                topic: "t".into(),
+                ..<_>::default()
+            };
+            (
+                "write topic:t",
+                request!(ProduceAtRequest, produce: produce),
+            )
         }
         "InitProducer" => (kafka_permissions(Api::InitProducerId), Vec::new()),
         "Fetch" | "Subscribe" => ("read topic:t", request!(FetchRequest, topic: "t")),
         "ListOffset" => ("describe topic:t", request!(ListOffsetRequest, topic: "t")),
-        "Metadata" => ("describe topic:t", request!(MetadataRequest, topics: ["t".to_owned()])),
-        "DescribeTopic" => ("describe topic:t", request!(DescribeTopicRequest, name: "t")),
-        "CreateTopic" => (kafka_permissions(Api::CreateTopics), request!(CreateTopicRequest, name: "t")),
+        "Metadata" => (
+            "describe topic:t",
+            request!(MetadataRequest, topics: ["t".to_owned()]),
+        ),
+        "DescribeTopic" => (
+            "describe topic:t",
+            request!(DescribeTopicRequest, name: "t"),
+        ),
+        "CreateTopic" => (
+            kafka_permissions(Api::CreateTopics),
+            request!(CreateTopicRequest, name: "t"),
+        ),
         "DeleteRecords" => ("delete topic:t", request!(DeleteRecordsRequest, topic: "t")),
         "HoldHeartbeat" => ("read group:g", request!(HoldHeartbeatRequest, group: "g")),
-        "DeleteTopic" => (kafka_permissions(Api::DeleteTopics), request!(DeleteTopicRequest, name: "gone")),
-        "AlterTopic" => ("alter-configs topic:t", request!(AlterTopicRequest, name: "t")),
+        "DeleteTopic" => (
+            kafka_permissions(Api::DeleteTopics),
+            request!(DeleteTopicRequest, name: "gone"),
+        ),
+        "AlterTopic" => (
+            "alter-configs topic:t",
+            request!(AlterTopicRequest, name: "t"),
+        ),
         "AddPartitions" => ("alter topic:t", request!(AddPartitionsRequest, name: "t")),
         "ListConsumerGroups" => (kafka_permissions(Api::ListGroups), Vec::new()),
-        "DescribeConsumerGroup" => ("describe group:g", request!(DescribeConsumerGroupRequest, group: "g")),
+        "DescribeConsumerGroup" => (
+            "describe group:g",
+            request!(DescribeConsumerGroupRequest, group: "g"),
+        ),
         "ConsumerGroupHeartbeat" => (
             kafka_permissions(Api::ConsumerGroupHeartbeat),
             request!(ConsumerGroupHeartbeatRequest, group: "g", subscribed_topics: ["t".to_owned()]),
@@ -207,30 +280,43 @@ fn grpc_permissions(method: &str) -> (&'static str, Vec<u8>) {
             kafka_permissions(Api::OffsetDelete),
             request!(DeleteOffsetsRequest, group: "g", partitions: of_t()),
         ),
-        "InitTransactions" => {
-            ("write transactional-id:x", request!(InitTransactionsRequest, transactional_id: "x"))
-        }
-        "EndTransaction" => {
-            ("write transactional-id:x", request!(EndTransactionRequest, transactional_id: "x"))
-        }
-        "AbortTransaction" => {
-            ("write transactional-id:x", request!(AbortTransactionRequest, transactional_id: "x"))
-        }
+        "InitTransactions" => (
+            "write transactional-id:x",
+            request!(InitTransactionsRequest, transactional_id: "x"),
+        ),
+        "EndTransaction" => (
+            "write transactional-id:x",
+            request!(EndTransactionRequest, transactional_id: "x"),
+        ),
+        "AbortTransaction" => (
+            "write transactional-id:x",
+            request!(AbortTransactionRequest, transactional_id: "x"),
+        ),
         "CommitTransactionOffsets" => {
-            let commit =
-                pb::CommitOffsetsRequest { group: "g".into(), offsets: vec![offset("t")], ..<_>::default() };
+            let commit = pb::CommitOffsetsRequest {
+                group: "g".into(),
+                offsets: vec![offset("t")],
+                ..<_>::default()
+            };
             (
                 kafka_permissions(Api::TxnOffsetCommit),
                 request!(CommitTransactionOffsetsRequest, transactional_id: "x", commit: commit),
             )
         }
-        "DescribeTransaction" => {
-            ("describe transactional-id:x", request!(DescribeTransactionRequest, transactional_id: "x"))
-        }
+        "DescribeTransaction" => (
+            "describe transactional-id:x",
+            request!(DescribeTransactionRequest, transactional_id: "x"),
+        ),
         "ListTransactions" => ("describe transactional-id:x", Vec::new()),
-        "DescribeProducers" => ("read topic:t", request!(DescribeProducersRequest, topic: "t")),
+        "DescribeProducers" => (
+            "read topic:t",
+            request!(DescribeProducersRequest, topic: "t"),
+        ),
         "AbortPartitionTransaction" => ("alter cluster", Vec::new()),
-        "DeleteConsumerGroup" => ("delete group:gone", request!(DeleteConsumerGroupRequest, group: "gone")),
+        "DeleteConsumerGroup" => (
+            "delete group:gone",
+            request!(DeleteConsumerGroupRequest, group: "gone"),
+        ),
         "RegisterSchema" => (
             "write topic:t, describe topic:named",
             request!(RegisterSchemaRequest, subject: "t-value", schema: naming()),
@@ -241,11 +327,18 @@ fn grpc_permissions(method: &str) -> (&'static str, Vec<u8>) {
         ),
         "GetSchema" => ("describe topic:t", request!(GetSchemaRequest, id: 1_u32)),
         "ListSubjects" => ("describe topic:t", Vec::new()),
-        "DeleteSchema" => ("delete topic:gone", request!(DeleteSchemaRequest, subject: "gone-key")),
-        "DescribeSubject" => {
-            ("describe-configs topic:t", request!(DescribeSubjectRequest, subject: "t-value"))
-        }
-        "AlterSubject" => ("alter-configs topic:t", request!(AlterSubjectRequest, subject: "t-value")),
+        "DeleteSchema" => (
+            "delete topic:gone",
+            request!(DeleteSchemaRequest, subject: "gone-key"),
+        ),
+        "DescribeSubject" => (
+            "describe-configs topic:t",
+            request!(DescribeSubjectRequest, subject: "t-value"),
+        ),
+        "AlterSubject" => (
+            "alter-configs topic:t",
+            request!(AlterSubjectRequest, subject: "t-value"),
+        ),
         "NodeStatus" | "ReadMetrics" | "ListUsers" | "ListAcls" | "TestAcl" => {
             ("describe cluster", Vec::new())
         }
@@ -253,9 +346,11 @@ fn grpc_permissions(method: &str) -> (&'static str, Vec<u8>) {
         "CordonBroker" | "PrioritizeBroker" | "AlterQuotas" | "SetLogLevel" => {
             ("alter-configs cluster", Vec::new())
         }
-        "MovePartition" | "Transfer" | "TrustClock" | "FinalizeUpgrade" | "RemoveBroker" | "CountVoters"
-        | "SnapshotMetadata" | "RecoverPartition" | "RecoverMetadata" | "SetUser" | "ReadDiagnostics"
-        | "AlterAcls" | "ListClients" => ("alter cluster", Vec::new()),
+        "MovePartition" | "Transfer" | "TrustClock" | "FinalizeUpgrade" | "RemoveBroker"
+        | "CountVoters" | "SnapshotMetadata" | "RecoverPartition" | "RecoverMetadata"
+        | "SetUser" | "ReadDiagnostics" | "AlterAcls" | "ListClients" => {
+            ("alter cluster", Vec::new())
+        }
         _ => panic!("add the permissions that {method} needs"),
     }
 }
@@ -268,18 +363,29 @@ async fn call(
     message: &[u8],
 ) -> Result<String, tonic::Code> {
     let address = format!("http://{}", secured.broker.address);
-    let channel = tonic::transport::Endpoint::from_shared(address.clone()).unwrap().connect().await.unwrap();
+    let channel = tonic::transport::Endpoint::from_shared(address.clone())
+        .unwrap()
+        .connect()
+        .await
+        .unwrap();
     let body = axum::body::Body::from([&[0][..], &crate::kafka::client::sized(message)].concat());
-    let mut request =
-        hyper::Request::post(format!("{address}/{method}")).header("content-type", "application/grpc");
+    let mut request = hyper::Request::post(format!("{address}/{method}"))
+        .header("content-type", "application/grpc");
     if let Some(user) = user {
         request = request.header("authorization", secured.bearer(user));
     }
-    let answer = channel.clone().oneshot(request.body(tonic::body::Body::new(body)).unwrap()).await.unwrap();
+    let answer = channel
+        .clone()
+        .oneshot(request.body(tonic::body::Body::new(body)).unwrap())
+        .await
+        .unwrap();
     if let Some(status) = tonic::Status::from_header_map(answer.headers()) {
         return Err(status.code());
     }
-    let first = axum::body::Body::new(answer.into_body()).into_data_stream().next().await;
+    let first = axum::body::Body::new(answer.into_body())
+        .into_data_stream()
+        .next()
+        .await;
     Ok(String::from_utf8_lossy(&first.transpose().unwrap().unwrap_or_default()).into_owned())
 }
 
@@ -287,7 +393,10 @@ async fn call(
 async fn every_grpc_method_requires_its_permissions() {
     let secured = start_with_resources().await;
     let health = ["Check", "Watch"].map(|method| format!("grpc.health.v1.Health/{method}"));
-    for path in methods(include_str!("../../../../../../proto/proto/api.proto")).iter().chain(&health) {
+    for path in methods(include_str!("../../../../../../proto/proto/api.proto"))
+        .iter()
+        .chain(&health)
+    {
         let method = path.rsplit('/').next().unwrap();
         let (rights, message) = grpc_permissions(method);
         let refused = call(&secured, None, path, &message).await.err();
@@ -306,11 +415,18 @@ async fn every_grpc_method_requires_its_permissions() {
                 (Ok(said), "ListSubjects") => !said.contains("t-value"),
                 (Ok(said), _) => said.contains("lacks the permission"),
             };
-            assert_eq!(is_denied, lacking.is_some(), "{method} by `{user}`: {said:?}");
+            assert_eq!(
+                is_denied,
+                lacking.is_some(),
+                "{method} by `{user}`: {said:?}"
+            );
         }
     }
-    let large =
-        pb::FetchOffsetsRequest { group: "g".repeat(5 << 20), partitions: Vec::new(), require_stable: false };
+    let large = pb::FetchOffsetsRequest {
+        group: "g".repeat(5 << 20),
+        partitions: Vec::new(),
+        require_stable: false,
+    };
     assert!(
         secured
             .grpc()
@@ -320,9 +436,17 @@ async fn every_grpc_method_requires_its_permissions() {
             .message()
             .contains("length limit")
     );
-    let by_subject = pb::GetSchemaRequest { subject: "t-value".into(), ..<_>::default() };
+    let by_subject = pb::GetSchemaRequest {
+        subject: "t-value".into(),
+        ..<_>::default()
+    };
     assert_eq!(
-        secured.grpc().get_schema(secured.request_as("nobody", by_subject)).await.unwrap_err().code(),
+        secured
+            .grpc()
+            .get_schema(secured.request_as("nobody", by_subject))
+            .await
+            .unwrap_err()
+            .code(),
         tonic::Code::PermissionDenied
     );
     secured.stop().await;
@@ -330,7 +454,11 @@ async fn every_grpc_method_requires_its_permissions() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_permission_lets_a_client_call_peer_methods() {
-    for flags in ["", "--peer-tls=plaintext --acls=off", "--peer-tls=optional --grpc=optional+sasl://#"] {
+    for flags in [
+        "",
+        "--peer-tls=plaintext --acls=off",
+        "--peer-tls=optional --grpc=optional+sasl://#",
+    ] {
         let secured = SecuredBroker::start(flags).await;
         secured.grant(Allow, "*", "all cluster").await;
         for path in methods(include_str!("../../../../../../proto/proto/peer.proto")) {
@@ -349,43 +477,81 @@ async fn no_permission_lets_a_client_call_peer_methods() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn resources_without_describe_permission_are_hidden() {
     let secured = start_with_resources().await;
-    secured.grant(Allow, "ann", "write topic:t, describe group:g, describe topic:new").await;
-    let (id, mut ann) =
-        (secured.connect("root").await.topic_id("hidden").await, secured.connect("ann").await);
+    secured
+        .grant(
+            Allow,
+            "ann",
+            "write topic:t, describe group:g, describe topic:new",
+        )
+        .await;
+    let (id, mut ann) = (
+        secured.connect("root").await.topic_id("hidden").await,
+        secured.connect("ann").await,
+    );
     let all = ann
         .ask(
             12,
-            &m::MetadataRequest::default().with_topics(None).with_include_topic_authorized_operations(true),
+            &m::MetadataRequest::default()
+                .with_topics(None)
+                .with_include_topic_authorized_operations(true),
         )
         .await;
     assert_eq!(all.topics[0].topic_authorized_operations, 1 << 4 | 1 << 8);
-    let offsets =
-        pb::FetchOffsetsRequest { group: "g".into(), partitions: Vec::new(), require_stable: false };
+    let offsets = pb::FetchOffsetsRequest {
+        group: "g".into(),
+        partitions: Vec::new(),
+        require_stable: false,
+    };
     for said in [
         format!("{all:?}"),
-        format!("{:?}", ann.ask(0, &m::DescribeTopicPartitionsRequest::default()).await),
         format!(
             "{:?}",
-            ann.ask(7, &m::OffsetFetchRequest::default().with_group_id(text("g").into()).with_topics(None))
+            ann.ask(0, &m::DescribeTopicPartitionsRequest::default())
                 .await
         ),
-        format!("{:?}", secured.grpc().metadata(secured.request_as("ann", <_>::default())).await),
-        format!("{:?}", secured.grpc().fetch_offsets(secured.request_as("ann", offsets)).await),
+        format!(
+            "{:?}",
+            ann.ask(
+                7,
+                &m::OffsetFetchRequest::default()
+                    .with_group_id(text("g").into())
+                    .with_topics(None)
+            )
+            .await
+        ),
+        format!(
+            "{:?}",
+            secured
+                .grpc()
+                .metadata(secured.request_as("ann", <_>::default()))
+                .await
+        ),
+        format!(
+            "{:?}",
+            secured
+                .grpc()
+                .fetch_offsets(secured.request_as("ann", offsets))
+                .await
+        ),
     ] {
         assert!(
             said.contains(r#""t""#) && !said.contains("hidden") && !said.contains("__consumer"),
             "{said}"
         );
     }
-    let named =
-        |topic: Option<&str>| m::metadata_request::MetadataRequestTopic::default().with_name(topic.map(name));
+    let named = |topic: Option<&str>| {
+        m::metadata_request::MetadataRequestTopic::default().with_name(topic.map(name))
+    };
     let asked = vec![
         named(None).with_topic_id(id),
         named(Some("hidden")),
         named(Some("missing")),
         named(Some("new")),
     ];
-    let told = ann.ask(12, &m::MetadataRequest::default().with_topics(Some(asked))).await.topics;
+    let told = ann
+        .ask(12, &m::MetadataRequest::default().with_topics(Some(asked)))
+        .await
+        .topics;
     assert!(
         told.iter().all(|topic| topic.error_code == 29)
             && told[0].name.is_none()
@@ -393,10 +559,19 @@ async fn resources_without_describe_permission_are_hidden() {
         "{told:?}"
     );
 
-    secured.http(&secured.bearer("root"), "POST /subjects/:.hidden:x/versions", SCHEMA).await;
+    secured
+        .http(
+            &secured.bearer("root"),
+            "POST /subjects/:.hidden:x/versions",
+            SCHEMA,
+        )
+        .await;
     for (user, is_told) in [("root", true), ("ann", false)] {
         assert_eq!(
-            secured.http(&secured.bearer(user), "GET /contexts", "").await.contains("hidden"),
+            secured
+                .http(&secured.bearer(user), "GET /contexts", "")
+                .await
+                .contains("hidden"),
             is_told
         );
     }
@@ -405,11 +580,15 @@ async fn resources_without_describe_permission_are_hidden() {
         .with_group_id(text("r").into())
         .with_member_id(text("m"))
         .with_rebalance_timeout_ms(9000);
-    let joining =
-        joining.with_subscribed_topic_regex(Some(text(".*"))).with_topic_partitions(Some(Vec::new()));
+    let joining = joining
+        .with_subscribed_topic_regex(Some(text(".*")))
+        .with_topic_partitions(Some(Vec::new()));
     let joined = until(async || {
-        Some(ann.ask(1, &joining).await)
-            .filter(|it| it.assignment.as_ref().is_some_and(|it| !it.topic_partitions.is_empty()))
+        Some(ann.ask(1, &joining).await).filter(|it| {
+            it.assignment
+                .as_ref()
+                .is_some_and(|it| !it.topic_partitions.is_empty())
+        })
     })
     .await;
     assert_eq!(joined.assignment.unwrap().topic_partitions.len(), 1);
@@ -433,12 +612,23 @@ async fn resources_without_describe_permission_are_hidden() {
     );
 
     let mut both = produce(-1, "hidden", 0, batch(0, &["a"]));
-    both.topic_data.extend(produce(-1, "t", 0, batch(0, &["a"])).topic_data);
+    both.topic_data
+        .extend(produce(-1, "t", 0, batch(0, &["a"])).topic_data);
     let codes = |answer: m::ProduceResponse| {
-        answer.responses.iter().map(|topic| topic.partition_responses[0].error_code).collect::<Vec<_>>()
+        answer
+            .responses
+            .iter()
+            .map(|topic| topic.partition_responses[0].error_code)
+            .collect::<Vec<_>>()
     };
     assert_eq!(codes(ann.ask(9, &both).await), [29, 0]);
-    assert_eq!(codes(ann.ask(9, &both.with_transactional_id(Some(text("x").into()))).await), [53, 53]);
+    assert_eq!(
+        codes(
+            ann.ask(9, &both.with_transactional_id(Some(text("x").into())))
+                .await
+        ),
+        [53, 53]
+    );
     secured.stop().await;
 }
 
@@ -447,12 +637,34 @@ async fn acl_applies_only_to_its_hosts_and_until_it_is_revoked() {
     let secured = SecuredBroker::start("").await;
     secured.grant(Allow, "ann", "read topic:t").await;
     let mut ann = secured.connect("ann").await;
-    let session = ann.ask(12, &fetch("t", &[(0, 0, 100)]).with_max_wait_ms(0).with_session_epoch(0)).await;
+    let session = ann
+        .ask(
+            12,
+            &fetch("t", &[(0, 0, 100)])
+                .with_max_wait_ms(0)
+                .with_session_epoch(0),
+        )
+        .await;
     let from = Some(pb::fetch_request::From::Start(true));
-    let request = secured.request_as("ann", pb::FetchRequest { topic: "t".into(), from, ..<_>::default() });
-    let mut subscription = secured.grpc().subscribe(request).await.unwrap().into_inner();
+    let request = secured.request_as(
+        "ann",
+        pb::FetchRequest {
+            topic: "t".into(),
+            from,
+            ..<_>::default()
+        },
+    );
+    let mut subscription = secured
+        .grpc()
+        .subscribe(request)
+        .await
+        .unwrap()
+        .into_inner();
     assert_eq!(
-        (only_fetched(session.clone()).error_code, subscription.message().await.unwrap().unwrap().error),
+        (
+            only_fetched(session.clone()).error_code,
+            subscription.message().await.unwrap().unwrap().error
+        ),
         (0, None)
     );
 
@@ -463,11 +675,24 @@ async fn acl_applies_only_to_its_hosts_and_until_it_is_revoked() {
     secured.grant(Deny, "*", "read topic:*").await;
     // Check this first: any new ACL query would clear the cached decisions anyway.
     assert_eq!(ann.fetch(12, "t", 0, 0).await.error_code, 29);
-    secured.connect("root").await.produce(9, "t", 0, batch(0, &["a"])).await;
-    let next = m::FetchRequest::default().with_session_id(session.session_id).with_session_epoch(1);
+    secured
+        .connect("root")
+        .await
+        .produce(9, "t", 0, batch(0, &["a"]))
+        .await;
+    let next = m::FetchRequest::default()
+        .with_session_id(session.session_id)
+        .with_session_epoch(1);
     assert_eq!(only_fetched(ann.ask(12, &next).await).error_code, 29);
     assert_eq!(
-        subscription.message().await.unwrap().unwrap().error.unwrap().code(),
+        subscription
+            .message()
+            .await
+            .unwrap()
+            .unwrap()
+            .error
+            .unwrap()
+            .code(),
         pb::ErrorCode::NotAuthorized
     );
     secured.stop().await;
@@ -477,7 +702,13 @@ async fn acl_applies_only_to_its_hosts_and_until_it_is_revoked() {
 async fn allow_everyone_opens_uncovered_resources_but_not_the_audit_log() {
     let secured = SecuredBroker::start("--allow-everyone-if-no-acl-found").await;
     let mut ann = secured.connect("ann").await;
-    assert_eq!((ann.described("t").await.error_code, ann.described("__audit").await.error_code), (0, 29));
+    assert_eq!(
+        (
+            ann.described("t").await.error_code,
+            ann.described("__audit").await.error_code
+        ),
+        (0, 29)
+    );
     secured.grant(Allow, "bob", "write topic:t").await;
     assert_eq!(ann.described("t").await.error_code, 29);
     secured.stop().await;

@@ -16,17 +16,32 @@ const A_WHILE: Duration = Duration::from_millis(200);
 async fn client_over_a_quota_is_throttled_on_every_connection() {
     let secured = SecuredBroker::start("--acls=off").await;
     let mut root = secured.connect("root").await;
-    root.ask(1, &quota("user=writer", "producer_byte_rate", 100.0)).await;
-    root.ask(1, &quota("user=reader,client-id", "consumer_byte_rate", 100.0)).await;
-    root.ask(1, &quota("user=asker", "request_percentage", 1e-7)).await;
+    root.ask(1, &quota("user=writer", "producer_byte_rate", 100.0))
+        .await;
+    root.ask(
+        1,
+        &quota("user=reader,client-id", "consumer_byte_rate", 100.0),
+    )
+    .await;
+    root.ask(1, &quota("user=asker", "request_percentage", 1e-7))
+        .await;
     let records = batch(0, &[&"a".repeat(10_000)]);
-    let (write, read, ask) =
-        (produce(-1, "t", 0, records.clone()), fetch("t", &[(0, 0, 1 << 20)]), MetadataRequest::default());
-    let (mut writer, mut reader, mut asker) =
-        (secured.connect("writer").await, secured.connect("reader").await, secured.connect("asker").await);
+    let (write, read, ask) = (
+        produce(-1, "t", 0, records.clone()),
+        fetch("t", &[(0, 0, 1 << 20)]),
+        MetadataRequest::default(),
+    );
+    let (mut writer, mut reader, mut asker) = (
+        secured.connect("writer").await,
+        secured.connect("reader").await,
+        secured.connect("asker").await,
+    );
     assert!((99_000..103_000).contains(&writer.ask(9, &write).await.throttle_time_ms));
     assert_eq!(
-        (root.ask(9, &write).await.throttle_time_ms, reader.ask(9, &write).await.throttle_time_ms),
+        (
+            root.ask(9, &write).await.throttle_time_ms,
+            reader.ask(9, &write).await.throttle_time_ms
+        ),
         (0, 0)
     );
     assert!(
@@ -42,7 +57,11 @@ async fn client_over_a_quota_is_throttled_on_every_connection() {
         assert!(muted.is_silent_for(A_WHILE).await);
     }
 
-    let request = api::ProduceRequest { topic: "t".into(), batch: records, ..<_>::default() };
+    let request = api::ProduceRequest {
+        topic: "t".into(),
+        batch: records,
+        ..<_>::default()
+    };
     let mut replies = secured
         .grpc()
         .produce(secured.request_as("writer", tokio_stream::once(request)))
@@ -56,7 +75,14 @@ async fn client_over_a_quota_is_throttled_on_every_connection() {
         ..<_>::default()
     };
     assert!(
-        timeout(A_WHILE, secured.grpc().fetch(secured.request_as("reader", request.clone()))).await.is_err()
+        timeout(
+            A_WHILE,
+            secured
+                .grpc()
+                .fetch(secured.request_as("reader", request.clone()))
+        )
+        .await
+        .is_err()
     );
     assert!(
         timeout(
@@ -72,14 +98,22 @@ async fn client_over_a_quota_is_throttled_on_every_connection() {
         .await
         .is_err()
     );
-    assert!(timeout(A_WHILE, secured.http(&secured.bearer("asker"), "GET /subjects", "")).await.is_err());
+    assert!(
+        timeout(
+            A_WHILE,
+            secured.http(&secured.bearer("asker"), "GET /subjects", "")
+        )
+        .await
+        .is_err()
+    );
     drop(replies);
     secured.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_are_limited_per_listener_and_address() {
-    let secured = SecuredBroker::start("--max-connections=open=2 --max-connections-per-address=open=1").await;
+    let secured =
+        SecuredBroker::start("--max-connections=open=2 --max-connections-per-address=open=1").await;
     let served = async |ip, listener| {
         let mut connection = Connection::open_from(ip, &secured.kafka(listener)).await;
         connection.is_served().await.then_some(connection)
@@ -87,19 +121,31 @@ async fn connections_are_limited_per_listener_and_address() {
     let first = served("127.0.0.2", "open").await.unwrap();
     assert!(served("127.0.0.2", "open").await.is_none());
     let _second = served("127.0.0.3", "open").await.unwrap();
-    assert!(served("127.0.0.4", "open").await.is_none() && served("127.0.0.2", "optional").await.is_some());
+    assert!(
+        served("127.0.0.4", "open").await.is_none()
+            && served("127.0.0.2", "optional").await.is_some()
+    );
     assert_eq!(secured.metric("quota_connections_closed_total").await, 2.0);
     drop(first);
     let mut silent = Vec::new();
     for _ in 0..129 {
         silent.push(Connection::open_from("127.0.0.9", &secured.broker.address).await);
     }
-    until(async || (secured.metric("quota_connections_closed_total").await == 3.0).then_some(())).await;
+    until(async || (secured.metric("quota_connections_closed_total").await == 3.0).then_some(()))
+        .await;
     drop(silent);
     until(async || served("127.0.0.2", "open").await).await;
 
-    secured.connect("root").await.ask(1, &quota("ip", "connection_creation_rate", 0.001)).await;
-    for (ip, is_served) in [("127.0.0.5", true), ("127.0.0.5", false), ("127.0.0.6", true)] {
+    secured
+        .connect("root")
+        .await
+        .ask(1, &quota("ip", "connection_creation_rate", 0.001))
+        .await;
+    for (ip, is_served) in [
+        ("127.0.0.5", true),
+        ("127.0.0.5", false),
+        ("127.0.0.6", true),
+    ] {
         assert_eq!(served(ip, "optional").await.is_some(), is_served, "{ip}");
     }
     secured.stop().await;
@@ -108,13 +154,28 @@ async fn connections_are_limited_per_listener_and_address() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn anonymous_probes_use_no_quota_and_unauthorized_requests_little_memory() {
     let secured = SecuredBroker::start("").await;
-    let request = api::MetadataRequest { topics: vec!["a".repeat(5 << 20)], ..<_>::default() };
-    let refusal = secured.grpc().metadata(secured.request_as("ann", request)).await.map(drop).unwrap_err();
+    let request = api::MetadataRequest {
+        topics: vec!["a".repeat(5 << 20)],
+        ..<_>::default()
+    };
+    let refusal = secured
+        .grpc()
+        .metadata(secured.request_as("ann", request))
+        .await
+        .map(drop)
+        .unwrap_err();
     assert!(refusal.message().contains("limit"), "{refusal}");
-    secured.connect("root").await.ask(1, &quota("user", "request_percentage", 1e-7)).await;
+    secured
+        .connect("root")
+        .await
+        .ask(1, &quota("user", "request_percentage", 1e-7))
+        .await;
     for _ in 0..3 {
         assert!(
-            timeout(TEST_TIMEOUT, secured.http("", "GET /health/live", "")).await.unwrap().contains("200 OK")
+            timeout(TEST_TIMEOUT, secured.http("", "GET /health/live", ""))
+                .await
+                .unwrap()
+                .contains("200 OK")
         );
     }
     secured.stop().await;
@@ -133,7 +194,10 @@ async fn sockets_that_never_log_in_do_not_use_up_max_connections() {
     let mut second = secured.connect("ann").await;
     assert!(first.is_served().await && second.is_served().await);
     silent[0].log_in_with_token(&secured.bearer("ann")).await;
-    assert!(!silent[0].is_served().await, "the limit applies once a connection has logged in");
+    assert!(
+        !silent[0].is_served().await,
+        "the limit applies once a connection has logged in"
+    );
     secured.stop().await;
 }
 
@@ -145,24 +209,57 @@ async fn a_message_split_across_frames_is_reassembled() {
 
     let secured = SecuredBroker::start("").await;
     let batch = crate::common::batch(0, &["a"]);
-    let message = api::ProduceRequest { topic: "t".into(), batch, ..<_>::default() }.encode_to_vec();
-    let framed =
-        [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), &message].concat().repeat(3);
+    let message = api::ProduceRequest {
+        topic: "t".into(),
+        batch,
+        ..<_>::default()
+    }
+    .encode_to_vec();
+    let framed = [
+        &[0][..],
+        &u32::try_from(message.len()).unwrap().to_be_bytes(),
+        &message,
+    ]
+    .concat()
+    .repeat(3);
     let endpoint =
-        tonic::transport::Endpoint::from_shared(format!("http://{}", secured.broker.address)).unwrap();
+        tonic::transport::Endpoint::from_shared(format!("http://{}", secured.broker.address))
+            .unwrap();
     for size in [1, 7, framed.len()] {
-        let frames = framed
-            .chunks(size)
-            .map(|chunk| Ok(hyper::body::Frame::data(bytes::Bytes::copy_from_slice(chunk))));
-        let body = StreamBody::new(tokio_stream::iter(frames.collect::<Vec<Result<_, tonic::Status>>>()));
+        let frames = framed.chunks(size).map(|chunk| {
+            Ok(hyper::body::Frame::data(bytes::Bytes::copy_from_slice(
+                chunk,
+            )))
+        });
+        let body = StreamBody::new(tokio_stream::iter(
+            frames.collect::<Vec<Result<_, tonic::Status>>>(),
+        ));
         let request = hyper::Request::post("/raftline.api.v1.Broker/Produce")
             .header("content-type", "application/grpc")
             .header("authorization", secured.bearer("root"))
             .body(tonic::body::Body::new(body));
-        let response = endpoint.connect().await.unwrap().oneshot(request.unwrap()).await.unwrap();
+        let response = endpoint
+            .connect()
+            .await
+            .unwrap()
+            .oneshot(request.unwrap())
+            .await
+            .unwrap();
         let replies = response.into_body().collect().await.unwrap();
-        assert_eq!(replies.trailers().unwrap()["grpc-status"], "0", "frames of {size} bytes");
+        assert_eq!(
+            replies.trailers().unwrap()["grpc-status"],
+            "0",
+            "frames of {size} bytes"
+        );
     }
-    assert_eq!(secured.connect("root").await.fetch(11, "t", 0, 0).await.high_watermark, 9);
+    assert_eq!(
+        secured
+            .connect("root")
+            .await
+            .fetch(11, "t", 0, 0)
+            .await
+            .high_watermark,
+        9
+    );
     secured.stop().await;
 }

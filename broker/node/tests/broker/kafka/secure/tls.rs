@@ -21,30 +21,57 @@ async fn dial(
     [authority, own, protocol]: [&str; 3],
 ) -> std::io::Result<Box<dyn Duplex>> {
     let [certificate, key] = ["pem", "key"].map(|kind| secured.path(&format!("{own}.{kind}")));
-    let mut config =
-        client_config(Some(&secured.path(authority)), (!own.is_empty()).then_some((&certificate, &key)))
-            .unwrap();
-    config.alpn_protocols.extend((!protocol.is_empty()).then(|| protocol.into()));
+    let mut config = client_config(
+        Some(&secured.path(authority)),
+        (!own.is_empty()).then_some((&certificate, &key)),
+    )
+    .unwrap();
+    config
+        .alpn_protocols
+        .extend((!protocol.is_empty()).then(|| protocol.into()));
     connect(address, Some(config.into())).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_listener_enforces_its_scheme() {
-    let secured = SecuredBroker::start("--tls-principal-rules=RULE:CN=(A.*)/$1/L --http=sasl+tls://#").await;
+    let secured =
+        SecuredBroker::start("--tls-principal-rules=RULE:CN=(A.*)/$1/L --http=sasl+tls://#").await;
     secured.grant(Allow, "ann", "describe topic:t").await;
     let open = async |listener, own| {
-        Connection::over(dial(&secured, &secured.kafka(listener), ["ca.pem", own, ""]).await.unwrap())
+        Connection::over(
+            dial(&secured, &secured.kafka(listener), ["ca.pem", own, ""])
+                .await
+                .unwrap(),
+        )
     };
     assert_eq!(open("mtls", "Ann").await.described("t").await.error_code, 0);
-    assert_eq!(open("optional", "Ann").await.described("t").await.error_code, 29);
-    for (listener, own) in [("mtls", ""), ("mtls", "other/Ann"), ("mtls", "node-1"), ("tls", "Ann")] {
-        assert!(!open(listener, own).await.is_served().await, "{listener} with `{own}`");
+    assert_eq!(
+        open("optional", "Ann")
+            .await
+            .described("t")
+            .await
+            .error_code,
+        29
+    );
+    for (listener, own) in [
+        ("mtls", ""),
+        ("mtls", "other/Ann"),
+        ("mtls", "node-1"),
+        ("tls", "Ann"),
+    ] {
+        assert!(
+            !open(listener, own).await.is_served().await,
+            "{listener} with `{own}`"
+        );
     }
     for listener in ["tls", "optional"] {
         let mut connection = open(listener, "").await;
         assert_eq!(
             (
-                connection.log_in_with_password("ann", "pencil").await.error_code,
+                connection
+                    .log_in_with_password("ann", "pencil")
+                    .await
+                    .error_code,
                 connection.described("t").await.error_code
             ),
             (0, 0)
@@ -52,17 +79,37 @@ async fn each_listener_enforces_its_scheme() {
     }
     for listener in ["tls", "mtls"] {
         let mut plain = Connection::open(&secured.kafka(listener)).await;
-        plain.send(0, &kafka_protocol::messages::ApiVersionsRequest::default()).await;
+        plain
+            .send(0, &kafka_protocol::messages::ApiVersionsRequest::default())
+            .await;
         plain.assert_closed().await;
     }
-    assert!(dial(&secured, &secured.kafka("sasl"), ["ca.pem", "", ""]).await.is_err());
-    assert!(secured.http(&secured.bearer("root"), "GET /subjects", "").await.contains("needs TLS"));
+    assert!(
+        dial(&secured, &secured.kafka("sasl"), ["ca.pem", "", ""])
+            .await
+            .is_err()
+    );
+    assert!(
+        secured
+            .http(&secured.bearer("root"), "GET /subjects", "")
+            .await
+            .contains("needs TLS")
+    );
     for (own, status) in [("Ann", b"HTTP/1.1 200"), ("", b"HTTP/1.1 401")] {
         let (mut stream, mut said) = (
-            dial(&secured, &secured.broker.http.as_ref().unwrap().0, ["ca.pem", own, ""]).await.unwrap(),
+            dial(
+                &secured,
+                &secured.broker.http.as_ref().unwrap().0,
+                ["ca.pem", own, ""],
+            )
+            .await
+            .unwrap(),
             [0; 12],
         );
-        stream.write_all(b"GET /subjects HTTP/1.1\r\n\r\n").await.unwrap();
+        stream
+            .write_all(b"GET /subjects HTTP/1.1\r\n\r\n")
+            .await
+            .unwrap();
         stream.read_exact(&mut said).await.unwrap();
         assert_eq!(&said, status);
     }
@@ -72,21 +119,44 @@ async fn each_listener_enforces_its_scheme() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificates_are_reloaded_without_closing_connections() {
     let secured = SecuredBroker::start("").await;
-    let (address, expiry) =
-        (secured.kafka("optional"), r#"certificate_expiry_timestamp_seconds{file="server"}"#);
-    let health = async || secured.http(&secured.bearer("root"), "GET /health/ready", "").await;
+    let (address, expiry) = (
+        secured.kafka("optional"),
+        r#"certificate_expiry_timestamp_seconds{file="server"}"#,
+    );
+    let health = async || {
+        secured
+            .http(&secured.bearer("root"), "GET /health/ready", "")
+            .await
+    };
     let before = secured.metric(expiry).await;
     assert!(!health().await.contains("certificate"));
     std::fs::rename(secured.path("other/node-1.pem"), secured.path("node-1.pem")).unwrap();
-    until(async || health().await.contains("the former ones stay in use").then_some(())).await;
+    until(async || {
+        health()
+            .await
+            .contains("the former ones stay in use")
+            .then_some(())
+    })
+    .await;
     let mut earlier = Connection::over(dial(&secured, &address, ["ca.pem", "", ""]).await.unwrap());
     std::fs::rename(secured.path("other/node-1.key"), secured.path("node-1.key")).unwrap();
-    until(async || dial(&secured, &address, ["other/ca.pem", "", ""]).await.ok()).await;
+    until(async || {
+        dial(&secured, &address, ["other/ca.pem", "", ""])
+            .await
+            .ok()
+    })
+    .await;
     assert!(earlier.is_served().await);
-    assert_eq!(((before - secured.metric(expiry).await) / 86_400.0).round(), 362.0);
+    assert_eq!(
+        ((before - secured.metric(expiry).await) / 86_400.0).round(),
+        362.0
+    );
     assert!(health().await.contains("node-1.pem expires within 3 days"));
     assert!(
-        !secured.http("", "GET /health/ready", "").await.contains("expires"),
+        !secured
+            .http("", "GET /health/ready", "")
+            .await
+            .contains("expires"),
         "an anonymous probe gets no details"
     );
     secured.stop().await;
@@ -94,10 +164,21 @@ async fn certificates_are_reloaded_without_closing_connections() {
 
 /// Opens a broker-to-broker control connection and claims to be node 3. Returns whether the broker accepts that claim.
 async fn introduce_as_node_3(mut stream: Box<dyn Duplex>) -> PeerVerdict {
-    let hello = Hello { from_node: 3, to_node: 1, cluster_name: "dev".into(), ..<_>::default() };
-    let head = PeerFrame { frame: Some(Frame::Hello(hello)) }.encode_to_vec();
+    let hello = Hello {
+        from_node: 3,
+        to_node: 1,
+        cluster_name: "dev".into(),
+        ..<_>::default()
+    };
+    let head = PeerFrame {
+        frame: Some(Frame::Hello(hello)),
+    }
+    .encode_to_vec();
     let sizes = [head.len() + 4, head.len()].map(|size| u32::try_from(size).unwrap().to_le_bytes());
-    stream.write_all(&[b"\xb7RAFTL1C", sizes.as_flattened(), &head].concat()).await.unwrap();
+    stream
+        .write_all(&[b"\xb7RAFTL1C", sizes.as_flattened(), &head].concat())
+        .await
+        .unwrap();
     stream.flush().await.unwrap();
     // The preface and the frame's size come first.
     stream.read_exact(&mut [0; 12]).await.unwrap();
@@ -108,7 +189,8 @@ async fn introduce_as_node_3(mut stream: Box<dyn Duplex>) -> PeerVerdict {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn peer_identity_comes_only_from_its_certificate() {
-    let secured = SecuredBroker::start("--grpc=optional+sasl+tls://# --tls-client-ca=@/other/ca.pem").await;
+    let secured =
+        SecuredBroker::start("--grpc=optional+sasl+tls://# --tls-client-ca=@/other/ca.pem").await;
     let address = &secured.broker.address;
     for (own, expected) in [
         (
@@ -119,7 +201,9 @@ async fn peer_identity_comes_only_from_its_certificate() {
         ("Ann", "reason: Certificate"),
         ("", "reason: Certificate"),
     ] {
-        let stream = dial(&secured, address, ["ca.pem", own, "raftline-frames"]).await.unwrap();
+        let stream = dial(&secured, address, ["ca.pem", own, "raftline-frames"])
+            .await
+            .unwrap();
         let verdict = format!("{:?}", introduce_as_node_3(stream).await);
         assert!(verdict.contains(expected), "`{own}`: {verdict}");
     }
@@ -129,13 +213,21 @@ async fn peer_identity_comes_only_from_its_certificate() {
         ("", "raftline-brokers", "Unauthenticated"),
         // A certificate from the clients' CA cannot identify a broker.
         ("other/node-3", "h2", "Unauthenticated"),
-        ("other/node-3", "raftline-brokers", "tonic::transport::Error"),
+        (
+            "other/node-3",
+            "raftline-brokers",
+            "tonic::transport::Error",
+        ),
     ] {
-        let mut stream = dial(&secured, address, ["ca.pem", own, protocol]).await.ok();
-        let once =
-            tower::service_fn(move |_| std::future::ready(stream.take().map(TokioIo::new).ok_or("closed")));
+        let mut stream = dial(&secured, address, ["ca.pem", own, protocol])
+            .await
+            .ok();
+        let once = tower::service_fn(move |_| {
+            std::future::ready(stream.take().map(TokioIo::new).ok_or("closed"))
+        });
         let mut peer = PeerClient::new(
-            tonic::transport::Endpoint::from_static("http://broker").connect_with_connector_lazy(once),
+            tonic::transport::Endpoint::from_static("http://broker")
+                .connect_with_connector_lazy(once),
         );
         let said = format!("{:?}", peer.coordinate(CoordinateRequest::default()).await);
         assert!(said.contains(expected), "`{own}` by {protocol}: {said}");
@@ -148,15 +240,23 @@ async fn peer_identity_comes_only_from_its_certificate() {
             "broker 1 refuses connections from broker 3: the connecting side presented no certificate",
         ),
     ] {
-        let own = raftline_broker::free_addresses::free_addresses(1).unwrap().remove(0);
+        let own = raftline_broker::free_addresses::free_addresses(1)
+            .unwrap()
+            .remove(0);
         let flags = format!(
             "--node-id=3 --data-dir=@/{tls} --tls-cert=@/node-3.pem --tls-key=@/node-3.key --peer-tls={tls} --grpc={own} --acls=off --peer=3={own} --peer={peer}={address}"
         );
         let mut third = RunningBroker::start(config(&secured.path(""), &flags)).await;
         until(async || {
-            format!("{:?}", third.client.node_status(raftline_proto::api::NodeStatusRequest::default()).await)
-                .contains(expected)
-                .then_some(())
+            format!(
+                "{:?}",
+                third
+                    .client
+                    .node_status(raftline_proto::api::NodeStatusRequest::default())
+                    .await
+            )
+            .contains(expected)
+            .then_some(())
         })
         .await;
         third.stop().await.unwrap();
@@ -170,20 +270,35 @@ async fn unsafe_security_settings_prevent_startup() {
     std::fs::set_permissions(secured.path("node-3.key"), PermissionsExt::from_mode(0o644)).unwrap();
     for (flags, expected) in [
         ("--http=0.0.0.0:0", "--insecure-listen"),
-        ("--kafka=optional+mtls://0.0.0.0:0 --advertise-kafka=a:1", "--insecure-listen"),
-        ("--grpc=tls://0.0.0.0:0 --advertise-grpc=a:1 --acls=log", "--insecure-listen"),
-        ("--http=tls://0.0.0.0:0 --allow-everyone-if-no-acl-found", "--insecure-listen"),
+        (
+            "--kafka=optional+mtls://0.0.0.0:0 --advertise-kafka=a:1",
+            "--insecure-listen",
+        ),
+        (
+            "--grpc=tls://0.0.0.0:0 --advertise-grpc=a:1 --acls=log",
+            "--insecure-listen",
+        ),
+        (
+            "--http=tls://0.0.0.0:0 --allow-everyone-if-no-acl-found",
+            "--insecure-listen",
+        ),
         // These pass the security checks, and fail only because the other broker has locked the directory.
         ("--http=0.0.0.0:0 --insecure-listen", "/data"),
         ("--http=sasl+tls://0.0.0.0:0", "/data"),
-        ("--tls-cert=@/node-3.pem --tls-key=@/node-3.key", "chmod 600"),
+        (
+            "--tls-cert=@/node-3.pem --tls-key=@/node-3.key",
+            "chmod 600",
+        ),
         ("--tls-key=@/node-2.key", "not a usable key"),
         ("--node-id=2", "URI:raftline://dev/node/2"),
     ] {
-        let said = Box::pin(raftline_broker::server::serve(config(&secured.path(""), flags), <_>::default()))
-            .await
-            .unwrap_err()
-            .to_string();
+        let said = Box::pin(raftline_broker::server::serve(
+            config(&secured.path(""), flags),
+            <_>::default(),
+        ))
+        .await
+        .unwrap_err()
+        .to_string();
         assert!(said.contains(expected), "{flags}: {said}");
     }
     secured.stop().await;
@@ -197,7 +312,11 @@ async fn a_certificate_in_the_trust_file_is_accepted_without_its_ca() {
     .await;
     secured.grant(Allow, "ann", "describe topic:t").await;
     let open = async |own| {
-        Connection::over(dial(&secured, &secured.kafka("mtls"), ["node-1.pem", own, ""]).await.unwrap())
+        Connection::over(
+            dial(&secured, &secured.kafka("mtls"), ["node-1.pem", own, ""])
+                .await
+                .unwrap(),
+        )
     };
     assert_eq!(open("other/Ann").await.described("t").await.error_code, 0);
     for own in ["Ann", "other/node-1"] {
