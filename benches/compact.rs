@@ -134,7 +134,8 @@ fn run_compaction(keyed: &mut KeyedLog) -> (Timings, u64) {
         .compaction(rule)
         .expect("it is durable")
         .expect("there is work");
-    let (mut done, mut kept) = (None, 0);
+    let mut done = None;
+    let mut kept = 0;
     let job = time(|| done = Some(job.run().expect("the disk works")));
     let adoption = time(|| {
         let facts = keyed
@@ -164,7 +165,8 @@ fn compact(criterion: &mut Criterion) {
         });
         group.bench_function(BenchmarkId::new("raw", name), |bencher| {
             let keyed = KeyedLog::new(&batches);
-            let (files, beside) = (keyed.files(), keyed.root.path().join("raw"));
+            let files = keyed.files();
+            let beside = keyed.root.path().join("raw");
             bencher.iter_custom(|rounds| {
                 (0..rounds)
                     .map(|_| time(|| copy_raw(&files, kept, &beside)))

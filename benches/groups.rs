@@ -33,7 +33,8 @@ fn log(commits: u32) -> Vec<Bytes> {
         let mut builder = Builder::new(Codec::None);
         for nth in first..first + 1_000 {
             let at = u64::from(nth) * 7_919 % u64::from(commits);
-            let (group, partition) = (at / u64::from(PARTITIONS), at % u64::from(PARTITIONS));
+            let group = at / u64::from(PARTITIONS);
+            let partition = at % u64::from(PARTITIONS);
             let value = OffsetValue {
                 offset: i64::from(nth),
                 leader_epoch: 1,
@@ -59,7 +60,8 @@ fn log(commits: u32) -> Vec<Bytes> {
 /// Replays `log` into a new group coordinator and fetches one committed offset. Returns that offset and the
 /// coordinator.
 fn load_coordinator(log: &[Bytes]) -> (i64, Groups) {
-    let (mut machine, mut outputs) = (Groups::new(GroupsConfig::default()), Vec::new());
+    let mut machine = Groups::new(GroupsConfig::default());
+    let mut outputs = Vec::new();
     machine.topics_changed(NOW, BTreeMap::new(), &mut outputs);
     for batch in log {
         for record in BatchView::open(batch).expect("a batch").records() {

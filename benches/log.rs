@@ -193,7 +193,8 @@ fn read_tail(criterion: &mut Criterion) {
     for (name, bytes) in [("64KiB", 64 << 10), ("1MiB", 1 << 20)] {
         group.throughput(Throughput::Bytes(bytes));
         // This range is in the middle of the first segment, and in the page cache.
-        let (at, first) = (8 << 20, Index(8 << 10));
+        let at = 8 << 20;
+        let first = Index(8 << 10);
         group.bench_function(format!("bare/{name}"), |bencher| {
             let mut buffer = vec![0; usize::try_from(bytes).expect("small")];
             bencher.iter(|| black_box(file.read_at(&mut buffer, at)));

@@ -72,7 +72,8 @@ async fn write_invoices(client: &Client) -> Result<(), Failure> {
         ["purchases"],
         GroupConsumerConfig::default(),
     );
-    let (mut has_failed, mut is_done) = (false, false);
+    let mut has_failed = false;
+    let mut is_done = false;
     while !is_done {
         let batch = pipeline.next_batch(4).await?;
         for order in batch.records() {

@@ -421,7 +421,8 @@ impl Admin {
         }
         loop {
             let Some(left) = time_left(deadline) else {
-                let (question, may_be_done) = (question.to_owned(), R::CHANGES_STATE);
+                let question = question.to_owned();
+                let may_be_done = R::CHANGES_STATE;
                 return Err(AdminError::TimedOut {
                     question,
                     waited,
@@ -463,7 +464,8 @@ impl Admin {
                             if !is_retriable(refusal.code) {
                                 return Err(refusal.into());
                             }
-                            (last_failure, was_refused) = (refusal.message, true);
+                            last_failure = refusal.message;
+                            was_refused = true;
                         }
                     }
                 }

@@ -34,7 +34,8 @@ pub fn connect(
         .enable_all()
         .build()
         .expect("a runtime can be created");
-    let (runtime, (keeps_running, dropped)) = (driven.handle().clone(), oneshot::channel());
+    let runtime = driven.handle().clone();
+    let (keeps_running, dropped) = oneshot::channel();
     let thread = std::thread::Builder::new().name("raftline-client".to_owned());
     thread
         .spawn(move || driven.block_on(dropped))

@@ -50,7 +50,8 @@ impl Cluster {
         preferred: Option<&str>,
     ) -> Result<(api::MetadataReply, String), Attempts> {
         let ask = |address: String| {
-            let (cluster, request) = (self.clone(), request.clone());
+            let cluster = self.clone();
+            let request = request.clone();
             async move { cluster.fetch_from(&address, request).await }
         };
         let first = first_response(self.candidates(preferred), ask).await?;
@@ -210,7 +211,8 @@ fn learn_leaders(reply: &mut api::MetadataReply, other: api::MetadataReply) {
         let newer = other.term > partition.term;
         let more = other.term == partition.term && partition.leader_node.is_none();
         if newer || more {
-            (partition.leader_node, partition.term) = (other.leader_node, other.term);
+            partition.leader_node = other.leader_node;
+            partition.term = other.term;
         }
     }
 }

@@ -287,7 +287,8 @@ impl GroupConsumer {
                 continue;
             }
             self.commit_if_due();
-            let (due, has_room) = (sleep_until(self.commit_at), self.remaining_capacity() > 0);
+            let due = sleep_until(self.commit_at);
+            let has_room = self.remaining_capacity() > 0;
             tokio::select! {
                 // Check membership updates first, since a prefetched record may belong to a revoked partition.
                 biased;
@@ -468,11 +469,9 @@ impl GroupConsumer {
         let Some(announcement) = &self.rebalance else {
             return Ok(());
         };
-        let (kind, moved, set) = (
-            announcement.kind,
-            announcement.partitions.clone(),
-            announcement.positions.borrow().clone(),
-        );
+        let kind = announcement.kind;
+        let moved = announcement.partitions.clone();
+        let set = announcement.positions.borrow().clone();
         for (partition, offset) in set
             .iter()
             .filter(|(partition, _)| moved.contains(partition))
@@ -518,7 +517,8 @@ impl GroupConsumer {
             .committed_offsets(&self.group, &added)
             .await
             .map_err(unknown)?;
-        let (mut known, mut new) = (Positions::new(), Vec::new());
+        let mut known = Positions::new();
+        let mut new = Vec::new();
         for (partition, found) in added.iter().cloned().zip(found) {
             match found.offset {
                 Some(offset) => drop(known.insert(partition, Offset(offset))),

@@ -142,11 +142,9 @@ impl Producer {
         if shared.closed.load(Ordering::Acquire) {
             return Err(SendError::Closed);
         }
-        shared
-            .config
-            .interceptors
-            .iter()
-            .for_each(|hook| hook.0.on_send(&mut record));
+        for hook in shared.config.interceptors.iter() {
+            hook.0.on_send(&mut record);
+        }
         let known = shared.topics.read().get(&record.topic).cloned();
         let topic = match known {
             Some(topic) => topic,
@@ -238,7 +236,8 @@ impl Producer {
 
     /// Fetches the metadata of a topic on its first use, and creates its queues.
     async fn find_topic(&self, name: &Arc<str>) -> Result<Arc<Topic>, SendError> {
-        let (cluster, shared) = (&self.handle.cluster, &self.handle.shared);
+        let cluster = &self.handle.cluster;
+        let shared = &self.handle.shared;
         cluster.track_topic(name);
         let began = clock::monotonic();
         let mut backoff = Backoff::new(&cluster.config);
@@ -304,7 +303,8 @@ impl Producer {
         else {
             return Ok(topic);
         };
-        let (cluster, shared) = (&self.handle.cluster, &self.handle.shared);
+        let cluster = &self.handle.cluster;
+        let shared = &self.handle.shared;
         if let Ok(view) = cluster
             .refresh(cluster.view().version, MissingTopic::Refuse)
             .await

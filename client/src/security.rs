@@ -46,16 +46,15 @@ impl TlsConfig {
     }
 
     pub(crate) fn channel(&self, endpoint: &Endpoint) -> Channel {
-        let (config, address) = (
-            Arc::clone(&self.0),
-            endpoint
-                .uri()
-                .authority()
-                .map(ToString::to_string)
-                .unwrap_or_default(),
-        );
+        let config = Arc::clone(&self.0);
+        let address = endpoint
+            .uri()
+            .authority()
+            .map(ToString::to_string)
+            .unwrap_or_default();
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-            let (config, address) = (Arc::clone(&config), address.clone());
+            let config = Arc::clone(&config);
+            let address = address.clone();
             async move {
                 connect(&address, config)
                     .await
@@ -213,10 +212,8 @@ impl Login {
                 message: message.into(),
             }))
         };
-        let (ended, failed) = (
-            || Status::unavailable(LOGIN_INTERRUPTED),
-            |error: SaslError| Status::unauthenticated(error.to_string()),
-        );
+        let ended = || Status::unavailable(LOGIN_INTERRUPTED);
+        let failed = |error: SaslError| Status::unauthenticated(error.to_string());
         let (client, first) = ScramClient::begin(mechanism, user, scram::nonce());
         send(first);
         let mut replies = AuthenticationClient::new(self.channel.clone())

@@ -6,11 +6,9 @@ use crate::api;
 impl From<&Acl> for api::Acl {
     fn from(acl: &Acl) -> Self {
         let [resource_type, pattern_type, operation, permission] = acl.codes().map(i32::from);
-        let (resource_name, principal, host) = (
-            acl.pattern.name.clone(),
-            acl.principal.clone(),
-            acl.hosts.to_string(),
-        );
+        let resource_name = acl.pattern.name.clone();
+        let principal = acl.principal.clone();
+        let host = acl.hosts.to_string();
         Self {
             resource_type,
             resource_name,

@@ -115,7 +115,8 @@ mod tests {
 
     #[test]
     fn behaves_like_an_ordered_map() {
-        let (mut map, mut model) = (GroupMap::default(), BTreeMap::new());
+        let mut map = GroupMap::default();
+        let mut model = BTreeMap::new();
         for step in 0..2000_u64 {
             let group = GroupId(step * step % 211 * 64);
             if step % 3 == 0 {
@@ -127,7 +128,9 @@ mod tests {
             assert_eq!(map.get(&group), model.get(&group));
         }
         map.for_each_mut(|value| *value += 1);
-        model.values_mut().for_each(|value| *value += 1);
+        for value in model.values_mut() {
+            *value += 1;
+        }
         assert!(map.iter().eq(&model) && map.keys().eq(model.keys()));
         assert!(map.range(GroupId(6400)..).eq(model.range(GroupId(6400)..)));
     }

@@ -154,7 +154,8 @@ pub(crate) fn encode(writer: &mut Writer, producers: &[ProducerState]) {
 }
 
 fn encode_transaction(writer: &mut Writer, producer: &ProducerState) {
-    let (open, marker) = (producer.open(), producer.marker());
+    let open = producer.open();
+    let marker = producer.marker();
     writer.u8(open.map_or(0, |_| IS_OPEN) | marker.map_or(0, |_| HAS_MARKER));
     if let Some(open) = open {
         writer.u64(open.index.0);
@@ -204,10 +205,12 @@ pub(crate) fn decode(
 }
 
 fn decode_one(reader: &mut Reader<'_>) -> Result<ProducerState, PayloadError> {
-    let (id, epoch) = (ProducerId(reader.u64()?), reader.u16()?);
+    let id = ProducerId(reader.u64()?);
+    let epoch = reader.u16()?;
     let count = usize::from(reader.u8()?);
     if count > BATCHES_REMEMBERED {
-        let (found, max) = (count as u64, BATCHES_REMEMBERED as u64);
+        let found = count as u64;
+        let max = BATCHES_REMEMBERED as u64;
         return Err(PayloadError::Limit {
             what: "batches of a producer",
             found,
@@ -233,7 +236,8 @@ fn decode_one(reader: &mut Reader<'_>) -> Result<ProducerState, PayloadError> {
         }
         let greatest = batch.base_sequence.max(batch.last_sequence);
         if greatest > SEQUENCE_MAX {
-            let (found, max) = (u64::from(greatest), u64::from(SEQUENCE_MAX));
+            let found = u64::from(greatest);
+            let max = u64::from(SEQUENCE_MAX);
             return Err(PayloadError::TooHigh {
                 what: "sequence number",
                 found,
@@ -253,7 +257,8 @@ fn decode_one(reader: &mut Reader<'_>) -> Result<ProducerState, PayloadError> {
 fn decode_transaction(
     reader: &mut Reader<'_>,
 ) -> Result<Option<Box<TransactionState>>, PayloadError> {
-    let (flags, mut state) = (reader.u8()?, TransactionState::default());
+    let flags = reader.u8()?;
+    let mut state = TransactionState::default();
     if flags > IS_OPEN | HAS_MARKER {
         return Err(PayloadError::Tag { found: flags });
     }

@@ -25,8 +25,9 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
 
 /// Appends a line that consists of a type marker and a number.
 fn put_header(into: &mut alloc::vec::Vec<u8>, marker: u8, number: i64) {
-    let (mut line, mut start, mut rest) =
-        (*b"                      \r\n", 22, number.unsigned_abs());
+    let mut line = *b"                      \r\n";
+    let mut start = 22;
+    let mut rest = number.unsigned_abs();
     loop {
         start -= 1;
         line[start] = b"0123456789"[(rest % 10) as usize];

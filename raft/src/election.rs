@@ -60,7 +60,8 @@ impl Raft {
         assert!(self.is_voter(), "only voters run an election timer");
         if self.is_witness() {
             // A witness never campaigns. It forgets the silent leader so that it may vote for another.
-            (self.leader, self.election) = (None, None);
+            self.leader = None;
+            self.election = None;
             self.announce(outputs);
             return;
         }
@@ -151,7 +152,8 @@ impl Raft {
             self.refuse_to_campaign(now, outputs);
             return;
         }
-        let (term, voted_for) = (self.hard_state.term.next(), Some(self.config.node));
+        let term = self.hard_state.term.next();
+        let voted_for = Some(self.config.node);
         self.hard_state = HardState {
             term,
             voted_for,
@@ -586,8 +588,11 @@ mod tests {
     #[test]
     fn transfer_in_the_maximum_term_keeps_the_leader() {
         let mut raft = at_the_last_term(PreVote::On);
-        let (now, term, leader) = (Monotonic::ZERO, Term(TERM_MAX), NodeId(2));
-        let (previous, commit) = (EntryId::ZERO, raftline_proto::ids::Index::ZERO);
+        let now = Monotonic::ZERO;
+        let term = Term(TERM_MAX);
+        let leader = NodeId(2);
+        let previous = EntryId::ZERO;
+        let commit = raftline_proto::ids::Index::ZERO;
         let append = Message::Append {
             term,
             previous,

@@ -124,7 +124,8 @@ impl Raft {
                 self.answer(append.from, result, outputs);
             }
             Agreement::Impossible => {
-                let (from, commit) = (append.previous.index, self.commit);
+                let from = append.previous.index;
+                let commit = self.commit;
                 outputs.push(Output::Alarm(Alarm::TruncateCommitted { from, commit }));
             }
         }
@@ -393,7 +394,9 @@ impl Raft {
         if !is_of_leader || held {
             return;
         }
-        let (leader, vouched, last) = (from, entry, self.log.last());
+        let leader = from;
+        let vouched = entry;
+        let last = self.log.last();
         if self.hard_state.joining {
             // The acknowledgement came from an earlier replica on this node.
             self.answer(from, AppendResult::Torn { last }, outputs);

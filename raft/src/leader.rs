@@ -497,7 +497,8 @@ impl Raft {
 
     /// Emits an `Output::Replicate` for each peer that is due an append.
     pub(crate) fn flush_leader(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
-        let (term, ack_wanted) = (self.hard_state.term, self.ack_wanted);
+        let term = self.hard_state.term;
+        let ack_wanted = self.ack_wanted;
         let witnessed = self.await_data_voters(now, outputs);
         let last = self.log.last().index;
         let RoleState::Leader(leading) = &mut self.state else {

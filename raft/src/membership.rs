@@ -58,7 +58,8 @@ impl Raft {
         let others = target.learners.iter().copied().filter(is_new);
         let mut learners: Vec<NodeId> = newcomers.iter().copied().chain(others).collect();
         learners.sort_unstable();
-        let (last, within) = (self.log.last().index, self.config.election_timeout_min);
+        let last = self.log.last().index;
+        let within = self.config.election_timeout_min;
         let RoleState::Leader(leading) = &mut self.state else {
             return Pursuit::UnderWay;
         };

@@ -495,7 +495,9 @@ impl Progress {
 
     /// Resets the progress of a peer that lost acknowledged entries. The group's commit index does not change.
     pub(crate) fn forget(&mut self, next: Index) {
-        (self.matched, self.received, self.commit) = (Index::ZERO, Index::ZERO, Index::ZERO);
+        self.matched = Index::ZERO;
+        self.received = Index::ZERO;
+        self.commit = Index::ZERO;
         self.probe(
             next,
             Phase::Probe {

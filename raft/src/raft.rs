@@ -107,7 +107,9 @@ impl Raft {
     pub fn new(config: Config, recovered: Recovered, now: Monotonic) -> Self {
         config.check();
         let saved = recovered.hard_state;
-        let (commit_hint, torn, left) = (recovered.commit_hint, recovered.torn, recovered.left);
+        let commit_hint = recovered.commit_hint;
+        let torn = recovered.torn;
+        let left = recovered.left;
         let log = LogView::recovered(recovered, &config.bootstrap);
         // After a crash between the two writes, the log may have a higher term than the hard state. No vote was sent in
         // that term, or it would be in the hard state.
@@ -175,7 +177,8 @@ impl Raft {
 
     /// Processes one input and appends the resulting actions to `outputs`.
     pub fn step(&mut self, now: Monotonic, input: Input<'_>, outputs: &mut Vec<Output>) {
-        let (term, commit) = (self.hard_state.term, self.commit);
+        let term = self.hard_state.term;
+        let commit = self.commit;
         match input {
             Input::Tick => self.tick(now, outputs),
             Input::Message { from, .. } if from == self.config.node => {}
@@ -539,7 +542,8 @@ impl Raft {
                 // A non-voter never learns the leader from a vote reply. It assumes this term's leader until another
                 // appears.
                 if self.leader.is_none() && !self.is_voter() && self.term_leader == Some(node) {
-                    (self.leader, self.election) = (Some(node), None);
+                    self.leader = Some(node);
+                    self.election = None;
                     self.announce(outputs);
                 }
             }

@@ -37,7 +37,8 @@ mod tests {
 
     #[test]
     fn spans_stay_in_range_and_differ() {
-        let (from, up_to) = (Duration::from_millis(300), Duration::from_millis(900));
+        let from = Duration::from_millis(300);
+        let up_to = Duration::from_millis(900);
         for seed in 0..100 {
             let mut rng = Random::new(seed);
             let first = rng.span(from, up_to);

@@ -54,10 +54,8 @@ impl Raft {
         now: Monotonic,
         outputs: &mut Vec<Output>,
     ) -> Option<Index> {
-        let (held, last) = (
-            self.held_by_data_voters(self.membership()),
-            self.log.last().index,
-        );
+        let held = self.held_by_data_voters(self.membership());
+        let last = self.log.last().index;
         let RoleState::Leader(leading) = &mut self.state else {
             return None;
         };

@@ -37,7 +37,8 @@ impl<D: Disk> Log<D> {
     /// Returns a cursor over the log's latest appends if they are still in memory and include the entry `from`. The log
     /// keeps that copy for the write-ahead journal. Reading it lets a leader send new entries without a system call.
     fn cursor_in_copy(&self, from: Index) -> Option<EntryCursor<'_, D>> {
-        let (last, redo) = (self.segments.last()?, self.durability.redo.as_ref()?);
+        let last = self.segments.last()?;
+        let redo = self.durability.redo.as_ref()?;
         let bytes = redo.latest();
         if (last.header.sequence, last.end) != (redo.sequence, redo.end) {
             return None;
@@ -45,7 +46,8 @@ impl<D: Disk> Log<D> {
         let first = EntryHeader::decode(bytes)
             .ok()
             .filter(|first| first.id.index <= from)?;
-        let (nth, at) = (self.segments.len() - 1, last.end - bytes.len() as u64);
+        let nth = self.segments.len() - 1;
+        let at = last.end - bytes.len() as u64;
         Some(EntryCursor {
             at,
             index: first.id.index,
@@ -99,7 +101,9 @@ impl<D: Disk> Log<D> {
         };
         cursor.enter_segment();
         if let Some(point) = point {
-            (cursor.at, cursor.index, cursor.offset) = (point.at, point.index, point.offset);
+            cursor.at = point.at;
+            cursor.index = point.index;
+            cursor.offset = point.offset;
         }
         cursor
     }
@@ -289,7 +293,8 @@ impl<D: Disk> EntryCursor<'_, D> {
         match SegmentHeader::decode(&head) {
             Ok(header) if header == segment.header => Ok(()),
             Ok(header) => {
-                let (expected, found) = (segment.header.sequence, header.sequence);
+                let expected = segment.header.sequence;
+                let found = header.sequence;
                 Err(self.corrupt(segment, 0, HeaderError::Sequence { expected, found }.into()))
             }
             Err(error) => Err(self.corrupt(segment, 0, error.into())),
@@ -386,7 +391,8 @@ impl<D: Disk> EntryCursor<'_, D> {
     }
 
     fn read_header(&mut self, segment: &Segment) -> Result<EntryHeader, ReadError> {
-        let (at, end) = (self.at, self.at + HEADER_BYTES as u64);
+        let at = self.at;
+        let end = self.at + HEADER_BYTES as u64;
         if end > segment.end {
             let error = EntryError::Truncated {
                 needed: HEADER_BYTES as u64,

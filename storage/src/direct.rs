@@ -47,7 +47,8 @@ pub(crate) fn write(file: &File, parts: &[IoSlice<'_>], mut at: u64) -> io::Resu
             .ok_or(io::ErrorKind::InvalidInput)?
             .borrow_mut();
         let start = buffer.as_ptr().align_offset(BUFFER_BYTES);
-        let (buffer, mut filled) = (&mut buffer[start..start + BUFFER_BYTES], 0);
+        let buffer = &mut buffer[start..start + BUFFER_BYTES];
+        let mut filled = 0;
         for mut part in parts.iter().map(|part| &**part) {
             while let Some(piece) = part.split_off(..part.len().min(BUFFER_BYTES - filled))
                 && !piece.is_empty()
@@ -56,7 +57,8 @@ pub(crate) fn write(file: &File, parts: &[IoSlice<'_>], mut at: u64) -> io::Resu
                 filled += piece.len();
                 if filled == BUFFER_BYTES {
                     direct.write_all_at(buffer, at)?;
-                    (at, filled) = (at + BUFFER_BYTES as u64, 0);
+                    at = at + BUFFER_BYTES as u64;
+                    filled = 0;
                 }
             }
         }

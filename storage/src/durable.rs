@@ -29,7 +29,8 @@ impl<D: Disk> Log<D> {
     /// Returns a ticket: the list of fsyncs that make all written entries durable. Returns `None` if they already are.
     /// Several tickets may be in flight.
     pub fn begin_sync(&mut self) -> Option<SyncTicket<D>> {
-        let (through, unread) = (self.end_position(), self.evictable());
+        let through = self.end_position();
+        let unread = self.evictable();
         let durability = &mut self.durability;
         if durability.files.is_empty() && durability.dirs.is_empty() && self.pending_start.is_none()
         {
@@ -84,7 +85,8 @@ impl<D: Disk> Log<D> {
     /// grows by [`CACHED_BYTES`]. A follower rarely reads that data again, because consumers usually read from the
     /// leader.
     fn evictable(&self) -> Option<Evictable<D>> {
-        let (active, (file, _)) = (self.segments.last()?, self.durability.files.last()?);
+        let active = self.segments.last()?;
+        let (file, _) = self.durability.files.last()?;
         let steps_before =
             self.durability.ticketed.since(active.header.base_position) / CACHED_BYTES;
         let is_due =

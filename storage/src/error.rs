@@ -288,9 +288,11 @@ mod tests {
 
     #[test]
     fn unreadable_error_names_the_file_once() {
-        let (file, position) = (PathBuf::from("/d/1.segment"), Position(64));
+        let file = PathBuf::from("/d/1.segment");
+        let position = Position(64);
         for said in ["/d/1.segment: too short", "too short"] {
-            let (file, source) = (file.clone(), io::Error::other(said));
+            let file = file.clone();
+            let source = io::Error::other(said);
             let shown = ReadError::Unreadable {
                 file,
                 at: 64,

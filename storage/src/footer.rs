@@ -38,7 +38,8 @@ impl<D: Disk> Log<D> {
     pub fn footer_wanted(&mut self, committed: Index, bytes_min: u64) -> Option<FooterJob<D>> {
         let durable = self.durability.through;
         let wants = |pair: &[Segment]| {
-            let (segment, next) = (&pair[0], &pair[1]);
+            let segment = &pair[0];
+            let next = &pair[1];
             // Until the next segment is durable, a power cut may make this one the active segment again.
             let is_final = segment.up_to <= committed.next() && next.header.base_position < durable;
             !segment.has_footer
@@ -73,26 +74,22 @@ impl<D: Disk> Log<D> {
     /// Returns the facts about an uncompacted segment that its footer stores so that startup need not scan it. Omits
     /// the entries from which a replica rebuilds its state.
     fn as_scanned(&self, segment: &Segment) -> Scanned {
-        let (
-            &Segment {
-                header,
-                up_to,
-                end,
-                next_offset,
-                ..
-            },
-            base,
-        ) = (segment, segment.base_index());
+        let &Segment {
+            header,
+            up_to,
+            end,
+            next_offset,
+            ..
+        } = segment;
+        let base = segment.base_index();
         let first = self.term_at(base).map(|term| EntryId::new(term, base));
         let later = self
             .terms
             .iter()
             .copied()
             .filter(|start| base < start.index && start.index < up_to);
-        let (terms, index) = (
-            first.into_iter().chain(later).collect(),
-            segment.index.clone(),
-        );
+        let terms = first.into_iter().chain(later).collect();
+        let index = segment.index.clone();
         Scanned {
             up_to,
             end,
@@ -147,10 +144,9 @@ impl<D: Disk> FooterJob<D> {
             return Ok(());
         }
         let scanned = self.drafted.map_or(scanned, |(_, known)| *known);
-        scanned
-            .summary
-            .iter()
-            .for_each(|(header, payload)| outliner.note_entry(*header, [payload, &[]]));
+        for (header, payload) in scanned.summary.iter() {
+            outliner.note_entry(*header, [payload, &[]]);
+        }
         append(
             &*file,
             &Scanned {
@@ -257,7 +253,8 @@ pub(crate) fn encode(scanned: &Scanned) -> Vec<u8> {
         writer.u32(header.payload_bytes);
     }
     let body = writer.into_bytes();
-    let (body_bytes, crc) = (body.len() as u64, crc32(&body));
+    let body_bytes = body.len() as u64;
+    let crc = crc32(&body);
     let mut writer = Writer::after(body);
     writer.u64(body_bytes);
     writer.u32(crc);

@@ -158,17 +158,20 @@ impl SparseIndex {
             time_max,
         } in &self.points
         {
-            [index.0, offset.0, *at]
-                .into_iter()
-                .for_each(|field| writer.u64(field));
+            for field in [index.0, offset.0, *at] {
+                writer.u64(field);
+            }
             put_time(writer, *time_max);
         }
     }
 
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CursorError> {
-        let (time_first, count) = (get_timed(reader)?, reader.u64()?);
+        let time_first = get_timed(reader)?;
+        let count = reader.u64()?;
         let point = |_| {
-            let (index, offset, at) = (Index(reader.u64()?), Offset(reader.u64()?), reader.u64()?);
+            let index = Index(reader.u64()?);
+            let offset = Offset(reader.u64()?);
+            let at = reader.u64()?;
             Ok(Point {
                 index,
                 offset,
@@ -194,7 +197,8 @@ fn put_time(writer: &mut Writer, time: Option<Timestamp>) {
 }
 
 fn get_time(reader: &mut Reader<'_>) -> Result<Option<Timestamp>, CursorError> {
-    let (is_some, time) = (reader.u8()? != 0, Timestamp(reader.u64()?.cast_signed()));
+    let is_some = reader.u8()? != 0;
+    let time = Timestamp(reader.u64()?.cast_signed());
     Ok(is_some.then_some(time))
 }
 

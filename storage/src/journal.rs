@@ -212,7 +212,8 @@ impl<D: Disk> SharedJournal<D> {
     }
 
     fn begin(&mut self, file: Arc<D::File>, headers: [LapHeader; 2]) {
-        (self.file, self.laps) = (JournalFile::Open(file), headers.map(Lap::new).into());
+        self.file = JournalFile::Open(file);
+        self.laps = headers.map(Lap::new).into();
     }
 
     /// Replaces the pending fsyncs of several logs with one journal write, for the logs that appended only a little.
@@ -243,9 +244,9 @@ impl<D: Disk> SharedJournal<D> {
         if small.len() >= ROUND_LOGS_MIN {
             // Also mark the tickets that will not fit. Otherwise their logs would start zero-filling just when the disk
             // is behind with a checkpoint.
-            small
-                .iter_mut()
-                .for_each(|ticket| ticket.through.is_for_journal = true);
+            for ticket in small.iter_mut() {
+                ticket.through.is_for_journal = true;
+            }
         }
         if matches!(self.growth, Growth::Draining | Growth::Creating) {
             return None;
@@ -260,15 +261,13 @@ impl<D: Disk> SharedJournal<D> {
             empty.filter(|_| small.len() >= ROUND_LOGS_MIN)
         })?;
         let lap = &mut self.laps[half];
-        let (mut write, mut is_full) = (
-            JournalWrite::new(
-                Arc::clone(file),
-                lap.header,
-                lap.end,
-                Arc::clone(&self.has_hole),
-            ),
-            false,
+        let mut write = JournalWrite::new(
+            Arc::clone(file),
+            lap.header,
+            lap.end,
+            Arc::clone(&self.has_hole),
         );
+        let mut is_full = false;
         for ticket in small {
             let segment = UnsyncedFile {
                 file: Arc::clone(&ticket.files[0]),
@@ -289,7 +288,8 @@ impl<D: Disk> SharedJournal<D> {
         // End the lap if another round of this size would not fit.
         is_full |= lap.end + write.bytes() > lap.header.bytes;
         if self.growth == Growth::NotNeeded && lap.is_too_small(&self.limits) {
-            (self.growth, is_full) = (Growth::Draining, true);
+            self.growth = Growth::Draining;
+            is_full = true;
         }
         lap.is_urgent = is_full
             && !matches!(lap.stage, LapStage::Open(until) if until <= now + self.limits.age * 2 / 3);
@@ -321,10 +321,9 @@ impl<D: Disk> SharedJournal<D> {
     /// whose appends it holds are fsynced and released now. Used when their file descriptors are needed or the process
     /// is stopping.
     pub fn end_lap(&mut self) {
-        self.laps
-            .iter_mut()
-            .filter(|lap| lap.is_open())
-            .for_each(|lap| lap.stage = LapStage::Ended);
+        for lap in self.laps.iter_mut().filter(|lap| lap.is_open()) {
+            lap.stage = LapStage::Ended;
+        }
     }
 
     /// Returns when [`SharedJournal::tick`] must be called next.

@@ -44,7 +44,8 @@ impl RealDisk {
     pub fn new(data_dir: &Path) -> io::Result<Self> {
         let directory = File::open(data_dir).map_err(|error| named(data_dir, &error))?;
         // On older kernels `syncfs` does not report past errors, so its success proves nothing.
-        let (own, tells) = (mounts::is_dedicated(data_dir), syncfs_reports_errors());
+        let own = mounts::is_dedicated(data_dir);
+        let tells = syncfs_reports_errors();
         let own_filesystem = (own && tells).then(|| Arc::new(directory));
         Ok(Self {
             own_filesystem,
@@ -512,10 +513,8 @@ mod tests {
     fn slow_readers_of_cold_bytes_hold_a_bounded_amount_of_copies() {
         let directory = tempfile::tempdir().unwrap();
         let disk = RealDisk::new(directory.path()).unwrap();
-        let (file, written) = (
-            disk.create(&directory.path().join("cold")).unwrap(),
-            vec![7; 1 << 20],
-        );
+        let file = disk.create(&directory.path().join("cold")).unwrap();
+        let written = vec![7; 1 << 20];
         file.write_at(&[IoSlice::new(&written)], 0).unwrap();
         file.sync_data().unwrap();
         let read_cold = |_| {

@@ -157,7 +157,8 @@ impl<D: Disk> Repair<D> {
         let superseded = lost
             .map(|sequence| path.with_file_name(file_name(sequence)))
             .collect();
-        let (path, lacks) = (path.to_path_buf(), EntryRange { previous, last });
+        let path = path.to_path_buf();
+        let lacks = EntryRange { previous, last };
         Ok(Some(Self {
             disk,
             path,
@@ -201,9 +202,9 @@ impl<D: Disk> Repair<D> {
         if last == self.missing.last {
             // A file that was corrupt only in the page cache would truncate the log after a power cut. Opening the log
             // removes any that remain.
-            self.superseded
-                .iter()
-                .for_each(|lost| drop(self.disk.remove(lost)));
+            for lost in self.superseded.iter() {
+                drop(self.disk.remove(lost));
+            }
             return swap_in(&self.disk, &*file, &self.path).map(|()| Patched::Complete);
         }
         (self.missing.previous, self.at) = (last, self.at + entries.len() as u64);
@@ -213,7 +214,8 @@ impl<D: Disk> Repair<D> {
     /// Checks that `entries` are the next ones missing from the corrupt range, and returns the last one's id.
     fn check(&self, entries: &[u8]) -> Option<EntryId> {
         let room_left = (self.hole.end - self.at).checked_sub(entries.len() as u64)?;
-        let (mut rest, mut last) = (entries, self.missing.previous);
+        let mut rest = entries;
+        let mut last = self.missing.previous;
         while !rest.is_empty() {
             let entry_bytes =
                 usize::try_from(EntryHeader::decode(rest).ok()?.entry_bytes()).ok()?;
@@ -227,7 +229,8 @@ impl<D: Disk> Repair<D> {
             if !follows || is_misplaced || is_compacted(&header, &entry[HEADER_BYTES..]) {
                 return None;
             }
-            (rest, last) = (after, header.id);
+            rest = after;
+            last = header.id;
         }
         let fills =
             room_left <= self.headers_bytes && room_left.is_multiple_of(SEGMENT_HEADER_BYTES);
@@ -237,10 +240,8 @@ impl<D: Disk> Repair<D> {
     /// Copies the intact bytes before and after the corrupt range into the replacement file. Omits the footer, so that
     /// the next startup scans the whole file for further corruption.
     fn copy_intact_parts(&self, aside: &Path) -> io::Result<()> {
-        let (damaged, copy) = (
-            self.disk.open(&self.path)?,
-            create_replacing(&self.disk, aside)?,
-        );
+        let damaged = self.disk.open(&self.path)?;
+        let copy = create_replacing(&self.disk, aside)?;
         copy.reserve(0, whole_pages(self.hole.end.max(self.kept_up_to)))?;
         for Range { start: mut at, end } in [0..self.hole.start, self.hole.end..self.kept_up_to] {
             let mut reader = Reader::new(&*damaged, end);

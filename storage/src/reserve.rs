@@ -158,7 +158,8 @@ impl<D: Disk> Log<D> {
         Some(match lacking {
             Shortfall::ActiveTooShort => {
                 let active = self.segments.last()?;
-                let (sequence, allocated) = (active.header.sequence, active.allocated);
+                let sequence = active.header.sequence;
+                let allocated = active.allocated;
                 let needed = demand.needs(active.end, active.is_empty(), segment_bytes);
                 let up_to = next_length(allocated, needed, segment_bytes);
                 let file = self.files.get(sequence).ok()?;

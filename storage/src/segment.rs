@@ -254,7 +254,8 @@ impl SegmentHeader {
         if magic != MAGIC {
             return Err(HeaderError::Magic { found: magic });
         }
-        let (stored, computed) = (u32_at(bytes, 0), crc32(&bytes[4..]));
+        let stored = u32_at(bytes, 0);
+        let computed = crc32(&bytes[4..]);
         if stored != computed {
             return Err(HeaderError::Crc { stored, computed });
         }
@@ -319,7 +320,8 @@ impl SegmentHeader {
         let [at, end] = [self.membership_at(), self.entries_at()].map(usize::try_from);
         let range = at.unwrap_or(usize::MAX)..end.unwrap_or(usize::MAX);
         let bytes = head.get(range).ok_or(HeaderError::Absent)?;
-        let (stored, computed) = (u32_at(bytes, 0), crc32(&bytes[4..]));
+        let stored = u32_at(bytes, 0);
+        let computed = crc32(&bytes[4..]);
         if stored != computed {
             return Err(HeaderError::Crc { stored, computed });
         }
@@ -350,7 +352,8 @@ impl CompactedRange {
         let bytes = bytes
             .get(HEADER_BYTES..COMPACTED_BYTES)
             .ok_or(HeaderError::Absent)?;
-        let (stored, computed) = (u32_at(bytes, 0), crc32(&bytes[4..]));
+        let stored = u32_at(bytes, 0);
+        let computed = crc32(&bytes[4..]);
         if stored != computed {
             return Err(HeaderError::Crc { stored, computed });
         }

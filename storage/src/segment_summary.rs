@@ -169,15 +169,14 @@ mod tests {
 
     /// Returns the entry at `index`, in a log where three producers write records, commit and abort.
     fn entry(index: u64) -> Entry {
-        let (draw, time) = (
-            index
-                .wrapping_mul(0x9e37_79b9_7f4a_7c15)
-                .rotate_left(17)
-                .wrapping_mul(index)
-                >> 40,
-            Timestamp(0),
-        );
-        let (id, epoch) = (ProducerId(draw % 3), 0);
+        let draw = index
+            .wrapping_mul(0x9e37_79b9_7f4a_7c15)
+            .rotate_left(17)
+            .wrapping_mul(index)
+            >> 40;
+        let time = Timestamp(0);
+        let id = ProducerId(draw % 3);
+        let epoch = 0;
         let payload = if let kind @ 0..3 = draw / 3 % 12 {
             let outcome = if kind == 0 {
                 Outcome::Abort
@@ -207,7 +206,8 @@ mod tests {
                 .expect("small");
             builder.build()
         };
-        let (id, base_offset) = (EntryId::new(Term(1), Index(index)), Offset(index));
+        let id = EntryId::new(Term(1), Index(index));
+        let base_offset = Offset(index);
         let header = EntryHeader {
             group: GroupId(1),
             id,
@@ -221,15 +221,16 @@ mod tests {
 
     fn summary(entries: &[Entry]) -> SegmentSummary {
         let mut builder = SummaryBuilder::default();
-        entries.iter().for_each(|(header, payload)| {
+        for (header, payload) in entries.iter() {
             builder.note_entry(*header, [&payload[..16], &payload[16..]])
-        });
+        }
         builder.finish()
     }
 
     /// Returns the first offset of each open transaction, and the range of each aborted one.
     fn transactions(entries: &[Entry]) -> (BTreeMap<ProducerId, Offset>, Vec<(Offset, Offset)>) {
-        let (mut open, mut aborted) = (BTreeMap::new(), Vec::new());
+        let mut open = BTreeMap::new();
+        let mut aborted = Vec::new();
         for (header, payload) in entries {
             let batch = BatchHeader::decode(payload).expect("a batch");
             let id = batch.producer.expect("transactional").id;

@@ -90,7 +90,8 @@ impl<D: Disk> Staging<D> {
         at: u64,
         chunk: &[u8],
     ) -> Result<u64, InstallError> {
-        let (partial, whole) = (self.path(segment, PARTIAL), self.path(segment, WHOLE));
+        let partial = self.path(segment, PARTIAL);
+        let whole = self.path(segment, WHOLE);
         let failed = |source| InstallError::Io {
             file: partial.clone(),
             source,
@@ -170,7 +171,8 @@ impl<D: Disk> Staging<D> {
         );
         let old = old.map_err(|error| failed(io::Error::other(error)))?;
         let mut position = old.segments.last().map_or(floor, Segment::written_position);
-        let (mut last, mut renames) = (range.previous, Vec::new());
+        let mut last = range.previous;
+        let mut renames = Vec::new();
         for (sequence, listed) in (old.next_sequence..).zip(manifest.chunks_exact(24)) {
             let segment = SealedSegment {
                 first: Index(u64_at(listed, 0)),

@@ -18,7 +18,9 @@ pub fn quarantine_strays<D: Disk>(
     dir: &Path,
     group: GroupId,
 ) -> io::Result<Vec<PathBuf>> {
-    let (mut strays, mut foreign, mut has_own) = (Vec::new(), Vec::new(), false);
+    let mut strays = Vec::new();
+    let mut foreign = Vec::new();
+    let mut has_own = false;
     for name in disk
         .list(dir)?
         .into_iter()

@@ -35,7 +35,8 @@ impl SummaryDrafts {
         if segment.end < UNDRAFTED_BYTES.min(segment_bytes / 16) || header.kind == EntryKind::Gap {
             return;
         }
-        let (sequence, at) = (segment.header.sequence, segment.end);
+        let sequence = segment.header.sequence;
+        let at = segment.end;
         let goes_on =
             |draft: &Draft| draft.ends_with(segment) && draft.builder.count() < DRAFT_COUNT_MAX;
         if !self.0.last().is_some_and(goes_on) {

@@ -227,16 +227,15 @@ impl<D: Disk> SyncPart<D> {
     pub fn run(&self) -> io::Result<()> {
         if self.files.iter().any(UnsyncedFile::is_direct) {
             // The disk can write the other files while this thread waits for its direct writes.
-            self.files
-                .iter()
-                .filter(|it| !it.is_direct())
-                .for_each(|it| it.file.start_write_back());
+            for it in self.files.iter().filter(|it| !it.is_direct()) {
+                it.file.start_write_back();
+            }
         }
         self.journal.iter().try_for_each(|write| write.run())?;
         sync_files(&self.disk, &self.files, &self.dirs)?;
-        self.evictable
-            .iter()
-            .for_each(|unread| unread.file.evict_from_cache(unread.up_to));
+        for unread in self.evictable.iter() {
+            unread.file.evict_from_cache(unread.up_to);
+        }
         self.rewrites.iter().try_for_each(|rewrite| rewrite.run())
     }
 }
@@ -272,9 +271,9 @@ fn sync_each<D: Disk>(
 ) -> io::Result<()> {
     for some in files.chunks(files.len().div_ceil(SYNC_STEPS).clamp(1, STEP_FILES_MAX)) {
         some.iter().try_for_each(UnsyncedFile::write_tail)?;
-        some.iter()
-            .skip(1)
-            .for_each(|unsynced| unsynced.file.start_write_back());
+        for unsynced in some.iter().skip(1) {
+            unsynced.file.start_write_back();
+        }
         some.iter()
             .try_for_each(|unsynced| unsynced.file.sync_data())?;
     }

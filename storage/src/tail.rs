@@ -210,7 +210,8 @@ impl<F: DiskFile> LogTail<F> {
         let (Some(file), Some(first)) = (unwritten.file.clone(), unwritten.chunks.front()) else {
             return Ok(());
         };
-        let (at, bytes) = (first.at, unwritten.bytes());
+        let at = first.at;
+        let bytes = unwritten.bytes();
         let is_direct = may_block && bytes >= unwritten.direct_bytes_min;
         let chunks: Vec<Bytes> = unwritten
             .chunks

@@ -133,11 +133,9 @@ impl<D: Disk> Log<D> {
         let file = self.files.get(header.sequence)?;
         file.write_at(&[IoSlice::new(&header.encode())], 0)?;
         self.segments[nth].header = header;
-        let (sequence, first, after) = (
-            header.sequence,
-            header.base_index(),
-            self.durability.tickets,
-        );
+        let sequence = header.sequence;
+        let first = header.base_index();
+        let after = self.durability.tickets;
         self.pending_start = Some(PendingStart {
             sequence,
             first,
@@ -173,7 +171,8 @@ impl<D: Disk> Log<D> {
             return;
         };
         let header = self.segments[nth].header;
-        let (before, start) = (self.start, (header.previous, header.base_offset));
+        let before = self.start;
+        let start = (header.previous, header.base_offset);
         let bytes = self.segments[..nth].iter().map(|segment| segment.end).sum();
         self.start = start;
         self.memberships.begin_with(header.base_index());

@@ -149,7 +149,8 @@ impl<D: Disk> Log<D> {
     /// because no entry has been acknowledged since.
     fn defer_segment(&mut self, keep: usize, anew: bool) {
         self.stop_filling();
-        let (written, end) = (self.written_position(), self.end_position());
+        let written = self.written_position();
+        let end = self.end_position();
         let owed = self.pending_segment.get_or_insert_with(|| {
             Box::new(PendingSegment {
                 dead: Vec::new(),
@@ -158,7 +159,8 @@ impl<D: Disk> Log<D> {
                 is_reset: anew,
             })
         });
-        (owed.written, owed.end) = (written, end);
+        owed.written = written;
+        owed.end = end;
         owed.is_reset |= anew;
         owed.dead.extend(
             self.segments

@@ -72,7 +72,8 @@ impl<D: Disk> Log<D> {
         let Some(active) = self.segments.last_mut() else {
             return Ok(());
         };
-        let (header, at) = (active.header, active.end);
+        let header = active.header;
+        let at = active.end;
         let free_bytes = segment_bytes.saturating_sub(at);
         let run = self.write_buffer.run(
             free_bytes,
@@ -176,7 +177,8 @@ impl<D: Disk> Log<D> {
         };
         active.is_snapshot = self.write_buffer.begins_in_snapshot();
         for entry in self.write_buffer.take(run) {
-            let (header, time_max) = (entry.header, entry.time_max);
+            let header = entry.header;
+            let time_max = entry.time_max;
             self.drafts
                 .note(active, self.options.segment_bytes, header, entry.payload());
             if let Some(payload) = entry.membership() {

@@ -197,8 +197,9 @@ impl WriteBuffer {
     /// Copies the entries of `run` into one buffer of exactly their size.
     pub(crate) fn copy(&self, run: &Run) -> Bytes {
         let mut bytes = Vec::with_capacity(usize::try_from(run.bytes).unwrap_or_default());
-        self.parts(run)
-            .for_each(|part| bytes.extend_from_slice(part));
+        for part in self.parts(run) {
+            bytes.extend_from_slice(part);
+        }
         bytes.into()
     }
 

@@ -80,12 +80,11 @@ pub async fn run(program: &str, hostile: Hostile) -> anyhow::Result<()> {
     let target = &HostileTarget::find(dir.path(), hostile.listener)?;
     let started = wall_clock();
     let rounds = hostile.frames.div_ceil(ROUND_FRAMES_MAX).max(1);
-    let (mut alone, mut beside_sound, mut beside_hostile) = (
-        RoundTrips::default(),
-        RoundTrips::default(),
-        RoundTrips::default(),
-    );
-    let (mut closed, mut seconds) = (0, 0.0);
+    let mut alone = RoundTrips::default();
+    let mut beside_sound = RoundTrips::default();
+    let mut beside_hostile = RoundTrips::default();
+    let mut closed = 0;
+    let mut seconds = 0.0;
     let mut before = None;
     for round in 0..rounds {
         let part = Hostile {
@@ -268,7 +267,8 @@ pub fn send(target: &HostileTarget, hostile: Hostile, frames: Frames) -> u64 {
     let pause = Duration::from_nanos(1_000_000_000 * hostile.connections / hostile.rate.max(1));
     let senders: Vec<_> = (0..hostile.connections)
         .map(|nth| {
-            let (closed, target) = (Arc::clone(&closed), target.clone());
+            let closed = Arc::clone(&closed);
+            let target = target.clone();
             thread::Builder::new()
                 .name(format!("hostile-{nth}"))
                 .spawn(move || {

@@ -36,7 +36,8 @@ pub async fn measure_deletion(program: &str, deleting: DeletionOptions) -> anyho
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
     create(&cluster, &client, PACED, 16).await?;
-    let (mut quiet, mut beside) = (Vec::new(), Vec::new());
+    let mut quiet = Vec::new();
+    let mut beside = Vec::new();
     for round in 0..deleting.rounds {
         let doomed = format!("doomed-{round}");
         create(&cluster, &client, &doomed, deleting.partitions).await?;
@@ -52,14 +53,17 @@ pub async fn measure_deletion(program: &str, deleting: DeletionOptions) -> anyho
                 .context("the topic is deleted")
         };
         beside.push(longest_gap(&client, deleting.watch, delete).await?);
-        let (without, with) = (quiet[quiet.len() - 1], beside[beside.len() - 1]);
+        let without = quiet[quiet.len() - 1];
+        let with = beside[beside.len() - 1];
         println!(
             "round {round}: {extents} segments of {} MiB; longest gap {without:.1?} without, {with:.1?} with the deletion",
             bytes >> 20
         );
     }
-    let (without, with) = (quiet.iter().max().copied(), beside.iter().max().copied());
-    let (without, with) = (without.unwrap_or_default(), with.unwrap_or_default());
+    let without = quiet.iter().max().copied();
+    let with = beside.iter().max().copied();
+    let without = without.unwrap_or_default();
+    let with = with.unwrap_or_default();
     let ratio = with.as_secs_f64() / without.as_secs_f64();
     println!("longest gaps: {without:.1?} without, {with:.1?} with: {ratio:.2} times");
     for node in cluster.nodes() {
@@ -194,7 +198,8 @@ async fn longest_gap(
             let ticket = producer
                 .send(Record::to(PACED).partition(partition).value(value.clone()))
                 .await?;
-            let (last, longest) = (Arc::clone(&last), Arc::clone(&longest));
+            let last = Arc::clone(&last);
+            let longest = Arc::clone(&longest);
             tokio::spawn(async move {
                 if ticket.await.is_ok() {
                     let now = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
@@ -228,7 +233,8 @@ async fn produce_at_full_speed(client: &Client, watch: Duration) -> anyhow::Resu
         let ticket = producer
             .send(Record::to(PACED).partition(partition).value(value.clone()))
             .await?;
-        let (acknowledged, refused) = (Arc::clone(&acknowledged), Arc::clone(&refused));
+        let acknowledged = Arc::clone(&acknowledged);
+        let refused = Arc::clone(&refused);
         tokio::spawn(async move {
             match ticket.await {
                 Ok(_) => drop(acknowledged.fetch_add(1, Ordering::Relaxed)),

@@ -59,7 +59,8 @@ pub async fn measure(program: &str, rounds: u32) -> anyhow::Result<()> {
             cluster.wait_until_ready(&client, &[TOPIC]).await;
             gaps.push(longest_gap(&mut cluster, &client, fault).await?);
         }
-        let (least, most) = (gaps.iter().min(), gaps.iter().max());
+        let least = gaps.iter().min();
+        let most = gaps.iter().max();
         println!(
             "{fault:?}: partitions go without acknowledgements for {:.2?} to {:.2?}",
             least.context("no rounds")?,
@@ -95,7 +96,8 @@ async fn longest_gap(
                 .partition(PartitionIndex(partition))
                 .value("a record");
             let ticket = producer.send(record).await?;
-            let (last, longest) = (Arc::clone(&last), Arc::clone(&longest));
+            let last = Arc::clone(&last);
+            let longest = Arc::clone(&longest);
             tickets.push(tokio::spawn(async move {
                 ticket.await?;
                 let now = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);

@@ -51,10 +51,8 @@ pub async fn run(program: &Path, before: &Path) -> anyhow::Result<()> {
         .feature_level_max
         < FEATURE_LEVEL_MAX;
 
-    let (stop, written) = (
-        Arc::new(AtomicBool::new(false)),
-        Arc::new(AtomicU64::new(0)),
-    );
+    let stop = Arc::new(AtomicBool::new(false));
+    let written = Arc::new(AtomicU64::new(0));
     let load = tokio::spawn(produce_until_stopped(
         client.clone(),
         Arc::clone(&stop),

@@ -95,13 +95,16 @@ struct Replica {
 impl Replica {
     /// Recovers the term, the vote and the log. The count is rebuilt once a leader has committed an entry.
     fn open(root: &Path, node: NodeId) -> Result<Self> {
-        let (disk, dir) = (RealDisk::new(root)?, root.join(format!("replica-{node}")));
+        let disk = RealDisk::new(root)?;
+        let dir = root.join(format!("replica-{node}"));
         let state = StateFile::open(disk.clone(), &dir, 0)?;
         let GroupState {
             hard_state, floor, ..
         } = state.get(GROUP);
         let log = Log::open(disk, &log_dir(&dir, GROUP), GROUP, LOG_OPTIONS, floor)?;
-        let (term_starts, last, torn) = (log.term_starts(), log.last(), log.recovery().torn);
+        let term_starts = log.term_starts();
+        let last = log.last();
+        let torn = log.recovery().torn;
         let entries =
             raft_entries(&read(&log, Index(1), last.index.next(), u64::MAX)?.0)?.into_iter();
         let memberships = entries
@@ -116,7 +119,8 @@ impl Replica {
             ..Recovered::default()
         };
         let config = Config::new(node, Membership::of_voters(NODES.into()), node.get().into());
-        let (raft, now) = (Raft::new(config, stored, Monotonic::ZERO), Monotonic::ZERO);
+        let raft = Raft::new(config, stored, Monotonic::ZERO);
+        let now = Monotonic::ZERO;
         let mut replica = Self {
             node,
             raft,
@@ -135,7 +139,8 @@ impl Replica {
 
     /// Proposes an increment. The log stores data as Kafka record batches, so the amount is a record's value.
     fn increment(&mut self, amount: u64) -> Result<()> {
-        let (mut builder, mut outputs) = (Builder::new(Codec::None), Vec::new());
+        let mut builder = Builder::new(Codec::None);
+        let mut outputs = Vec::new();
         builder.push(Timestamp(0), None, Some(&amount.to_le_bytes()), &[])?;
         let batch = builder.build();
         let proposed = self.raft.propose(

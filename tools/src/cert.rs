@@ -62,7 +62,8 @@ pub fn run(common: &GlobalOptions, CertCommand::Dev(args): CertCommand) -> anyho
     clients
         .iter()
         .try_for_each(|name| authority.issue_client(name))?;
-    let (out, first) = (out.display().to_string(), &clients[0]);
+    let out = out.display().to_string();
+    let first = &clients[0];
     let text = format!(
         "wrote {out}/ca.pem (the CA certificate). Also wrote a certificate (.pem) and a key (.key) for each \
          broker of cluster `{cluster}` (node-1 to node-{nodes}) and for each client ({}). They are \

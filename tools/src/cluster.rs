@@ -199,7 +199,8 @@ async fn query_nodes(
 ) -> anyhow::Result<ClusterSnapshot> {
     let mut asked = Vec::new();
     for broker in &metadata.brokers {
-        let (admin, node) = (admin.clone(), broker.node);
+        let admin = admin.clone();
+        let node = broker.node;
         let silent = move |_| {
             Err(AdminError::NodeSilent {
                 node,

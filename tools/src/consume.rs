@@ -161,7 +161,8 @@ pub async fn run(common: &GlobalOptions, mut args: ConsumeArgs) -> anyhow::Resul
         Offset::ZERO
     };
     let mut printer = Printer::new(common, &mut args);
-    let (mut printed, mut since) = (0, common.began);
+    let mut printed = 0;
+    let mut since = common.began;
     let mut changes = args.topics.watch(&admin, matched.clone());
     loop {
         let source = || match &ends {
@@ -277,7 +278,8 @@ impl Printer {
             .zip([("key", key), ("value", value)])
         {
             if let (Some(decoder), Some(bytes)) = (decoder, bytes) {
-                let (found, needed) = (bytes.len(), decoder.width().unwrap_or_default());
+                let found = bytes.len();
+                let needed = decoder.width().unwrap_or_default();
                 let misfit = || {
                     format!(
                         "--{name}-decoder cannot decode the {name} at offset {offset} of \

@@ -203,7 +203,8 @@ pub fn command_with_defaults(
     let Some(name) = named.or(file.current.clone()) else {
         return Ok(None);
     };
-    let (flags, mut grammar) = (file.find(&name)?, Cli::command());
+    let flags = file.find(&name)?;
+    let mut grammar = Cli::command();
     if source("token_file") == ValueSource::CommandLine {
         // The saved username would take precedence over the token.
         flags.remove("username");

@@ -48,7 +48,8 @@ pub async fn run(
     // A temporary file is readable only by its owner.
     let mut file = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(Path::new(".")))
         .with_context(cannot)?;
-    let (admin, mut bundle) = (common.client().await?.admin(), Bundle::default());
+    let admin = common.client().await?.admin();
+    let mut bundle = Bundle::default();
     bundle.add_brokers(common, &admin).await?;
     if timeout_at(
         Instant::now() + common.timeout(),

@@ -44,7 +44,8 @@ type Listeners = [String; 5];
 /// # Errors
 /// A port is in use, or the brokers do not start.
 pub async fn run(common: &GlobalOptions, args: DevArgs) -> anyhow::Result<()> {
-    let (mut stops, mut hangup) = (StopSignals::new()?, signal(SignalKind::hangup())?);
+    let mut stops = StopSignals::new()?;
+    let mut hangup = signal(SignalKind::hangup())?;
     let addresses = (0..args.nodes)
         .map(|index| listeners(args.port, index))
         .collect::<anyhow::Result<Vec<_>>>()?;
@@ -106,10 +107,8 @@ fn print_banner(
         (row, json!({ "node": node, "kafka": kafka, "grpc": grpc, "http": http, "etcd": etcd, "redis": redis, "pid": pid }))
     });
     let (rows, nodes): (Vec<_>, Vec<_>) = described.unzip();
-    let (brokers, folder) = (
-        processes.addresses().join(","),
-        processes.folder().display().to_string(),
-    );
+    let brokers = processes.addresses().join(",");
+    let folder = processes.folder().display().to_string();
     let text = format!(
         "The cluster is ready, on loopback and without authentication. Data and logs are in {folder}\n\n{}\n\
          Try next, in another terminal:\n  export RAFTLINE_BROKERS={brokers}\n  seq 1000 | raftline produce events\n  \

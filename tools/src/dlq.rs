@@ -60,13 +60,12 @@ pub async fn run(common: &GlobalOptions, command: DlqCommand) -> anyhow::Result<
 }
 
 async fn list_topics(common: &GlobalOptions, client: &Client) -> anyhow::Result<()> {
-    let (progress, mut topics) = (
-        RedriveProgress::read(common, client).await?,
-        client.admin().cluster(Vec::new()).await?.topics,
-    );
+    let progress = RedriveProgress::read(common, client).await?;
+    let mut topics = client.admin().cluster(Vec::new()).await?.topics;
     topics.retain(|topic| topic.name.starts_with(DEAD_LETTER_PREFIX));
     topics.sort_by(|one, other| one.name.cmp(&other.name));
-    let (mut rows, mut documents) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut documents = Vec::new();
     for topic in topics {
         let partitions = progress.partitions(client, &topic.name).await?;
         let letters: u64 = partitions.iter().map(|it| it.end.since(it.start)).sum();
@@ -86,7 +85,8 @@ async fn list_letters(
     topic: &str,
     args: &LetterListArgs,
 ) -> anyhow::Result<()> {
-    let (mut rows, mut documents) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut documents = Vec::new();
     'partitions: for found in RedriveProgress::read(common, client)
         .await?
         .partitions(client, topic)

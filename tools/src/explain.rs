@@ -139,7 +139,8 @@ fn unhealthy(sight: &ClusterSnapshot) -> Explanation {
             .iter()
             .filter(|(_, it)| it.replicas.iter().any(|node| down.contains(node)))
             .count();
-        let (who, verb) = (brokers(&down), if down.len() == 1 { "is" } else { "are" });
+        let who = brokers(&down);
+        let verb = if down.len() == 1 { "is" } else { "are" };
         (
             "broker-down",
             format!(

@@ -74,7 +74,8 @@ pub fn run(command: GenerateCommand) -> anyhow::Result<()> {
         GenerateCommand::Config => config::sample(),
         GenerateCommand::ConfigReference => config::reference(),
         GenerateCommand::Completions { shell, program } => {
-            let (mut grammar, mut script) = (program.grammar(), Vec::new());
+            let mut grammar = program.grammar();
+            let mut script = Vec::new();
             let name = grammar.get_name().to_owned();
             clap_complete::generate(shell, &mut grammar, name, &mut script);
             String::from_utf8(script)?

@@ -101,7 +101,8 @@ async fn list(common: &GlobalOptions, admin: &Admin, args: ListArgs) -> anyhow::
         let until = common.deadline() - common.time_left() / 4;
         let _ = timeout_at(until, describe_each(admin, &groups, &mut described)).await;
     }
-    let (mut rows, mut documents) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut documents = Vec::new();
     for (group, described) in groups.iter().zip(&described) {
         let members = described
             .as_ref()
@@ -143,10 +144,12 @@ async fn describe_each(
     described: &mut [Option<GroupDescription>],
 ) {
     const AT_ONCE: usize = 16;
-    let (mut waiting, mut asked) = (groups.iter().enumerate(), JoinSet::new());
+    let mut waiting = groups.iter().enumerate();
+    let mut asked = JoinSet::new();
     loop {
         for (place, group) in waiting.by_ref().take(AT_ONCE - asked.len()) {
-            let (admin, name) = (admin.clone(), group.group.clone());
+            let admin = admin.clone();
+            let name = group.group.clone();
             asked.spawn(async move { (place, admin.describe_group(&name).await) });
         }
         let Some(Ok((place, answer))) = asked.join_next().await else {

@@ -34,7 +34,8 @@ pub(crate) fn read_text(file: &Path) -> anyhow::Result<String> {
 
 /// Reads the first line of stdin, without its line ending. Does not wait for the input to end.
 pub(crate) fn read_line() -> anyhow::Result<String> {
-    let (mut stdin, mut bytes) = (io::stdin().lock(), Vec::new());
+    let mut stdin = io::stdin().lock();
+    let mut bytes = Vec::new();
     io::BufRead::read_until(&mut stdin, b'\n', &mut bytes)?;
     if bytes.starts_with(b"\xff\xfe") {
         // In UTF-16LE, the line feed has a second byte.

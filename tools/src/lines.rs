@@ -81,7 +81,8 @@ impl<R: Read> Iterator for Lines<R> {
                     .buffer
                     .split_to(self.searched + found + self.delimiter.len());
                 line.truncate(self.searched + found);
-                (self.searched, self.found_delimiter) = (0, true);
+                self.searched = 0;
+                self.found_delimiter = true;
                 return Some(Ok(line.freeze()));
             }
             self.searched = self.buffer.len().saturating_sub(self.delimiter.len() - 1);

@@ -48,7 +48,8 @@ const DEFAULT_TABLE: &str = "etcd";
 /// The lock cannot be taken, or the command's processes cannot be tracked.
 pub async fn run(common: &GlobalOptions, args: LockArgs) -> anyhow::Result<ExitCode> {
     let client = common.client().await?;
-    let (name, ttl) = (printable(&args.name), Duration::from_secs(args.ttl));
+    let name = printable(&args.name);
+    let ttl = Duration::from_secs(args.ttl);
     // Creating a table with a misspelt name would give the command a different lock than its competitors.
     if args.table == DEFAULT_TABLE {
         ensure_table(&client, &args.table).await?;

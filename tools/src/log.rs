@@ -142,7 +142,8 @@ fn dump_entries(
                                 format!("{:?}", String::from_utf8_lossy(bytes))
                             })
                         };
-                        let (key, value) = (lossy(record.key), lossy(record.value));
+                        let key = lossy(record.key);
+                        let value = lossy(record.value);
                         writeln!(
                             out,
                             "    offset {}, timestamp {}, key {key}, value {value}",

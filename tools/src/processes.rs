@@ -50,7 +50,8 @@ impl Processes {
     pub fn start(count: u32) -> anyhow::Result<Self> {
         let addresses =
             free_addresses(count as usize).context("cannot reserve ports for the brokers")?;
-        let (http, mut flags) = (free_http(), vec![Vec::new(); addresses.len()]);
+        let http = free_http();
+        let mut flags = vec![Vec::new(); addresses.len()];
         flags[0].extend(http.as_ref().map(|_| format!("--http={HTTP}")));
         let mut processes =
             Self::start_at("demo", None, addresses.into_iter().zip(flags).collect())?;

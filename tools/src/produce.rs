@@ -206,7 +206,9 @@ async fn send_all(
     settled: &mut DeliveryTotals,
 ) -> anyhow::Result<()> {
     let topic: Arc<str> = Arc::from(args.topic.as_str());
-    let (mut number, mut has_warned_of_time, mut has_warned_of_blank) = (0, false, false);
+    let mut number = 0;
+    let mut has_warned_of_time = false;
+    let mut has_warned_of_blank = false;
     while settled.failure.is_none() {
         let line = tokio::select! {
             biased;
@@ -332,7 +334,8 @@ impl DeliveryTotals {
         let Some((line, error)) = self.failure.take() else {
             return Ok(());
         };
-        let (records, failed) = (self.records, self.failed);
+        let records = self.records;
+        let failed = self.failed;
         let unknown = match self.unknown {
             0 => String::new(),
             count => format!(" ({count} of those may be stored too)"),

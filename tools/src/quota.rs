@@ -60,7 +60,8 @@ pub async fn run(common: &GlobalOptions, command: QuotaCommand) -> anyhow::Resul
     let (QuotaCommand::Create { entity, .. }
     | QuotaCommand::List(entity)
     | QuotaCommand::Delete { entity, .. }) = &command;
-    let (entity, admin) = (entity.parts()?, common.client().await?.admin());
+    let entity = entity.parts()?;
+    let admin = common.client().await?.admin();
     let mut quotas = admin.quotas().await?;
     match command {
         QuotaCommand::Create { rates, .. } => {

@@ -211,7 +211,8 @@ impl SchemaArgs {
             ) {
                 return error.into();
             }
-            let (name, assumed) = (input::name(&self.file), SchemaType::of(&self.file));
+            let name = input::name(&self.file);
+            let assumed = SchemaType::of(&self.file);
             let Some((language, flag)) = guessed
                 .filter(|guessed| *guessed != assumed)
                 .map(SchemaType::names)
@@ -270,7 +271,8 @@ pub async fn run(common: &GlobalOptions, command: SchemaCommand) -> anyhow::Resu
                     .map_err(|error| incompatibility::reword(error, &subject))
             };
             let found = schema.send(register).await?;
-            let (version, id) = (found.version, found.id);
+            let version = found.version;
+            let id = found.id;
             let text = format!(
                 "The schema is registered as version {version} of {subject}, with schema id {id}\n"
             );
@@ -458,7 +460,8 @@ async fn describe(admin: &Admin, subject: &str) -> anyhow::Result<(Value, String
         ..
     } in &schema.references
     {
-        let (name, subject) = (printable(name), printable(subject));
+        let name = printable(name);
+        let subject = printable(subject);
         text.push_str(&format!(
             "references     {name} (version {version} of subject {subject})\n"
         ));

@@ -37,7 +37,8 @@ pub(crate) async fn scrape_all(
         .iter()
         .filter(|broker| broker.alive)
         .map(|broker| {
-            let (admin, node) = (admin.clone(), broker.node);
+            let admin = admin.clone();
+            let node = broker.node;
             async move {
                 (
                     node,

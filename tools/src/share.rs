@@ -139,7 +139,8 @@ async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
     let described = stream::iter(&groups)
         .map(|info| describe(&info.group))
         .buffered(DESCRIPTIONS_AT_ONCE);
-    let (mut rows, mut documents) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut documents = Vec::new();
     for (info, described) in groups.iter().zip(described.collect::<Vec<_>>().await) {
         let backlog = described
             .and_then(Result::ok)
@@ -187,7 +188,8 @@ async fn describe(common: &GlobalOptions, admin: &Admin, group: &str) -> anyhow:
     let mut document = with_backlog(json!({ "group": group }), Some(&total));
 
     let described = partitions.iter().map(|found| {
-        let (topic, index) = (&*found.partition.topic, found.partition.partition.0);
+        let topic = &*found.partition.topic;
+        let index = found.partition.partition.0;
         let backlog = ShareBacklog::of(std::slice::from_ref(found));
         let place = vec![
             topic.to_owned(),
@@ -212,11 +214,9 @@ async fn describe(common: &GlobalOptions, admin: &Admin, group: &str) -> anyhow:
     };
 
     let described = members.iter().map(|member| {
-        let (id, client, host) = (
-            &member.member_id,
-            &member.client_id,
-            member.client_host.trim_start_matches('/'),
-        );
+        let id = &member.member_id;
+        let client = &member.client_id;
+        let host = member.client_host.trim_start_matches('/');
         let document =
             json!({ "member_id": id, "client_id": client, "host": host, "topics": member.topics });
         (
@@ -277,10 +277,8 @@ async fn reset(common: &GlobalOptions, admin: &Admin, args: ShareResetArgs) -> a
         !topics.is_empty(),
         "share group `{group}` has not read any topic: name one with --topic"
     );
-    let (partitions, mut resets) = (
-        Vec::from_iter(partition.into_iter().map(PartitionIndex)),
-        Vec::new(),
-    );
+    let partitions = Vec::from_iter(partition.into_iter().map(PartitionIndex));
+    let mut resets = Vec::new();
     for topic in &topics {
         resets.extend(
             admin

@@ -170,7 +170,8 @@ fn either(
     first: impl Future<Output = anyhow::Result<()>>,
     second: impl Future<Output = anyhow::Result<()>>,
 ) -> impl Future<Output = anyhow::Result<()>> {
-    let (first, second) = (Box::pin(first), Box::pin(second));
+    let first = Box::pin(first);
+    let second = Box::pin(second);
     async move {
         match first.await {
             Err(error) if matches!(error.downcast_ref(), Some(TableError::NotATable { .. })) => {
@@ -227,7 +228,8 @@ async fn create(common: &GlobalOptions, args: CreateTableArgs) -> anyhow::Result
                     "cannot create table `{name}`: an ordinary topic has that name. Choose another name"
                 );
             };
-            let (found, wanted) = (found.name(), kind.name());
+            let found = found.name();
+            let wanted = kind.name();
             ensure!(
                 found == wanted,
                 "table `{name}` already exists, but its kind is {found}, not {wanted}: choose another name"
@@ -248,10 +250,8 @@ async fn list(common: &GlobalOptions) -> anyhow::Result<()> {
         ensure_formed(&admin.cluster(Vec::new()).await?)?;
     }
     let described = tables.iter().map(|topic| {
-        let (kind, regions) = (
-            TableKind::of(topic).unwrap_or_default().name(),
-            topic.partitions.len(),
-        );
+        let kind = TableKind::of(topic).unwrap_or_default().name();
+        let regions = topic.partitions.len();
         let leader = topic
             .partitions
             .first()
@@ -289,7 +289,8 @@ async fn list(common: &GlobalOptions) -> anyhow::Result<()> {
 async fn describe(common: &GlobalOptions, name: &str) -> anyhow::Result<()> {
     let client = common.client().await?;
     let table = client.table(name);
-    let (status, keys) = (table.status().await?, table.count(KeyRange::all()).await?);
+    let status = table.status().await?;
+    let keys = table.count(KeyRange::all()).await?;
     let topics = client.admin().overview(vec![name.to_owned()]).await?.topics;
     let (replicas, in_sync) = topics.first().map(replicas).unwrap_or_default();
     let leader = status.leader.map(NodeId::get);

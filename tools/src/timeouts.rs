@@ -110,7 +110,8 @@ pub async fn wait_until_unreachable(
         let until = (since + timeout).max(Instant::now() + PROBE_TIMEOUT_MIN);
         let failure = match tokio::time::timeout_at(until, source().probe(admin.clone())).await {
             Ok(Ok(())) => {
-                (answered, since) = (true, Instant::now());
+                answered = true;
+                since = Instant::now();
                 continue;
             }
             Ok(Err(failure)) => failure,

@@ -41,11 +41,9 @@ pub struct TopArgs {
 /// # Errors
 /// No broker responded at the start, or the terminal cannot be used.
 pub async fn run(common: &GlobalOptions, args: TopArgs) -> anyhow::Result<()> {
-    let (admin, interval, mut readings) = (
-        common.client().await?.admin(),
-        Duration::from_secs(args.interval),
-        Scrapes::new(),
-    );
+    let admin = common.client().await?.admin();
+    let interval = Duration::from_secs(args.interval);
+    let mut readings = Scrapes::new();
     let first = refresh(&admin, &mut readings).await?;
     let view = TopView::new(
         &first,
@@ -57,7 +55,8 @@ pub async fn run(common: &GlobalOptions, args: TopArgs) -> anyhow::Result<()> {
         return print_once(common, &refresh(&admin, &mut readings).await?, &view);
     }
     let (open_group, wanted_group) = watch::channel(None);
-    let ((latest, shown), mut stops) = (watch::channel(first), StopSignals::new()?);
+    let (latest, shown) = watch::channel(first);
+    let mut stops = StopSignals::new()?;
     let mut terminal = ratatui::try_init()?;
     let screen = tokio::task::spawn_blocking(move || {
         let ended = interact(&mut terminal, view, &shown, &open_group);
@@ -123,7 +122,8 @@ fn print_once(
     snapshot: &TopSnapshot,
     view: &TopView,
 ) -> anyhow::Result<()> {
-    let (mut text, mut document) = (format!("{}\n", snapshot.headline), Value::Null);
+    let mut text = format!("{}\n", snapshot.headline);
+    let mut document = Value::Null;
     for (nth, table) in snapshot.tables.iter().enumerate() {
         let rows = view.rows(snapshot, nth);
         let cells: Vec<_> = rows.iter().map(|row| table.cells(row)).collect();

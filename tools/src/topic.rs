@@ -335,11 +335,9 @@ async fn ranges(
     let permits = Arc::new(Semaphore::new(OFFSET_LOOKUPS_MAX));
     let mut asked = JoinSet::new();
     for (place, partition) in topic.partitions.iter().enumerate() {
-        let (admin, name, of) = (
-            admin.clone(),
-            topic.name.clone(),
-            PartitionIndex(partition.partition),
-        );
+        let admin = admin.clone();
+        let name = topic.name.clone();
+        let of = PartitionIndex(partition.partition);
         if partition.leader_node.is_some() {
             let permits = permits.clone();
             asked.spawn(async move {
@@ -443,8 +441,9 @@ pub(crate) fn configs_text(configs: &[ConfigEntry]) -> String {
 /// replicas.
 fn list_config_keys(common: &GlobalOptions) -> anyhow::Result<()> {
     let told = CONFIG_KEYS.iter().map(|key| {
-        let (default, values, meaning) =
-            (key.default_for(&BTreeMap::new(), 3), key.values.text(), key.documentation);
+        let default = key.default_for(&BTreeMap::new(), 3);
+        let values = key.values.text();
+        let meaning = key.documentation;
         let document =
             json!({ "name": key.name, "default": default, "values": values, "documentation": meaning });
         (vec![key.name.to_owned(), default, format!("{meaning} Valid values: {values}.")], document)

@@ -136,14 +136,12 @@ async fn confirm(common: &GlobalOptions, topic: &str) -> anyhow::Result<()> {
 
 fn row(stage: &TraceStage, whole: u64) -> Vec<String> {
     let column = |micros: u64| (micros * BAR_WIDTH / whole.max(1)).min(BAR_WIDTH - 1);
-    let (drawn, stroke) = (
-        column(stage.from_us)..=column(stage.up_to_us.unwrap_or(whole)),
-        if stage.up_to_us.is_some() {
-            '█'
-        } else {
-            '░'
-        },
-    );
+    let drawn = column(stage.from_us)..=column(stage.up_to_us.unwrap_or(whole));
+    let stroke = if stage.up_to_us.is_some() {
+        '█'
+    } else {
+        '░'
+    };
     vec![
         stage.node.map_or_else(
             || label(stage).to_owned(),

@@ -101,7 +101,8 @@ async fn list(
         );
     }
     let row = |it: &TransactionInfo| {
-        let (producer, epoch) = (it.producer_id.to_string(), it.producer_epoch.to_string());
+        let producer = it.producer_id.to_string();
+        let epoch = it.producer_epoch.to_string();
         vec![
             it.transactional_id.clone(),
             it.state.clone(),

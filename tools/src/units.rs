@@ -32,7 +32,8 @@ pub(crate) fn whole_seconds(
         };
         text.trim().parse().ok().or_else(with_unit).filter(|seconds| range.contains(seconds)).ok_or_else(
             || {
-                let (least, most) = (range.start(), range.end());
+                let least = range.start();
+                let most = range.end();
                 format!(
                     "expected {least} to {most} whole seconds, as a number or as a duration such as 30s or 5m"
                 )

@@ -289,9 +289,11 @@ mod tests {
     #[test]
     fn a_jvm_that_compiles_again_is_not_warm() {
         for (compiling, is_warm) in [(0.01, true), (0.25, false)] {
-            let (mut results, mut row) = (Results::default(), row(Kafka, &[100]));
+            let mut results = Results::default();
+            let mut row = row(Kafka, &[100]);
             row.turns[0].cores.compiling = compiling;
-            let (cluster, work) = (Kafka.cluster_kind().unwrap(), FLAT.work(&results).unwrap());
+            let cluster = Kafka.cluster_kind().unwrap();
+            let work = FLAT.work(&results).unwrap();
             results.warm_ups.push(WarmUp {
                 cluster,
                 rounds: Vec::new(),

@@ -68,9 +68,9 @@ impl Cluster {
             } else {
                 Signal::STOP
             };
-            self.processes
-                .iter()
-                .for_each(|process| process.signal(signal));
+            for process in self.processes.iter() {
+                process.signal(signal);
+            }
         }
     }
 

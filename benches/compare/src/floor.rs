@@ -54,7 +54,8 @@ impl Floor {
 
 /// Returns the latency of each record, in milliseconds.
 fn one_at_a_time(mut leader: &TcpStream) -> io::Result<Vec<f64>> {
-    let (end, mut latencies) = (clock::now() + SPAN, Vec::new());
+    let end = clock::now() + SPAN;
+    let mut latencies = Vec::new();
     while let sent = clock::now()
         && sent < end
     {
@@ -67,16 +68,15 @@ fn one_at_a_time(mut leader: &TcpStream) -> io::Result<Vec<f64>> {
 
 /// Returns the latency of each millisecond's records, counted from when they were due.
 fn at_busy_rate(mut leader: &TcpStream) -> io::Result<Vec<f64>> {
-    let (start, burst) = (
-        clock::now(),
-        vec![7; BUSY_RATE as usize / 1000 * RECORD_BYTES],
-    );
+    let start = clock::now();
+    let burst = vec![7; BUSY_RATE as usize / 1000 * RECORD_BYTES];
     let due = (0..)
         .map(Duration::from_millis)
         .take_while(|at| *at < SPAN)
         .map(move |at| start + at);
     thread::scope(|scope| {
-        let (mut schedule, burst) = (due.clone(), &burst);
+        let mut schedule = due.clone();
+        let burst = &burst;
         scope.spawn(move || {
             schedule.try_for_each(|at| {
                 clock::sleep_until(at);
@@ -96,8 +96,10 @@ fn at_busy_rate(mut leader: &TcpStream) -> io::Result<Vec<f64>> {
 
 /// Returns the number of acknowledged records.
 fn flat_out(mut leader: &TcpStream) -> io::Result<u64> {
-    let (end, burst) = (clock::now() + SPAN, vec![7; 256 * RECORD_BYTES]);
-    let (mut sent, mut acknowledged) = (0, 0);
+    let end = clock::now() + SPAN;
+    let burst = vec![7; 256 * RECORD_BYTES];
+    let mut sent = 0;
+    let mut acknowledged = 0;
     while clock::now() < end && sent < NEW_FILE_BYTES - WINDOW_BYTES {
         leader.write_all(&burst)?;
         sent += burst.len() as u64;
@@ -122,7 +124,9 @@ fn replicate<T>(
         Log::create(folder, space)?,
         Log::create(folder, space)?,
     ];
-    let ((to_leader, from_client), to_first, to_second) = (connect()?, connect()?, connect()?);
+    let (to_leader, from_client) = connect()?;
+    let to_first = connect()?;
+    let to_second = connect()?;
     // A replica ends with an error when its socket closes. An earlier error closes the client's socket.
     let timed = |run: Box<dyn FnOnce() -> io::Result<()> + Send>| {
         thread::Builder::new()
@@ -151,7 +155,8 @@ fn replicate<T>(
 }
 
 fn lead(mut log: Log, mut client: &TcpStream, followers: [&TcpStream; 2]) -> io::Result<()> {
-    let (mut on_a_follower, mut answered) = (0, 0);
+    let mut on_a_follower = 0;
+    let mut answered = 0;
     loop {
         let mut sockets =
             [followers[0], followers[1], client].map(|socket| PollFd::new(socket, PollFlags::IN));
@@ -260,10 +265,8 @@ fn read_count(mut from: &TcpStream) -> io::Result<u64> {
 /// Returns both ends of a loopback connection.
 pub fn connect() -> io::Result<(TcpStream, TcpStream)> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-    let (near, far) = (
-        TcpStream::connect(listener.local_addr()?)?,
-        listener.accept()?.0,
-    );
+    let near = TcpStream::connect(listener.local_addr()?)?;
+    let far = listener.accept()?.0;
     near.set_nodelay(true)?;
     far.set_nodelay(true)?;
     Ok((near, far))

@@ -106,7 +106,8 @@ fn round_trips() -> anyhow::Result<Vec<f64>> {
 
 fn sendfile(file: &File, call_bytes: usize) -> anyhow::Result<f64> {
     connected(drain, |stream| {
-        let (before, mut sent) = (usage::of_thread(), 0);
+        let before = usage::of_thread();
+        let mut sent = 0;
         repeat(|_| {
             sent += rustix::fs::sendfile(
                 stream,
@@ -142,7 +143,8 @@ fn connected<T>(
 
 /// Calls `step` repeatedly for [`SPAN`], and returns the duration of each call in seconds.
 fn repeat(mut step: impl FnMut(usize) -> io::Result<()>) -> io::Result<Vec<f64>> {
-    let (start, mut times) = (clock::now(), Vec::new());
+    let start = clock::now();
+    let mut times = Vec::new();
     let mut before = start;
     while before - start < SPAN {
         step(times.len())?;

@@ -70,11 +70,13 @@ impl Process {
 
     /// Signals the process group, unless the process has exited.
     pub fn signal(&self, signal: Signal) {
-        CHILDREN
+        for child in CHILDREN
             .lock()
             .iter_mut()
             .filter(|child| child.id() == self.id)
-            .for_each(|child| send(child, signal));
+        {
+            send(child, signal);
+        }
     }
 
     pub fn wait_until_listening(&self, port: u16) -> anyhow::Result<()> {
@@ -122,7 +124,8 @@ pub fn clean_up_on_signals(runtime: &Runtime, data: &Path) -> anyhow::Result<()>
         SignalKind::terminate(),
         SignalKind::hangup(),
     ] {
-        let (mut arrivals, data) = (signal(kind)?, data.to_owned());
+        let mut arrivals = signal(kind)?;
+        let data = data.to_owned();
         runtime.spawn(async move {
             arrivals.recv().await;
             // Hold the lock until exit, so that the main thread cannot start another broker.

@@ -32,9 +32,9 @@ impl Testbed<'_> {
     /// Tells every cluster that `kind` is measured next, so that Kafka is paused unless it is that cluster. Pass `None`
     /// if no cluster is measured.
     pub fn give_turn_to(&self, kind: Option<ClusterKind>) {
-        self.clusters
-            .iter()
-            .for_each(|cluster| cluster.note_turn_of(kind));
+        for cluster in self.clusters.iter() {
+            cluster.note_turn_of(kind);
+        }
     }
 
     pub fn measure(&self, system: System, work: Work, timing: Timing) -> anyhow::Result<Turn> {
@@ -89,7 +89,8 @@ impl Testbed<'_> {
         let Work::Produce(load) = work else {
             anyhow::bail!("there is nothing to read without a cluster")
         };
-        let (sink, tally) = (Sink::start(load.partitions)?, Arc::new(Tally::new()));
+        let sink = Sink::start(load.partitions)?;
+        let tally = Arc::new(Tally::new());
         let config = librdkafka::producer_config(sink.ports(), load);
         let mut producer = librdkafka::producer(&config, Sink::TOPIC, &tally)?;
         let turn = self.produce(System::ClientAlone, &mut *producer, &tally, load, timing)?;
@@ -143,10 +144,8 @@ impl Testbed<'_> {
             pace: Pace::FlatOut,
             linger_ms: 1000,
         };
-        let (mut config, tally) = (
-            librdkafka::producer_config(topic.cluster.ports, load),
-            Arc::new(Tally::new()),
-        );
+        let mut config = librdkafka::producer_config(topic.cluster.ports, load);
+        let tally = Arc::new(Tally::new());
         // Each batch is one request, so `acks=all` would take minutes. The first read pass waits for replication
         // instead.
         config
@@ -190,14 +189,17 @@ impl Testbed<'_> {
     fn watch_compilers(&self, system: System) -> impl Fn() -> f64 {
         let cluster = self.cluster(system);
         let used = move || cluster.map_or(0.0, Cluster::compiler_seconds);
-        let (before, start) = (used(), clock::now());
+        let before = used();
+        let start = clock::now();
         move || (used() - before) / (clock::now() - start).as_secs_f64()
     }
 
     fn sample(&self, system: System, records: u64) -> anyhow::Result<Sample> {
-        let (moment, load) = (clock::now(), usage::of_kit());
+        let moment = clock::now();
+        let load = usage::of_kit();
         let (processors, machine_idle) = usage::processors_and_idle()?;
-        let (mut brokers, mut idle_systems) = (0.0, 0.0);
+        let mut brokers = 0.0;
+        let mut idle_systems = 0.0;
         for cluster in &self.clusters {
             if Some(cluster.kind) == system.cluster_kind() {
                 brokers = cluster.cpu_seconds()?;
@@ -271,13 +273,12 @@ fn turn_of(samples: &[Sample], compiling: f64) -> anyhow::Result<Turn> {
         .first()
         .zip(samples.last())
         .context("nothing was sampled")?;
-    let (seconds, records) = (
-        (last.moment - first.moment).as_secs_f64(),
-        last.records - first.records,
-    );
+    let seconds = (last.moment - first.moment).as_secs_f64();
+    let records = last.records - first.records;
     ensure!(records > 0, "no record came through in {seconds:.1} s");
     let cores = |of: fn(&Sample) -> f64| (of(last) - of(first)).max(0.0) / seconds;
-    let (brokers, load) = (cores(|sample| sample.brokers), cores(|sample| sample.load));
+    let brokers = cores(|sample| sample.brokers);
+    let load = cores(|sample| sample.load);
     let idle_systems = cores(|sample| sample.idle_systems);
     let busy = last.processors as f64 - cores(|sample| sample.machine_idle);
     let rest = (busy - brokers - load - idle_systems).max(0.0);

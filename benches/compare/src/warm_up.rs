@@ -47,7 +47,8 @@ impl WarmUp {
         let is_jvm = cluster == ClusterKind::Kafka;
         loads.extend((is_jvm && cases.contains(&CONSUME_SMALL)).then_some((CONSUME_SMALL, 1)));
         let stretch = if is_jvm { 4 } else { 1 };
-        let (start, mut rounds) = (clock::now(), Vec::new());
+        let start = clock::now();
+        let mut rounds = Vec::new();
         while !is_level(&rounds) && clock::now() - start < time_max {
             let mut turns = Vec::new();
             for &(case, seconds) in &loads {

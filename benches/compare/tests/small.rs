@@ -83,7 +83,8 @@ fn check(systems: &str, scenarios: &str, rows: &[usize], bars: usize) {
     check_nothing_is_left(folder.path());
     let read =
         |name: &str| fs::read_to_string(folder.path().join(name)).expect("the report is written");
-    let (page, json) = (read("report.html"), read("report.json"));
+    let page = read("report.html");
+    let json = read("report.json");
     let json: Value = serde_json::from_str(&json).expect("it is JSON");
 
     assert_eq!(read("report.md"), text);
@@ -170,7 +171,8 @@ fn processes_in(folder: &Path) -> Vec<String> {
         let read = |name| {
             Some(String::from_utf8_lossy(&fs::read(process.path().join(name)).ok()?).into_owned())
         };
-        let (command, environment) = (read("cmdline")?, read("environ")?);
+        let command = read("cmdline")?;
+        let environment = read("environ")?;
         // Match only the random name, because the program under test canonicalises the path.
         let name = folder.file_name()?.to_str()?;
         (command.contains(name) || environment.contains(name)).then_some(command)

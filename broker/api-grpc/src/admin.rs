@@ -113,7 +113,8 @@ pub(crate) async fn remove_broker(
         incarnation,
         accepts_loss,
     } = request;
-    let (node, removal) = (NodeId(node), Removal::from_flags(is_lost, accepts_loss));
+    let node = NodeId(node);
+    let removal = Removal::from_flags(is_lost, accepts_loss);
     let command = async {
         let incarnation = parse_incarnation(&incarnation)?;
         if removal != Removal::Drained {

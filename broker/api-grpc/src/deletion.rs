@@ -20,10 +20,8 @@ pub(crate) async fn delete_records(
     };
     let topic = find_topic(broker, place.topic)?;
     let writable = Writable::of(&topic).map_err(errors::read_only)?;
-    let (group, up_to) = (
-        hosted_group(broker, &topic, place)?,
-        DeleteUpTo::Offset(Offset(request.up_to)),
-    );
+    let group = hosted_group(broker, &topic, place)?;
+    let up_to = DeleteUpTo::Offset(Offset(request.up_to));
     let deadline = broker
         .clock
         .no_later_than(deadline, limits::PRODUCE_TIMEOUT);

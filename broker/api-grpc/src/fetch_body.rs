@@ -45,7 +45,8 @@ impl ReplyPieces {
         if self.0.front()?.len() >= REPLY_SLICE_BYTES_MIN {
             return self.0.pop_front();
         }
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for piece in self
             .0
             .iter()
@@ -54,12 +55,13 @@ impl ReplyPieces {
             if bytes + piece.len() > REPLY_CHUNK_BYTES {
                 break;
             }
-            (count, bytes) = (count + 1, bytes + piece.len());
+            count = count + 1;
+            bytes = bytes + piece.len();
         }
         let mut chunk = Vec::with_capacity(bytes);
-        self.0
-            .drain(..count)
-            .for_each(|piece| chunk.extend_from_slice(&piece));
+        for piece in self.0.drain(..count) {
+            chunk.extend_from_slice(&piece);
+        }
         Some(chunk.into())
     }
 }
@@ -213,13 +215,11 @@ mod tests {
 
     #[test]
     fn stream_has_one_chunk_in_flight_and_copies_are_small() {
-        let (large, fields) = (
-            REPLY_SLICE_BYTES_MIN,
-            FetchReply {
-                from_offset: 7,
-                ..FetchReply::default()
-            },
-        );
+        let large = REPLY_SLICE_BYTES_MIN;
+        let fields = FetchReply {
+            from_offset: 7,
+            ..FetchReply::default()
+        };
         for sizes in [
             &[][..],
             &[70],
@@ -238,7 +238,8 @@ mod tests {
             drop(sender);
             let mut response = http::Response::new(Body::empty());
             *response.extensions_mut() = body.respond(()).into_parts().2;
-            let (mut body, mut sent) = (with_own_body(response).into_body(), Vec::new());
+            let mut body = with_own_body(response).into_body();
+            let mut sent = Vec::new();
             let trailers = loop {
                 let Poll::Ready(Some(frame)) = poll(&mut body) else {
                     panic!("no trailers: {sizes:?}")

@@ -27,7 +27,8 @@ impl Authentication for LoginService {
         &self,
         request: Request<Streaming<AuthenticateRequest>>,
     ) -> Result<Response<Self::AuthenticateStream>, Status> {
-        let (broker, context) = (Arc::clone(&self.0), context(&request)?);
+        let broker = Arc::clone(&self.0);
+        let context = context(&request)?;
         if !broker.security.config.grpc.sasl {
             return Err(Status::unauthenticated(
                 "SASL is not enabled on this listener: connect without a user name and password",

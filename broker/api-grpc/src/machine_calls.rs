@@ -19,10 +19,8 @@ pub(crate) fn replies(
     broker: Arc<Broker>,
     mut calls: Streaming<MachineCalls>,
 ) -> ReplyStream<MachineReplies> {
-    let (stopped, mut pending) = (
-        broker.stop.clone().cancelled_owned(),
-        FuturesUnordered::new(),
-    );
+    let stopped = broker.stop.clone().cancelled_owned();
+    let mut pending = FuturesUnordered::new();
     let batches = poll_fn(move |context| {
         while let Poll::Ready(batch) = calls.poll_next_unpin(context) {
             let Some(Ok(batch)) = batch else {
@@ -66,7 +64,8 @@ pub(crate) fn replies(
                 pending.push(answering.map(move |answer| Reply { id, answer }));
             }
         }
-        let (mut replies, mut bytes) = (Vec::new(), 0);
+        let mut replies = Vec::new();
+        let mut bytes = 0;
         while bytes < MACHINE_BATCH_BYTES
             && let Poll::Ready(Some(reply)) = pending.poll_next_unpin(context)
         {

@@ -153,7 +153,8 @@ pub(crate) fn describe_topic(
 }
 
 fn topic_info(broker: &Broker, context: &RequestContext, topic: &TopicImage) -> TopicInfo {
-    let (own, alive) = (broker.identity.node(), broker.view.alive());
+    let own = broker.identity.node();
+    let alive = broker.view.alive();
     let partitions = topic.partitions.iter().zip(0..).map(|(record, partition)| {
         let known = broker.view.leader(record.group);
         let leader = known.and_then(|group| group.leader);
@@ -186,7 +187,8 @@ fn topic_info(broker: &Broker, context: &RequestContext, topic: &TopicImage) -> 
             awaited: record.awaited().map(|node| node.0).collect(),
         }
     });
-    let (mut configs, is_shown) = (topic.configs.clone(), shown_configs(broker, context, topic));
+    let mut configs = topic.configs.clone();
+    let is_shown = shown_configs(broker, context, topic);
     configs.retain(|name, _| is_shown(name));
     TopicInfo {
         name: topic.name.clone(),

@@ -173,7 +173,8 @@ where
             request = request.map(|body| Body::new(read_ahead.track(body)));
         }
         Box::pin(async move {
-            let (is_of_etcd, has_token) = (&*context.listener == ETCD, authorization.is_some());
+            let is_of_etcd = &*context.listener == ETCD;
+            let has_token = authorization.is_some();
             let (context, _admitted) =
                 match admit(&broker, &visitor, (context, right), authorization).await {
                     Ok(admitted) => admitted,

@@ -69,7 +69,8 @@ async fn classify(
     if connection.identity.peer_protocol != Some(PeerProtocol::Frames) {
         return Some(connection);
     }
-    let (caller, proof) = (connection.identity.as_broker(), connection.identity.peer);
+    let caller = connection.identity.as_broker();
+    let proof = connection.identity.peer;
     if proof == PeerProof::Missing {
         // The peer's hello is still read, so that it receives an error that names the cause.
         broker

@@ -51,7 +51,8 @@ pub(crate) async fn trace(
     context: Arc<RequestContext>,
     request: ProduceRequest,
 ) -> Result<api::TraceProduceReply, api::Error> {
-    let ((listener, traced), leader_node) = (oneshot::channel(), broker.identity.node().0);
+    let (listener, traced) = oneshot::channel();
+    let leader_node = broker.identity.node().0;
     let trace = Some(Trace::begin(
         ("grpc", context.api),
         broker.clock.monotonic(),
@@ -265,7 +266,8 @@ impl ProduceReader {
         if self.trace.is_some() {
             admitted.arrival.trace = self.trace.take();
         }
-        let (broker, context) = (Arc::clone(&self.broker), Arc::clone(&self.context));
+        let broker = Arc::clone(&self.broker);
+        let context = Arc::clone(&self.context);
         let for_bytes = broker
             .admission
             .charge(&context, QuotaKind::Produce, request.batch.len());
@@ -370,7 +372,8 @@ impl ProduceReader {
             0 => limits::PRODUCE_TIMEOUT,
             ms => Duration::from_millis(u64::from(ms)).min(limits::PRODUCE_TIMEOUT_MAX),
         });
-        let (tag, arrival) = (self.next_tag, held.1.arrival.clone());
+        let tag = self.next_tag;
+        let arrival = held.1.arrival.clone();
         self.next_tag += 1;
         let in_flight = InFlight {
             correlation_id,

@@ -52,7 +52,8 @@ impl Queues for QueueService {
         &self,
         request: Request<Streaming<pb::QueueRequest>>,
     ) -> Result<Response<Self::ConsumeQueueStream>, Status> {
-        let (context, requests) = (context(&request)?, ReaderExtension::take(&request)?);
+        let context = context(&request)?;
+        let requests = ReaderExtension::take(&request)?;
         let (replies, receiver) = mpsc::channel(limits::QUEUE_REPLIES_QUEUED);
         tokio::spawn(stream::serve(
             Arc::clone(&self.0),

@@ -85,10 +85,8 @@ impl RedisTables for RedisService {
         request: Request<DescribeRequest>,
     ) -> Result<Response<DescribeReply>, Status> {
         let (context, table) = self.open(&request, Operation::Describe)?;
-        let (tables, deadline) = (
-            &self.0.tables,
-            self.0.clock.no_later_than(context.deadline, USAGE_WAIT),
-        );
+        let tables = &self.0.tables;
+        let deadline = self.0.clock.no_later_than(context.deadline, USAGE_WAIT);
         let regions = table.map.regions();
         let usages = join_all(
             regions
@@ -140,13 +138,11 @@ impl RedisService {
         request: &Request<T>,
         operation: Operation,
     ) -> Result<(Arc<RequestContext>, Arc<RedisTable>), Status> {
-        let (context, name) = (
-            context(request)?,
-            request
-                .metadata()
-                .get(TABLE_HEADER)
-                .and_then(|it| it.to_str().ok()),
-        );
+        let context = context(request)?;
+        let name = request
+            .metadata()
+            .get(TABLE_HEADER)
+            .and_then(|it| it.to_str().ok());
         let name = name.ok_or_else(|| {
             Status::invalid_argument(format!(
                 "the request names no Redis table: set the header {TABLE_HEADER}"
@@ -166,8 +162,10 @@ impl RedisService {
 
 /// Builds a pipeline, and returns whether it reads and whether it writes.
 fn parse(mut encoded: &[u8], table: &RedisTable) -> Result<(Pipeline, [bool; 2]), Status> {
-    let (mut pipeline, mut arguments, mut reads, mut writes) =
-        (Pipeline::default(), Vec::new(), false, false);
+    let mut pipeline = Pipeline::default();
+    let mut arguments = Vec::new();
+    let mut reads = false;
+    let mut writes = false;
     while !encoded.is_empty() {
         if pipeline.len() >= COMMANDS_MAX {
             return Err(Status::invalid_argument(
@@ -191,7 +189,8 @@ fn parse(mut encoded: &[u8], table: &RedisTable) -> Result<(Pipeline, [bool; 2])
             },
             Some((_, None)) => pipeline.push_error(CROSS_SLOT),
             Some((access, Some(route))) => {
-                (reads, writes) = (reads || access != Access::Write, writes || access != Access::Read);
+                reads = reads || access != Access::Write;
+                writes = writes || access != Access::Read;
                 pipeline.push(route, &[&encoded[..encoded.len() - rest.len()]]);
             }
         }

@@ -222,7 +222,8 @@ pub(crate) async fn describe_subject(
         .current(deadline)
         .await
         .map_err(schema_error)?;
-    let (schemas, scope) = (&image.schemas, normal_name(&request.subject));
+    let schemas = &image.schemas;
+    let scope = normal_name(&request.subject);
     Ok(pb::DescribeSubjectReply {
         compatibility: settings::compatibility(schemas, scope).name().to_owned(),
         own_compatibility: settings::own_compatibility(schemas, scope).is_some(),
@@ -237,7 +238,8 @@ pub(crate) async fn alter_subject(
     request: pb::AlterSubjectRequest,
     deadline: Deadline,
 ) -> Result<pb::AdminReply, Error> {
-    let (schemas, scope) = (&broker.schemas, normal_name(&request.subject));
+    let schemas = &broker.schemas;
+    let scope = normal_name(&request.subject);
     let invalid = |what, name: &str, known| {
         let text = format!(
             "unknown {what} `{}`: choose one of {known}",

@@ -113,7 +113,8 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::MetadataRequest>,
     ) -> Result<Response<pb::MetadataReply>, Status> {
-        let (broker, context) = (Arc::clone(&self.0), middleware::context(&request)?);
+        let broker = Arc::clone(&self.0);
+        let context = middleware::context(&request)?;
         // The request may auto-create several topics. It runs in its own task, so that all are created even if the
         // client stops waiting.
         let asked = async move {

@@ -179,13 +179,12 @@ fn replica(
     }
     if let Some(Some(WaitingLog { last, offsets })) = broker.view.waiting_logs.read().get(&group) {
         "voteless".clone_into(&mut status.role);
-        (status.term, status.last_term, status.last_index) =
-            (last.term.0, last.term.0, last.index.0);
-        (
-            status.start_offset,
-            status.high_watermark,
-            status.end_offset,
-        ) = (offsets.start.0, offsets.start.0, offsets.end.0);
+        status.term = last.term.0;
+        status.last_term = last.term.0;
+        status.last_index = last.index.0;
+        status.start_offset = offsets.start.0;
+        status.high_watermark = offsets.start.0;
+        status.end_offset = offsets.end.0;
     }
     if let Some((since, last_leader)) = broker.view.counts.leaderless.lock().get(&group) {
         status.leaderless_ms = broker

@@ -141,7 +141,8 @@ pub(crate) async fn abort_in_partition(
         topic: &request.topic,
         partition: request.partition,
     };
-    let (id, group) = (ProducerId(request.producer_id), find_group(broker, place)?);
+    let id = ProducerId(request.producer_id);
+    let group = find_group(broker, place)?;
     let partition = Participant {
         topic: request.topic.clone(),
         partition: request.partition.cast_signed(),

@@ -50,7 +50,8 @@ pub(crate) async fn end(
     broker: &Broker,
     request: EndTransactionRequest,
 ) -> Result<TransactionReply, Error> {
-    let (id, producer) = (&request.transactional_id, producer(request.producer)?);
+    let id = &request.transactional_id;
+    let producer = producer(request.producer)?;
     let leader = coordinator(broker, id).await?;
     if leader != Some(broker.identity.node()) {
         let text = match leader {
@@ -92,7 +93,8 @@ pub(crate) async fn commit_offsets(
     context: &RequestContext,
     request: CommitTransactionOffsetsRequest,
 ) -> Result<CommitOffsetsReply, Error> {
-    let (id, producer) = (&request.transactional_id, producer(request.producer)?);
+    let id = &request.transactional_id;
+    let producer = producer(request.producer)?;
     let sender = TransactionalSender {
         id,
         producer,

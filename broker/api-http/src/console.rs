@@ -559,7 +559,8 @@ impl ViewQuery {
 
     /// Returns the total number of rows, and the rows of the requested page.
     fn window<T>(&self, all: impl IntoIterator<Item = T>) -> (usize, Vec<T>) {
-        let (mut total, mut rows) = (0, Vec::new());
+        let mut total = 0;
+        let mut rows = Vec::new();
         for row in all {
             if total >= self.first && rows.len() < ROWS_MAX {
                 rows.push(row);

@@ -298,8 +298,8 @@ async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Re
         return not_logged_in(&visitor, error);
     }
     if let Some(session) = &session {
-        (context.principal, context.expires) =
-            (Arc::clone(&session.login.principal), session.login.expires);
+        context.principal = Arc::clone(&session.login.principal);
+        context.expires = session.login.expires;
         visitor.trusted.cancel();
         visitor.activity.note_request(&context);
     }
@@ -324,11 +324,9 @@ async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Re
     request.extensions_mut().insert(Arc::clone(&context));
     let negotiates = matches!(audience, Audience::RegistryClients);
     if let Audience::Browsers(console) = audience {
-        let (broker, context, login) = (
-            Arc::clone(&broker),
-            Arc::clone(&context),
-            authorization.and_then(|_| visitor.last_login()),
-        );
+        let broker = Arc::clone(&broker);
+        let context = Arc::clone(&context);
+        let login = authorization.and_then(|_| visitor.last_login());
         request.extensions_mut().insert(console::Viewer {
             broker,
             context,

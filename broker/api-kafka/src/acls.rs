@@ -116,7 +116,8 @@ pub(crate) async fn delete(
     call: &Call,
     request: DeleteAclsRequest,
 ) -> DeleteAclsResponse {
-    let (access, mut results) = (current(listener, call).await, Vec::new());
+    let access = current(listener, call).await;
+    let mut results = Vec::new();
     for filter in request.filters {
         let codes = [
             filter.resource_type_filter,

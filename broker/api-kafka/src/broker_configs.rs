@@ -47,7 +47,8 @@ pub(crate) fn all(listener: &ListenerState) -> Vec<BrokerConfig> {
 
 /// Returns the configs that can be set at startup.
 fn startup_configs(listener: &ListenerState) -> Vec<ConfigRow> {
-    let (broker, groups) = (&listener.broker, listener.groups.config());
+    let broker = &listener.broker;
+    let groups = listener.groups.config();
     let node = broker.identity.node();
     let ms = |duration: Duration| duration.as_millis().to_string();
     let mut values = vec![
@@ -262,7 +263,8 @@ fn topic_defaults(listener: &ListenerState) -> Vec<BrokerConfig> {
         .into_iter()
         .filter_map(|(name, key)| Some((name, ConfigKey::find(key)?)))
     {
-        let (value, is_default) = (effective(key, &set, replicas), !set.contains_key(key.name));
+        let value = effective(key, &set, replicas);
+        let is_default = !set.contains_key(key.name);
         if let ("log.retention.ms", Ok(ms)) = (name, value.parse::<i64>()) {
             let value = ms.div_euclid(3_600_000).min(i32::MAX.into()).to_string();
             let meaning = "The same as log.retention.ms, in hours.";

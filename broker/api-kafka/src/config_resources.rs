@@ -20,10 +20,8 @@ pub(crate) async fn list(
     call: &Call,
     request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
-    let (response, types) = (
-        ListConfigResourcesResponse::default(),
-        request.resource_types,
-    );
+    let response = ListConfigResourcesResponse::default();
+    let types = request.resource_types;
     if !types
         .iter()
         .all(|kind| [TOPIC, BROKER, GROUP].contains(kind) || TYPES_WITHOUT_CONFIGS.contains(kind))
@@ -36,7 +34,8 @@ pub(crate) async fn list(
             .with_resource_type(kind)
             .with_resource_name(text(name))
     };
-    let (image, mut resources) = (listener.broker.view.image(), Vec::new());
+    let image = listener.broker.view.image();
+    let mut resources = Vec::new();
     if is_wanted(TOPIC) {
         let shown = image.topics.iter().filter(|topic| {
             listener

@@ -29,7 +29,8 @@ pub(crate) async fn describe(
     call: &Call,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
-    let (synonyms, documentation) = (request.include_synonyms, request.include_documentation);
+    let synonyms = request.include_synonyms;
+    let documentation = request.include_documentation;
     let results = request.resources.into_iter().map(|resource| {
         let result = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)

@@ -192,7 +192,8 @@ impl ConnectionReader {
                 // Reserve before reading more than a small buffer, so that large requests queue instead of exhausting
                 // memory. Do not reserve earlier: a client that announces a large frame and sends nothing must not
                 // block others.
-                let (broker, principal) = (&self.listener.broker, &self.session.client.principal);
+                let broker = &self.listener.broker;
+                let principal = &self.session.client.principal;
                 permit = Some(
                     broker
                         .admission
@@ -593,7 +594,8 @@ async fn write_all(
     writer: &mut WriteHalf<SecuredConnection>,
     mut pieces: ResponseFrames,
 ) -> io::Result<()> {
-    let (mut first, mut skip) = (0, 0);
+    let mut first = 0;
+    let mut skip = 0;
     pieces.retain(|piece| !piece.is_empty());
     while first < pieces.len() {
         let mut slices: Vec<_> = pieces[first..]

@@ -72,7 +72,8 @@ pub(crate) async fn elect(
         {
             note(done);
         }
-        let (admission, listener) = (&listener.broker.admission, Arc::clone(listener));
+        let admission = &listener.broker.admission;
+        let listener = Arc::clone(listener);
         under_way.spawn(admission.on_behalf(&call.context, async move {
             let elected = elect_one(&listener, &topic, index, is_unclean).await;
             (topic, index, elected)

@@ -191,10 +191,8 @@ fn encode(listener: &ListenerState, call: &Call, told: SessionAnswer) -> Respons
     {
         listener.broker.admission.count_error(&call.context);
     }
-    let (mut call, records) = (
-        call.clone(),
-        partitions.iter().flat_map(|found| &found.answer.records),
-    );
+    let mut call = call.clone();
+    let records = partitions.iter().flat_map(|found| &found.answer.records);
     call.throttle(listener.broker.admission.charge(
         &call.context,
         QuotaKind::Fetch,

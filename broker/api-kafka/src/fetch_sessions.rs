@@ -103,7 +103,8 @@ impl Sessions {
         } else {
             Naming::Names
         };
-        let (id, epoch) = (request.session_id, request.session_epoch);
+        let id = request.session_id;
+        let epoch = request.session_epoch;
         if epoch != FIRST_EPOCH && epoch != NO_EPOCH {
             return self.next(now, naming, request);
         }
@@ -125,7 +126,8 @@ impl Sessions {
         naming: Naming,
         request: &FetchRequest,
     ) -> Result<(SessionUse, Vec<RequestedPartition>), ErrorCode> {
-        let (id, epoch) = (request.session_id, request.session_epoch);
+        let id = request.session_id;
+        let epoch = request.session_epoch;
         let mut cache = self.cache.lock();
         let session = cache.get(id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
         if session.epoch() != epoch {

@@ -86,7 +86,8 @@ pub async fn serve(
     signposts: Arc<ListenerHints>,
     stop: CancellationToken,
 ) {
-    let (sessions, connections) = (Arc::new(Sessions::default()), Arc::default());
+    let sessions = Arc::new(Sessions::default());
+    let connections = Arc::default();
     let share_sessions = Arc::default();
     let closes = Arc::new(LogLimit::new(limits::KAFKA_CLOSE_LINES_PER_SECOND));
     let transactional = Arc::new(KeyedLogLimit::new(limits::REPEATED_LOG_INTERVAL));

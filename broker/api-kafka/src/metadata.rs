@@ -53,10 +53,8 @@ pub(crate) async fn metadata(
 ) -> MetadataResponse {
     let version = call.version();
     let broker = &listener.broker;
-    let (of_cluster, of_topics) = (
-        request.include_cluster_authorized_operations,
-        request.include_topic_authorized_operations,
-    );
+    let of_cluster = request.include_cluster_authorized_operations;
+    let of_topics = request.include_topic_authorized_operations;
     let mut topics = match request.topics {
         // Version 0 has no null list, so an empty list means all topics.
         Some(topics) if !(topics.is_empty() && version == 0) => {
@@ -157,7 +155,8 @@ pub(crate) async fn describe_cluster(
 /// Returns the client's authorised operations on the cluster. As in Kafka, a client that may not describe the cluster
 /// gets none.
 fn cluster_operations(listener: &ListenerState, call: &Call) -> i32 {
-    let (broker, client) = (&listener.broker, &call.context);
+    let broker = &listener.broker;
+    let client = &call.context;
     if broker
         .admission
         .may(client, Operation::Describe, Resource::CLUSTER)
@@ -234,10 +233,8 @@ fn refused(name: Option<TopicName>, error: ErrorCode) -> MetadataResponseTopic {
 }
 
 fn describe(listener: &ListenerState, version: i16, topic: &TopicImage) -> MetadataResponseTopic {
-    let (partitions, outlook) = (
-        topic.partitions.iter().zip(0..),
-        listener.broker.liveness.snapshot(),
-    );
+    let partitions = topic.partitions.iter().zip(0..);
+    let outlook = listener.broker.liveness.snapshot();
     let found: Vec<i32> = registered_endpoints(listener)
         .map(|(_, endpoint)| endpoint.id)
         .collect();

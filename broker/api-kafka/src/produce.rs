@@ -43,7 +43,9 @@ pub(crate) async fn submit(
     call: &Call,
     request: ProduceRequest,
 ) -> EncodedResponse {
-    let (version, correlation_id, acks) = (call.version(), call.correlation_id, request.acks);
+    let version = call.version();
+    let correlation_id = call.correlation_id;
+    let acks = request.acks;
     let throttle_ms = call.throttle_ms();
     let millis = u64::try_from(request.timeout_ms).unwrap_or(0);
     let wait = Duration::from_millis(millis).clamp(
@@ -105,11 +107,9 @@ pub(crate) async fn submit(
             .collect();
         Box::pin(transactional::admit(listener, &terms, id, waiting)).await;
     }
-    let (listener, gaps, context) = (
-        Arc::clone(listener),
-        Arc::clone(&call.gaps),
-        Arc::clone(&call.context),
-    );
+    let listener = Arc::clone(listener);
+    let gaps = Arc::clone(&call.gaps);
+    let context = Arc::clone(&call.context);
     EncodedResponse(Box::pin(async move {
         let mut answer = ProduceResponse {
             throttle_ms,
@@ -256,8 +256,11 @@ async fn begin(
     if !is_here {
         return PendingPartition::Decided(Box::new(not_leader(listener, index, record)));
     }
-    let (group, deadline, arrival) = (record.group, terms.deadline, terms.arrival.clone());
-    let (bytes, precondition) = (detached(bytes), Precondition::None);
+    let group = record.group;
+    let deadline = terms.deadline;
+    let arrival = terms.arrival.clone();
+    let bytes = detached(bytes);
+    let precondition = Precondition::None;
     let append = Append {
         group,
         bytes,
@@ -274,7 +277,8 @@ async fn begin(
             BatchError::Transactional.to_string(),
         ),
         (_, true) => {
-            let (topic, record) = (Arc::clone(topic), record.clone());
+            let topic = Arc::clone(topic);
+            let record = record.clone();
             PendingPartition::Unverified(Box::new(transactional::ValidBatch {
                 topic,
                 index,

@@ -99,7 +99,8 @@ async fn metadata_partition(
         return Err(no_leader());
     };
     let leader = own.leader.ok_or_else(no_leader)?;
-    let (voters, learners) = (&own.membership.voters, &own.membership.learners);
+    let voters = &own.membership.voters;
+    let learners = &own.membership.learners;
     let members: Vec<NodeId> = voters.iter().chain(learners.iter()).copied().collect();
     let inquiry = Inquiry::Replicas(vec![GroupId::COORDINATOR.0]);
     let answers = broker
@@ -114,7 +115,8 @@ async fn metadata_partition(
         })
         .collect();
     let (_, committed) = *logs.get(&leader).ok_or_else(no_leader)?;
-    let (image, now) = (broker.view.image(), broker.clock.now().wall.get());
+    let image = broker.view.image();
+    let now = broker.clock.now().wall.get();
     let state = |node: &NodeId| {
         let last = logs.get(node).map(|(last, _)| *last);
         let disk = image

@@ -117,7 +117,8 @@ impl SaslSession {
         &mut self,
         request: &Request,
     ) -> Result<SaslAnswer, CloseReason> {
-        let (version, correlation_id) = (request.header.version, request.header.correlation_id);
+        let version = request.header.version;
+        let correlation_id = request.header.correlation_id;
         self.client.client_id = request
             .header
             .client_id
@@ -256,8 +257,9 @@ impl SaslSession {
                 self.broker.admission.reject_unauthenticated(&request, why);
                 return Err(LoginError::Refused(why.to_owned()));
             }
-            (self.client.principal, self.client.expires, self.state) =
-                (login.principal, login.expires, SaslState::Serving);
+            self.client.principal = login.principal;
+            self.client.expires = login.expires;
+            self.state = SaslState::Serving;
             self.identity.trusted.cancel();
         }
         Ok(answer)

@@ -51,11 +51,9 @@ mod tests {
 
     #[test]
     fn pipelined_batches_share_a_transient_error_and_real_gaps_are_reported() {
-        let (mut gaps, partition, gap) = (
-            SequenceGaps::default(),
-            (TopicId(1), 0),
-            ErrorCode::OutOfOrderSequenceNumber,
-        );
+        let mut gaps = SequenceGaps::default();
+        let partition = (TopicId(1), 0);
+        let gap = ErrorCode::OutOfOrderSequenceNumber;
         for refusal in TRANSIENT_ERRORS {
             assert_eq!(gaps.error_to_report(partition, refusal), refusal);
             assert_eq!(

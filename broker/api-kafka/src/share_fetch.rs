@@ -48,7 +48,8 @@ async fn respond(
         .await
         .unwrap_or_else(ShareResponse::of_error);
     add_leader_hints(listener, &mut response);
-    let (admission, mut call) = (&listener.broker.admission, call.clone());
+    let admission = &listener.broker.admission;
+    let mut call = call.clone();
     let partitions = || {
         response
             .topics
@@ -171,10 +172,8 @@ async fn acquire(
         let answer = response.partition(metadata::uuid(fetched.topic()), fetched.index);
         match result {
             Ok(acquisition) => {
-                (answer.records, answer.acquired) = (
-                    acquisition.batches,
-                    acquisition.ranges.iter().map(acquired).collect(),
-                );
+                answer.records = acquisition.batches;
+                answer.acquired = acquisition.ranges.iter().map(acquired).collect();
             }
             Err(failure) => answer.fetch_error = share_error(failure),
         }
@@ -270,10 +269,8 @@ fn verdicts(
 
 /// Names the current leader of each partition that this broker does not lead (KIP-951).
 fn add_leader_hints(listener: &ListenerState, response: &mut ShareResponse) {
-    let (own, mut leaders) = (
-        metadata::node_id(listener.broker.identity.node()),
-        Vec::new(),
-    );
+    let own = metadata::node_id(listener.broker.identity.node());
+    let mut leaders = Vec::new();
     for (id, partitions) in &mut response.topics {
         for (index, answer) in partitions {
             if [answer.fetch_error.code, answer.acknowledge_error.code]

@@ -35,10 +35,8 @@ pub(crate) async fn heartbeat(
     call: &Call,
     request: ShareGroupHeartbeatRequest,
 ) -> ShareGroupHeartbeatResponse {
-    let (response, topics) = (
-        ShareGroupHeartbeatResponse::default(),
-        request.subscribed_topic_names,
-    );
+    let response = ShareGroupHeartbeatResponse::default();
+    let topics = request.subscribed_topic_names;
     let may_describe =
         |name: &TopicName| listener.require(call, Operation::Describe, Resource::topic(name));
     if let Err((error, why)) = topics.iter().flatten().try_for_each(may_describe) {
@@ -146,12 +144,13 @@ fn member(
         assignment,
     }: DescribedMember,
 ) -> described::Member {
-    let (member, is_shown) = (member.unwrap_or_default(), |topic: &str| {
+    let member = member.unwrap_or_default();
+    let is_shown = |topic: &str| {
         listener
             .broker
             .admission
             .may_see_topic(&call.context, topic)
-    });
+    };
     let topics = assignment
         .unwrap_or_default()
         .topics
@@ -264,9 +263,8 @@ async fn group_offsets(
     call: &Call,
     group: RequestedGroup,
 ) -> Result<Vec<TopicOffsets>, ShareError> {
-    let (shares, denied) = (&listener.broker.shares, |(code, why): KafkaError| {
-        ShareError::new(code, why)
-    });
+    let shares = &listener.broker.shares;
+    let denied = |(code, why): KafkaError| ShareError::new(code, why);
     listener
         .require(call, Operation::Describe, Resource::group(&group.group_id))
         .map_err(denied)?;
@@ -338,7 +336,8 @@ pub(crate) async fn alter_offsets(
     call: &Call,
     request: AlterShareGroupOffsetsRequest,
 ) -> AlterShareGroupOffsetsResponse {
-    let (mut starts, mut responses) = (Vec::new(), Vec::new());
+    let mut starts = Vec::new();
+    let mut responses = Vec::new();
     for asked in request.topics {
         let topic = readable(listener, call, &asked.topic_name);
         let partitions = asked.partitions.iter().map(|partition| {
@@ -396,7 +395,8 @@ pub(crate) async fn delete_offsets(
     call: &Call,
     request: DeleteShareGroupOffsetsRequest,
 ) -> DeleteShareGroupOffsetsResponse {
-    let (mut names, mut responses) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut responses = Vec::new();
     for asked in request.topics {
         let topic = readable(listener, call, &asked.topic_name);
         names.extend(topic.iter().map(|topic| topic.name.clone()));

@@ -46,10 +46,8 @@ impl ShareSessions {
             );
             return Err(ShareError::new(ErrorCode::InvalidRequest, why));
         }
-        let (key, mut sessions) = (
-            (request.group_id.to_string(), request.member_id.to_string()),
-            self.0.lock(),
-        );
+        let key = (request.group_id.to_string(), request.member_id.to_string());
+        let mut sessions = self.0.lock();
         if request.session_epoch == OPEN {
             check_opening(api, request)?;
             let before = sessions.remove(&key);

@@ -26,10 +26,8 @@ pub(crate) async fn describe(
     call: &Call,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
-    let (view, mut answer) = (
-        &listener.broker.view,
-        DescribeTopicPartitionsResponse::default(),
-    );
+    let view = &listener.broker.view;
+    let mut answer = DescribeTopicPartitionsResponse::default();
     let image = view.image();
     let names: BTreeSet<&str> = match request.topics.is_empty() {
         true => image

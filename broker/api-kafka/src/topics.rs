@@ -355,7 +355,8 @@ pub(crate) async fn add_partitions(
                 .into_iter()
                 .flatten()
                 .map(|partition| partition.broker_ids);
-            let (name, assignment) = (topic.name.to_string(), assigned(wanted));
+            let name = topic.name.to_string();
+            let assignment = assigned(wanted);
             let wants_places = !assignment.is_empty();
             let more = ControllerCommand::AddPartitions {
                 name,

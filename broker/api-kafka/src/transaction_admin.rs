@@ -35,7 +35,8 @@ pub(crate) async fn describe_producers(
     call: &Call,
     request: m::DescribeProducersRequest,
 ) -> m::DescribeProducersResponse {
-    let (mut results, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut results = Vec::new();
+    let mut seen = BTreeSet::new();
     for topic in &request.topics {
         for index in &topic.partition_indexes {
             let describing = async {
@@ -85,7 +86,8 @@ pub(crate) async fn describe(
     call: &Call,
     request: m::DescribeTransactionsRequest,
 ) -> m::DescribeTransactionsResponse {
-    let (mut states, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut states = Vec::new();
+    let mut seen = BTreeSet::new();
     let mut ids = request.transactional_ids;
     ids.retain(|id| seen.insert(id.clone()));
     for id in ids {

@@ -230,7 +230,8 @@ pub(crate) async fn add_offsets(
     call: &Call,
     request: m::AddOffsetsToTxnRequest,
 ) -> m::AddOffsetsToTxnResponse {
-    let (transactions, group) = (&listener.broker.transactions, &request.group_id);
+    let transactions = &listener.broker.transactions;
+    let group = &request.group_id;
     let adding = async {
         listener.require_group(call, Read, group)?;
         if transactions.offsets_participant(group).is_none() {

@@ -21,7 +21,8 @@ pub(crate) async fn unregister(
         let why = format!("there is no broker {}", request.broker_id.0);
         return answer(ErrorCode::BrokerIdNotRegistered.code(), Some(why));
     };
-    let (node, incarnation) = (broker.node, broker.incarnation);
+    let node = broker.node;
+    let incarnation = broker.incarnation;
     let command = ControllerCommand::RemoveBroker {
         node,
         incarnation,

@@ -34,11 +34,9 @@ pub(crate) async fn describe(
     let mut results = Vec::new();
     if let Ok(access) = &found {
         let mut named: BTreeMap<&str, usize> = BTreeMap::new();
-        request
-            .users
-            .iter()
-            .flatten()
-            .for_each(|user| *named.entry(&user.name).or_default() += 1);
+        for user in request.users.iter().flatten() {
+            *named.entry(&user.name).or_default() += 1;
+        }
         if named.is_empty() {
             named.extend(access.credentials.keys().map(|(user, _)| (&**user, 1)));
         }
@@ -97,27 +95,25 @@ pub(crate) async fn alter(
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
     let mut asked: BTreeMap<&str, Vec<CredentialChange<'_>>> = BTreeMap::new();
-    request.deletions.iter().for_each(|it| {
+    for it in request.deletions.iter() {
         asked
             .entry(&it.name)
             .or_default()
             .push((it.mechanism, None))
-    });
-    request.upsertions.iter().for_each(|it| {
+    }
+    for it in request.upsertions.iter() {
         asked
             .entry(&it.name)
             .or_default()
             .push((it.mechanism, Some(it)))
-    });
-    let (access, mut results) = (
-        listener
-            .broker
-            .cluster
-            .confirmed_access(&call.context)
-            .await
-            .map_err(errors::controller_error),
-        Vec::new(),
-    );
+    }
+    let access = listener
+        .broker
+        .cluster
+        .confirmed_access(&call.context)
+        .await
+        .map_err(errors::controller_error);
+    let mut results = Vec::new();
     for (user, asked) in asked {
         let done = async {
             listener

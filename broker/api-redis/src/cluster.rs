@@ -59,7 +59,8 @@ impl Directory {
         if let Some(nodes) = known() {
             let is_old = self.broker.clock.monotonic().since(nodes.at) > DIRECTORY_AGE_MAX;
             if is_old && let Ok(alone) = Arc::clone(&self.refresh).try_lock_owned() {
-                let (broker, known) = (Arc::clone(&self.broker), self.known.clone());
+                let broker = Arc::clone(&self.broker);
+                let known = self.known.clone();
                 tokio::spawn(async move {
                     (known.send_replace(ask_brokers(&broker).await), drop(alone))
                 });
@@ -135,7 +136,8 @@ impl Redirects {
         table: &RedisTable,
         slot: u16,
     ) -> Result<(), Refusal> {
-        let (broker, partition) = (&listener.broker, table.map.owner(slot).partition);
+        let broker = &listener.broker;
+        let partition = table.map.owner(slot).partition;
         let address = match self.0.get(&partition) {
             Some(address) => address,
             None => {
@@ -177,10 +179,8 @@ pub(crate) async fn answer(
     session.require(Operation::Describe)?;
     let table = session.existing_table().filter(|table| table.is_sharded);
     let table = table.ok_or("ERR This instance has cluster support disabled")?;
-    let (broker, nodes) = (
-        &session.listener.broker,
-        session.listener.directory.nodes().await,
-    );
+    let broker = &session.listener.broker;
+    let nodes = session.listener.directory.nodes().await;
     let id = |node: NodeId| format!("{:08x}{:032x}", node.0, table.topic.id.0);
     // One pass over the regions, so that a change of leader cannot leave a region with no master or with two.
     let mut slots = BTreeMap::<_, Vec<_>>::new();
@@ -191,10 +191,8 @@ pub(crate) async fn answer(
             .push(region.slots.clone());
     }
     let masters = nodes.addresses.iter().map(|(node, (host, port))| {
-        let (is_own, slots) = (
-            *node == broker.identity.node(),
-            slots.remove(&Some(*node)).unwrap_or_default(),
-        );
+        let is_own = *node == broker.identity.node();
+        let slots = slots.remove(&Some(*node)).unwrap_or_default();
         Master {
             id: id(*node),
             host,
@@ -211,10 +209,8 @@ pub(crate) async fn answer(
         ("myid", []) => out.bulk(id(broker.identity.node())),
         ("keyslot", [key]) => out.integer(slot_of(key).into()),
         ("info", []) => {
-            let (known, size) = (
-                masters.len(),
-                masters.iter().filter(|it| !it.slots.is_empty()).count(),
-            );
+            let known = masters.len();
+            let size = masters.iter().filter(|it| !it.slots.is_empty()).count();
             out.verbatim(&format!(
                 "cluster_state:ok\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\ncluster_slots_pfail:0\r\n\
                  cluster_slots_fail:0\r\ncluster_known_nodes:{known}\r\ncluster_size:{size}\r\n"
@@ -256,14 +252,18 @@ fn write_shards(masters: &[Master<'_>], out: &mut ReplyWriter) {
         out.map(2);
         out.bulk("slots");
         out.array(slots.len() * 2);
-        slots.iter().for_each(|slots| write_bounds(slots, out));
+        for slots in slots.iter() {
+            write_bounds(slots, out);
+        }
         out.bulk("nodes");
         out.array(1);
         out.map(7);
         let texts = [
             "id", id, "ip", host, "endpoint", host, "role", "master", "health", "online",
         ];
-        texts.iter().for_each(|text| out.bulk(text));
+        for text in texts.iter() {
+            out.bulk(text);
+        }
         for (name, number) in [("port", *port), ("replication-offset", 0)] {
             out.bulk(name);
             out.integer(number.into());
@@ -272,9 +272,9 @@ fn write_shards(masters: &[Master<'_>], out: &mut ReplyWriter) {
 }
 
 fn write_bounds(slots: &Range<u16>, out: &mut ReplyWriter) {
-    [slots.start, slots.end - 1]
-        .into_iter()
-        .for_each(|slot| out.integer(slot.into()));
+    for slot in [slots.start, slots.end - 1] {
+        out.integer(slot.into());
+    }
 }
 
 fn node_line(

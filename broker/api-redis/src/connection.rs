@@ -77,11 +77,14 @@ async fn read_commands(
     mut reader: impl AsyncRead + Unpin,
 ) -> Result<std::convert::Infallible, Ending> {
     let broker = Arc::clone(&session.listener.broker);
-    let (mut input, mut scanner, mut memory) = (Vec::new(), CommandScanner::default(), None);
+    let mut input = Vec::new();
+    let mut scanner = CommandScanner::default();
+    let mut memory = None;
     let mut stopped = std::pin::pin!(broker.stop.cancelled());
     loop {
         if memory.is_none() && input.len() + session.transaction.bytes() > UNRESERVED_BYTES_MAX {
-            let (budget, principal) = (&broker.budgets.redis_commands, &session.context.principal);
+            let budget = &broker.budgets.redis_commands;
+            let principal = &session.context.principal;
             memory = Some(
                 Box::pin(
                     broker
@@ -126,7 +129,8 @@ async fn handle_commands(
     scanner: &mut CommandScanner,
     input: &[u8],
 ) -> Result<usize, Ending> {
-    let (mut rest, mut arguments) = (input, Vec::new());
+    let mut rest = input;
+    let mut arguments = Vec::new();
     loop {
         let frame = scanner.scan(rest).map_err(|error| {
             session.pipeline.push_error(&format!("ERR {error}"));

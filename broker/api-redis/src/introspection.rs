@@ -35,7 +35,9 @@ pub(crate) fn command(args: &[&[u8]], out: &mut ReplyWriter) -> Result<(), Refus
     match (&*subcommand(args), args.get(2..).unwrap_or_default()) {
         ("" | "info", []) => {
             out.array(all.len());
-            all.iter().for_each(|entry| write_entry(out, *entry));
+            for entry in all.iter() {
+                write_entry(out, *entry);
+            }
         }
         ("info", names) if names.len() <= all.len() * 4 => {
             out.array(names.len());
@@ -93,12 +95,16 @@ fn write_entry(out: &mut ReplyWriter, (name, arity, access, keys): CommandEntry)
     out.bulk(name);
     out.integer(arity.into());
     out.set(flags.len());
-    flags.iter().for_each(|flag| out.status(flag));
-    positions
-        .into_iter()
-        .for_each(|position| out.integer(position));
+    for flag in flags.iter() {
+        out.status(flag);
+    }
+    for position in positions {
+        out.integer(position);
+    }
     // The ACL categories, tips, key specifications and subcommands.
-    (0..4).for_each(|_| out.array(0));
+    for _ in 0..4 {
+        out.array(0);
+    }
 }
 
 pub(crate) fn config(
@@ -136,10 +142,9 @@ pub(crate) fn config(
             settings
                 .retain(|(name, _)| patterns().any(|pattern| matches(&pattern, name.as_bytes())));
             out.map(settings.len());
-            settings
-                .iter()
-                .flat_map(|(name, value)| [name, value])
-                .for_each(|text| out.bulk(text));
+            for text in settings.iter().flat_map(|(name, value)| [name, value]) {
+                out.bulk(text);
+            }
         }
         ("set", pairs @ [_, _, ..]) if pairs.len().is_multiple_of(2) => {
             // Tables have one encoding for each type, so the thresholds between Redis' encodings are ignored.
@@ -174,7 +179,8 @@ pub(crate) fn config(
 
 /// Builds the text of `INFO`. The sizes are those of this broker's regions, and need permission to describe the table.
 pub(crate) async fn info(session: &Session, wanted: &[&[u8]]) -> String {
-    let (listener, mode) = (&session.listener, session.mode());
+    let listener = &session.listener;
+    let mode = session.mode();
     let has = |name: &str| {
         wanted
             .iter()
@@ -188,15 +194,13 @@ pub(crate) async fn info(session: &Session, wanted: &[&[u8]]) -> String {
     } else {
         Usage::default()
     };
-    let (version, uptime) = (
-        env!("CARGO_PKG_VERSION"),
-        listener
-            .broker
-            .clock
-            .monotonic()
-            .since(listener.started)
-            .as_secs(),
-    );
+    let version = env!("CARGO_PKG_VERSION");
+    let uptime = listener
+        .broker
+        .clock
+        .monotonic()
+        .since(listener.started)
+        .as_secs();
     let Usage {
         keys,
         expiring_keys,
@@ -257,7 +261,8 @@ pub(crate) async fn info(session: &Session, wanted: &[&[u8]]) -> String {
 }
 
 async fn usage(session: &Session) -> Usage {
-    let (broker, name) = (&session.listener.broker, session.listener.table_name());
+    let broker = &session.listener.broker;
+    let name = session.listener.table_name();
     let may_describe =
         broker
             .admission

@@ -36,8 +36,10 @@ struct RedisListener {
 
 /// Serves Redis clients until the broker stops.
 pub async fn serve(mut incoming: Incoming, broker: Arc<Broker>, policy: ListenerSecurity) {
-    let (stop, started) = (broker.stop.clone(), broker.clock.monotonic());
-    let (directory, connections) = (Directory::new(&broker), AtomicUsize::new(0));
+    let stop = broker.stop.clone();
+    let started = broker.clock.monotonic();
+    let directory = Directory::new(&broker);
+    let connections = AtomicUsize::new(0);
     let listener = Arc::new(RedisListener {
         broker,
         policy,
@@ -48,7 +50,8 @@ pub async fn serve(mut incoming: Incoming, broker: Arc<Broker>, policy: Listener
     // Until the metadata is current, clients wait in the socket's backlog.
     stop.run_until_cancelled(listener.broker.view.current())
         .await;
-    let (mut tasks, mut last_id) = (JoinSet::new(), 0);
+    let mut tasks = JoinSet::new();
+    let mut last_id = 0;
     loop {
         listener.connections.store(tasks.len(), Ordering::Relaxed);
         tokio::select! {

@@ -142,8 +142,8 @@ impl Session {
             ("function", _) => return Err(unknown_subcommand(args)),
             ("reset", _) => {
                 (self.transaction, self.login, self.reads_anywhere) = Default::default();
-                (self.context, self.pipeline.protocol) =
-                    (Arc::new(self.identity.client.clone()), Protocol::Resp2);
+                self.context = Arc::new(self.identity.client.clone());
+                self.pipeline.protocol = Protocol::Resp2;
                 out.status("RESET");
             }
             ("auth", credentials) => self.authenticate(credentials).await.map(|()| out.ok())?,
@@ -171,10 +171,8 @@ impl Session {
                     .address
                     .map(|address| address.to_string())
                     .unwrap_or_default();
-                let (user, resp) = (
-                    self.context.principal.trim_start_matches("User:"),
-                    2 + u8::from(out.is_resp3()),
-                );
+                let user = self.context.principal.trim_start_matches("User:");
+                let resp = 2 + u8::from(out.is_resp3());
                 let user = user.replace(char::is_whitespace, "_");
                 out.verbatim(&format!(
                     "id={} addr={address} name={name} db=0 user={user} resp={resp}\n",
@@ -195,7 +193,8 @@ pub(crate) fn subcommand(args: &[&[u8]]) -> String {
 }
 
 pub(crate) fn unknown_subcommand(args: &[&[u8]]) -> Refusal {
-    let (command, word) = (shown(args[0]).to_ascii_uppercase(), shown(args[1]));
+    let command = shown(args[0]).to_ascii_uppercase();
+    let word = shown(args[1]);
     let supported = match &*command {
         "CLIENT" => "GETNAME, ID, INFO, NO-EVICT, NO-TOUCH, SETINFO, SETNAME",
         "CLUSTER" => "INFO, KEYSLOT, MYID, NODES, SHARDS, SLOTS",

@@ -59,7 +59,8 @@ impl Session {
                 LoginError::Unavailable => format!("TRYAGAIN {error}"),
             })?;
         let context = Arc::make_mut(&mut self.context);
-        (context.principal, context.expires) = (Arc::clone(&login.principal), login.expires);
+        context.principal = Arc::clone(&login.principal);
+        context.expires = login.expires;
         self.login = Some(login);
         self.identity.trusted.cancel();
         Ok(())
@@ -76,7 +77,8 @@ impl Session {
                 return Err("ERR Protocol version is not an integer or out of range".into());
             }
         };
-        let (mut options, mut name) = (arguments.get(1..).unwrap_or_default(), None);
+        let mut options = arguments.get(1..).unwrap_or_default();
+        let mut name = None;
         while let [option, rest @ ..] = options {
             options = match rest {
                 [user, password, rest @ ..] if option.eq_ignore_ascii_case(b"auth") => {
@@ -98,17 +100,18 @@ impl Session {
         self.check_login()?;
         name.map(|name| self.set_name(name)).transpose()?;
         self.pipeline.protocol = protocol;
-        let (mut out, mode) = (ReplyWriter::new(protocol), self.mode());
+        let mut out = ReplyWriter::new(protocol);
+        let mode = self.mode();
         out.map(7);
-        ["server", "redis", "version", REDIS_VERSION, "proto"]
-            .iter()
-            .for_each(|text| out.bulk(text));
+        for text in ["server", "redis", "version", REDIS_VERSION, "proto"].iter() {
+            out.bulk(text);
+        }
         out.integer(2 + i64::from(protocol == Protocol::Resp3));
         out.bulk("id");
         out.integer(self.id.cast_signed());
-        ["mode", mode, "role", "master", "modules"]
-            .iter()
-            .for_each(|text| out.bulk(text));
+        for text in ["mode", mode, "role", "master", "modules"].iter() {
+            out.bulk(text);
+        }
         out.array(0);
         Ok(out)
     }

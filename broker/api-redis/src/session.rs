@@ -158,15 +158,16 @@ impl Session {
             self.batch.may_write = true;
         }
         if !self.batch.has_table {
-            let (tables, name) = (&self.listener.broker.tables, self.listener.table_name());
+            let tables = &self.listener.broker.tables;
+            let name = self.listener.table_name();
             let mut found = tables.redis_table(name, self.table.as_ref());
             if let Err(OpenError::Topic(_)) = found {
                 let created =
                     Box::pin(tables.create_if_missing(name, TableKind::Redis, None)).await;
                 found = created.and_then(|()| tables.redis_table(name, None));
             }
-            (self.table, self.batch.has_table) =
-                (Some(found.map_err(|error| cannot_open(name, error))?), true);
+            self.table = Some(found.map_err(|error| cannot_open(name, error))?);
+            self.batch.has_table = true;
         }
         Ok(())
     }
@@ -177,14 +178,12 @@ impl Session {
         } else {
             READ
         };
-        let (context, table) = (
-            RequestContext {
-                api,
-                work,
-                ..RequestContext::clone(&self.context)
-            },
-            self.listener.table_name(),
-        );
+        let context = RequestContext {
+            api,
+            work,
+            ..RequestContext::clone(&self.context)
+        };
+        let table = self.listener.table_name();
         let allowed =
             self.listener
                 .broker
@@ -231,8 +230,10 @@ impl Session {
 
     /// Executes the pipeline, and sends all replies but the last `kept`. Returns the last reply that it kept.
     async fn execute(&mut self, kept: usize) -> Result<Option<Bytes>, Closed> {
-        let (batch, listener) = (std::mem::take(&mut self.batch), Arc::clone(&self.listener));
-        let (broker, mut admitted) = (&listener.broker, None);
+        let batch = std::mem::take(&mut self.batch);
+        let listener = Arc::clone(&self.listener);
+        let broker = &listener.broker;
+        let mut admitted = None;
         if self.pipeline.bytes() > 0 {
             let context = Arc::make_mut(&mut self.context);
             (context.api, context.work) = if batch.may_write { WRITE } else { READ };
@@ -269,7 +270,8 @@ impl Session {
                 .as_ref()
                 .is_none_or(|nodes| nodes.is_own(broker, partition))
         };
-        let (mut last, mut has_failed) = (None, false);
+        let mut last = None;
+        let mut has_failed = false;
         loop {
             let mut replies = Vec::new();
             while let Some(reply) = self.pipeline.pop_reply() {

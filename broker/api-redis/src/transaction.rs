@@ -44,7 +44,8 @@ impl TransactionState {
     /// Makes the open transaction fail, because one of its commands was rejected.
     pub fn note_error(&mut self) {
         if let Some(queued) = &mut self.queued {
-            (queued.has_error, queued.encoded) = (true, Vec::new());
+            queued.has_error = true;
+            queued.encoded = Vec::new();
         }
     }
 }
@@ -177,7 +178,8 @@ impl Session {
                 .map(|key| key.to_vec())
                 .zip(stamps.chain(std::iter::repeat(Vec::new()))),
         );
-        (state.watched_bytes, state.watched_route) = (state.watched_bytes + bytes, route);
+        state.watched_bytes = state.watched_bytes + bytes;
+        state.watched_route = route;
         Ok(Ok(()))
     }
 

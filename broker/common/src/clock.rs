@@ -116,10 +116,8 @@ fn micros(time: Monotonic) -> i64 {
 /// several times.
 fn micros_since_boot() -> u64 {
     let time = clock_gettime(ClockId::Boottime);
-    let (seconds, nanos) = (
-        u64::try_from(time.tv_sec).unwrap_or(0),
-        u32::try_from(time.tv_nsec).unwrap_or(0),
-    );
+    let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
+    let nanos = u32::try_from(time.tv_nsec).unwrap_or(0);
     seconds
         .saturating_mul(1_000_000)
         .saturating_add(u64::from(nanos / 1000))
@@ -146,7 +144,8 @@ mod tests {
         let clock = Clock::start();
         let copy = clock;
         clock.sync_to_system(DAY);
-        let (told, machine) = (copy.now().wall.get(), copy.system_now().wall.get());
+        let told = copy.now().wall.get();
+        let machine = copy.system_now().wall.get();
         // Allow an hour, since the test may be paused between the two readings.
         assert!((machine - told - DAY).abs() < 3_600_000, "{told} {machine}");
         clock.sync_to_system(0);

@@ -106,7 +106,8 @@ struct LogWriter;
 
 impl Write for LogWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let (mut recent, kept) = (RECENT.lock(), &line[..line.len().min(RECENT_BYTES_MAX)]);
+        let mut recent = RECENT.lock();
+        let kept = &line[..line.len().min(RECENT_BYTES_MAX)];
         let excess = (recent.len() + kept.len()).saturating_sub(RECENT_BYTES_MAX);
         recent.drain(..excess);
         recent.extend(kept);

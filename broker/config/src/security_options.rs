@@ -54,10 +54,8 @@ impl Reader<'_> {
         tables: &TablesConfig,
         has_peers: bool,
     ) -> Result<SecurityConfig, ConfigError> {
-        let (grpc, http) = (
-            self.listener("grpc")?.unwrap_or_default().0,
-            self.listener("http")?.unwrap_or_default().0,
-        );
+        let grpc = self.listener("grpc")?.unwrap_or_default().0;
+        let http = self.listener("http")?.unwrap_or_default().0;
         let listeners: Vec<_> = kafka
             .iter()
             .map(|listener| listener.security)

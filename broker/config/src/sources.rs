@@ -156,7 +156,8 @@ pub fn gather(
     matches: &ArgMatches,
     environment: &dyn Fn(&str) -> Option<OsString>,
 ) -> Result<Values, ConfigError> {
-    let (mut values, home) = (Values::default(), environment("HOME").map(PathBuf::from));
+    let mut values = Values::default();
+    let home = environment("HOME").map(PathBuf::from);
     let file = matches.get_one::<String>("config").map(PathBuf::from);
     let file = file.or_else(|| environment("RAFTLINE_CONFIG").map(PathBuf::from));
     if let Some(file) = file {

@@ -183,7 +183,8 @@ fn one_file_configures_initial_and_later_brokers() {
             &[("RAFTLINE_HOSTNAME", host)],
         )
     };
-    let (initial, later) = (on("k-1.east"), on("k-3.west.example.com"));
+    let initial = on("k-1.east");
+    let later = on("k-3.west.example.com");
     assert_eq!(
         (initial.node, initial.rack.as_deref()),
         (NodeId(2), Some("east"))
@@ -203,7 +204,8 @@ fn one_file_configures_initial_and_later_brokers() {
 
 #[test]
 fn an_explicit_id_wins_over_a_file_over_the_host_name() {
-    let (id, rack) = (file("7\n"), file(" zone a\r\n"));
+    let id = file("7\n");
+    let rack = file(" zone a\r\n");
     let by_name = ["--dev", "--hostname-pattern={rack}-{id}", "--hostname=r-5"];
     let files = [
         "--node-id-file",

@@ -4,7 +4,8 @@
 /// number has no unit, or if a part is not a whole number of milliseconds.
 #[must_use]
 pub fn millis(text: &str) -> Option<u64> {
-    let (mut rest, mut total) = (text.trim(), None);
+    let mut rest = text.trim();
+    let mut total = None;
     while !rest.is_empty() {
         let (number, tail) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
         let tail = tail.trim_start();

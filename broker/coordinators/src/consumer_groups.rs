@@ -189,8 +189,9 @@ impl Groups {
             outputs,
         };
         let topics = self.topics.as_ref();
-        let (groups, expressions, markers) =
-            (&mut lead.groups, &mut lead.expressions, &mut lead.markers);
+        let groups = &mut lead.groups;
+        let expressions = &mut lead.expressions;
+        let markers = &mut lead.markers;
         Some(LeaderContext {
             store: &self.store,
             topics,

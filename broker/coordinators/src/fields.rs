@@ -107,7 +107,8 @@ pub(crate) fn tagged_fields<'a>(
 ) -> Read<()> {
     // Each field consumes at least two bytes, so the input size bounds this loop.
     for _ in 0..unsigned(reader)? {
-        let (tag, size) = (unsigned(reader)?, unsigned(reader)?);
+        let tag = unsigned(reader)?;
+        let size = unsigned(reader)?;
         let size = usize::try_from(size).unwrap_or(usize::MAX);
         let mut field = Reader::new(reader.bytes(size)?);
         if known(tag, &mut field)? {
@@ -160,10 +161,8 @@ fn counted(reader: &Reader<'_>, found: i32, max: usize, item_bytes_min: usize) -
         }
         .into());
     }
-    let (needed, available) = (
-        count.saturating_mul(item_bytes_min) as u64,
-        reader.remaining() as u64,
-    );
+    let needed = count.saturating_mul(item_bytes_min) as u64;
+    let available = reader.remaining() as u64;
     if needed > available {
         return Err(CursorError::Truncated { needed, available }.into());
     }

@@ -88,10 +88,8 @@ impl Connections {
     #[must_use]
     pub fn of_this_process(requested: &RequestedConnections) -> Self {
         let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-        let (default, wanted) = (
-            Self::defaults_for(descriptors),
-            Self::defaults_for(descriptors).raised_to(requested),
-        );
+        let default = Self::defaults_for(descriptors);
+        let wanted = Self::defaults_for(descriptors).raised_to(requested);
         let Some(descriptors) = descriptors.and_then(|all| usize::try_from(all).ok()) else {
             return wanted;
         };

@@ -20,10 +20,8 @@ pub(crate) fn with_inline_polling(wake: impl FnOnce()) {
 
 /// Runs a future that waking threads may poll inline. Each poll must be short and must not block.
 pub async fn poll_inline<F: Future<Output: Send> + Send + 'static>(future: F) -> F::Output {
-    let (stage, task) = (
-        Mutex::new(Stage::Running(Box::pin(future))),
-        Mutex::new(Waker::noop().clone()),
-    );
+    let stage = Mutex::new(Stage::Running(Box::pin(future)));
+    let task = Mutex::new(Waker::noop().clone());
     let eager = DropGuard(Arc::new(InlineWaker {
         stage,
         task,
@@ -102,8 +100,8 @@ mod tests {
 
     #[tokio::test]
     async fn future_is_polled_inline_only_when_the_waker_allows_it() {
-        let ((ask, mut asked), (tell, mut told)) =
-            (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        let (ask, mut asked) = mpsc::unbounded_channel();
+        let (tell, mut told) = mpsc::unbounded_channel();
         let task = tokio::spawn(poll_inline(async move {
             while let Some(()) = asked.recv().await {
                 tell.send(thread::current().id()).unwrap();
@@ -129,8 +127,8 @@ mod tests {
 
     #[tokio::test]
     async fn future_is_dropped_with_its_task() {
-        let ((ask, mut asked), (tell, mut told)) =
-            (mpsc::channel::<()>(1), mpsc::unbounded_channel());
+        let (ask, mut asked) = mpsc::channel::<()>(1);
+        let (tell, mut told) = mpsc::unbounded_channel();
         let task = tokio::spawn(poll_inline(async move {
             tell.send(()).unwrap();
             asked.recv().await

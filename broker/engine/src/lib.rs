@@ -188,7 +188,9 @@ impl Engine {
         let readers = {
             let shards = shards.clone();
             let read = move |(shard, job): (usize, ReadJob<RealDisk>)| {
-                let (began, done, ended) = (clock.monotonic(), job.run(), clock.monotonic());
+                let began = clock.monotonic();
+                let done = job.run();
+                let ended = clock.monotonic();
                 let cold = Some(take_uncached_bytes()).filter(|bytes| *bytes > 0);
                 let cold = cold.map(|bytes| ColdRead {
                     bytes,
@@ -227,7 +229,9 @@ impl Engine {
             )?)
         };
         let preallocator = {
-            let (shards, pulse, kept_in) = (shards.clone(), pulse.clone(), data_dir.clone());
+            let shards = shards.clone();
+            let pulse = pulse.clone();
+            let kept_in = data_dir.clone();
             Preallocator::start(
                 disk.clone(),
                 data_dir.clone(),
@@ -333,7 +337,8 @@ impl Engine {
             log_bytes_max: limits::LOG_TAIL_BYTES_MAX,
             direct_bytes_min: limits::DIRECT_BYTES_MIN,
         };
-        let (mut generations, mut found) = (Vec::with_capacity(configs.len()), 0);
+        let mut generations = Vec::with_capacity(configs.len());
+        let mut found = 0;
         for (number, (config, inbox)) in configs.into_iter().zip(receivers).enumerate() {
             let named = Arc::clone(&view);
             let executor =

@@ -18,7 +18,8 @@ use raftline_executor::{CompactionJob, Environment, Executor, SyncRound};
 
 /// Returns a batch of fsyncs that covers one new entry in each of `groups` new logs of a shard.
 pub fn rounds(disk: &SimDisk, shard: usize, groups: u64) -> SyncRound<SimDisk> {
-    let (data_dir, shard) = (Path::new("/data"), u32::try_from(shard).unwrap());
+    let data_dir = Path::new("/data");
+    let shard = u32::try_from(shard).unwrap();
     disk.create_dir_all(data_dir).unwrap();
     let mut executor = Executor::new(disk.clone(), data_dir, shard, Incarnation(1)).unwrap();
     let mut catcher = RoundCatcher(None);

@@ -268,7 +268,8 @@ impl NodeView {
         };
         let mut changes = self.changes();
         let waits = || {
-            let (leaderships, image) = (self.leaderships.read(), self.image());
+            let leaderships = self.leaderships.read();
+            let image = self.image();
             let there = topics
                 .iter()
                 .filter(|topic| image.topics.get(topic.id).is_some());
@@ -279,10 +280,9 @@ impl NodeView {
         let led = async { while waits() && changes.changed().await.is_ok() {} };
         if tokio::time::timeout(FIRST_LEADER_WAIT, led).await.is_err() {
             let mut leaderships = self.leaderships.write();
-            topics
-                .iter()
-                .flat_map(|topic| groups(topic))
-                .for_each(|group| leaderships.stop_awaiting(group));
+            for group in topics.iter().flat_map(|topic| groups(topic)) {
+                leaderships.stop_awaiting(group);
+            }
         }
     }
 

@@ -70,7 +70,8 @@ mod tests {
     #[test]
     fn later_partitions_never_use_the_budget_of_earlier_ones() {
         for bytes_max in 0..20 {
-            let (budget, mut found) = (FetchBudget::new(bytes_max), [0; 6]);
+            let budget = FetchBudget::new(bytes_max);
+            let mut found = [0; 6];
             for (place, bytes) in [(2, 0), (4, 5), (5, 3), (1, 2), (3, 4), (1, 1), (0, 3)] {
                 budget.share(place).spend(bytes);
                 found[place] += bytes;

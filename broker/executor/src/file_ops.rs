@@ -172,7 +172,8 @@ impl FileQueue {
     ) -> Option<FooterJob<D>> {
         loop {
             let group = *self.footers_due.first()?;
-            let (committed, bytes_min) = (state.get(group).commit_hint, self.footer_from_bytes);
+            let committed = state.get(group).commit_hint;
+            let bytes_min = self.footer_from_bytes;
             let job = logs
                 .groups
                 .get_mut(&group)

@@ -31,10 +31,8 @@ pub fn open_journal<D: Disk>(
         age: limits::LAP_AGE,
         files: usize::MAX,
     };
-    let (opened, file) = (
-        SharedJournal::open(disk.clone(), data_dir, &dir, owner, limits),
-        journal::path(&dir),
-    );
+    let opened = SharedJournal::open(disk.clone(), data_dir, &dir, owner, limits);
+    let file = journal::path(&dir);
     let (opened, replayed) = opened.map_err(|source| StateError::Io {
         file: file.clone(),
         source,

@@ -152,7 +152,8 @@ impl<D: Disk> Executor<D> {
                 self.shipments
                     .staged
                     .extend(recovery.has_staged.then_some(group));
-                let (partition, last) = (self.logs.name_of(group), log.last());
+                let partition = self.logs.name_of(group);
+                let last = log.last();
                 if recovery.bytes_cut > 0 {
                     tracing::warn!(
                         partition, dir = %dir.display(), %last, bytes_cut = recovery.bytes_cut,
@@ -264,7 +265,8 @@ impl<D: Disk> Executor<D> {
             && let Some((group, from)) = self.openings.replaying.pop_front()
         {
             // The group may have been deleted or closed while it was being opened.
-            let (state, is_torn) = (self.state.get(group), self.openings.torn.contains(&group));
+            let state = self.state.get(group);
+            let is_torn = self.openings.torn.contains(&group);
             let Some(open) = self.logs.touch(group) else {
                 continue;
             };
@@ -479,7 +481,8 @@ impl ReplayBudget {
         self.entries = self.entries.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(payload.len() as u64);
         EntryInfo::decode(header, payload).map_err(|error| {
-            let (index, term) = (header.id.index, header.id.term);
+            let index = header.id.index;
+            let term = header.id.term;
             let reason = format!(
                 "log entry {index} of term {term} has a valid checksum but cannot be \
                 decoded. {}. Detail: {error}",

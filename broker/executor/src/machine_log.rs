@@ -100,8 +100,9 @@ pub fn event(question: LogRequest, group: GroupId, now: Now) -> Result<EventBuil
             };
             let bytes = batch_of(&records, now.wall).map_err(too_large)?;
             let batch = batch::validate(&bytes).map_err(too_large)?;
-            let (in_term, precondition, durability) =
-                (Some(term), Precondition::None, Durability::Quorum);
+            let in_term = Some(term);
+            let precondition = Precondition::None;
+            let durability = Durability::Quorum;
             Box::new(move |request| {
                 let produce = ProduceRequest {
                     request,
@@ -130,7 +131,8 @@ pub fn marker_event(write: MarkerWrite, group: GroupId, now: Now) -> EventBuilde
     } else {
         Precondition::None
     };
-    let (durability, deadline) = (Durability::Quorum, now.monotonic + CALL_TIMEOUT);
+    let durability = Durability::Quorum;
+    let deadline = now.monotonic + CALL_TIMEOUT;
     Box::new(move |request| {
         let produce = ProduceRequest {
             request,
@@ -149,7 +151,8 @@ pub fn marker_event(write: MarkerWrite, group: GroupId, now: Now) -> EventBuilde
 }
 
 fn batch_of(records: &[EncodedRecord], now: Timestamp) -> Result<bytes::Bytes, BatchError> {
-    let (mut builder, mut borrowed) = (Builder::new(Codec::None), Vec::new());
+    let mut builder = Builder::new(Codec::None);
+    let mut borrowed = Vec::new();
     for EncodedRecord {
         key,
         value,

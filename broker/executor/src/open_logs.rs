@@ -234,9 +234,9 @@ impl<D: Disk> OpenLogs<D> {
     /// Writes the buffered entries of all groups.
     pub(crate) fn write_all(&mut self, shortages: &mut Shortages<D>) {
         let mut unwritten = std::mem::take(&mut self.unwritten);
-        unwritten
-            .drain(..)
-            .for_each(|group| self.write(group, shortages));
+        for group in unwritten.drain(..) {
+            self.write(group, shortages);
+        }
         self.unwritten = unwritten;
     }
 
@@ -284,7 +284,8 @@ impl<D: Disk> OpenLogs<D> {
         for group in std::mem::take(&mut self.refused) {
             if let Some(open) = self.groups.get_mut(&group) {
                 open.refused = false;
-                let (last, next_offset) = (open.log.last(), open.log.next_offset());
+                let last = open.log.last();
+                let next_offset = open.log.next_offset();
                 answers.insert(
                     0,
                     Event::AppendFailed {
@@ -388,7 +389,8 @@ impl<D: Disk> Executor<D> {
             }
             // The log still holds entries that Raft has dropped, so the replica must stay closed.
             Err(AppendError { last, source }) => {
-                let (index, term) = (last.index, last.term);
+                let index = last.index;
+                let term = last.term;
                 let reason = format!(
                     "failed to truncate the log, which now ends at entry {index} of term {term}: {source}. \
                      Check the disk. If the replica stays offline, restart the broker"

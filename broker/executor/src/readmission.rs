@@ -397,7 +397,9 @@ impl Readmission<'_> {
     /// Computes a safe Raft state for this broker's replica of a partition, to replace its lost term and vote. The
     /// replica's log is in `dir`.
     fn state_of(&self, partition: &PartitionRecord, disk: &impl Disk, dir: &Path) -> GroupState {
-        let (own, group, changes) = (self.node, partition.group, partition.changes.as_deref());
+        let own = self.node;
+        let group = partition.group;
+        let changes = partition.changes.as_deref();
         let lacks_terms = self.survey.awaited(partition, own).is_some();
         if lacks_terms && !self.survey.is_wait_hopeless(partition, own) {
             return GroupState {
@@ -571,9 +573,8 @@ mod tests {
 
     #[test]
     fn log_is_up_to_date_only_if_all_others_report_no_later_end() {
-        let (group, id) = (GroupId(1), |term, index| {
-            EntryId::new(Term(term), Index(index))
-        });
+        let group = GroupId(1);
+        let id = |term, index| EntryId::new(Term(term), Index(index));
         let partition = PartitionRecord {
             group,
             replicas: [1, 2, 3].map(NodeId).into(),

@@ -223,7 +223,8 @@ impl<D: Disk> Executor<D> {
         let EntryRange { previous, last } = range;
         let is_held = open.log.holds(previous) && open.log.holds(last);
         let read = is_held.then(|| {
-            let (from, up_to) = (previous.index.next(), last.index.next());
+            let from = previous.index.next();
+            let up_to = last.index.next();
             found.map_or_else(
                 || open.log.read_entries(from, up_to, limits::REPAIR_BYTES_MAX),
                 Ok,
@@ -253,11 +254,9 @@ impl<D: Disk> Executor<D> {
         let group = ready
             .into_iter()
             .find(|group| self.journal.release(*group))?;
-        let (disk, dir, floor) = (
-            self.disk.clone(),
-            self.group_dir(group),
-            self.state.get(group).floor,
-        );
+        let disk = self.disk.clone();
+        let dir = self.group_dir(group);
+        let floor = self.state.get(group).floor;
         let damaged = self.repairs.damaged.get_mut(&group)?;
         let (_, order) = damaged.orders.pop_first()?;
         Some(RepairJob {

@@ -181,10 +181,8 @@ pub fn settle(disk: &impl Disk, data_dir: &Path, promised: &[u64]) -> Result<(),
     let shards = shard_dirs::count(promised);
     let mut due = Vec::new();
     for (shard, generation) in (0..).zip(promised) {
-        let (staged, dir) = (
-            staged_dir(data_dir, shard, shards),
-            shard_dir(data_dir, shard),
-        );
+        let staged = staged_dir(data_dir, shard, shards);
+        let dir = shard_dir(data_dir, shard);
         // A staged directory that was restored later must not replace one that has voted since.
         let is_in_place =
             || StateFile::generation_of(disk, &dir, shard).is_ok_and(|it| it >= Some(*generation));

@@ -156,7 +156,8 @@ impl Restore {
     /// # Errors
     /// See [`RestoreError`].
     pub fn plan<D: Disk>(disk: &D, directories: &[PathBuf]) -> Result<Self, RestoreError> {
-        let (mut backups, mut cluster) = (BTreeMap::new(), None);
+        let mut backups = BTreeMap::new();
+        let mut cluster = None;
         for directory in directories {
             let (node, id) = Identity::owner(directory)?;
             let shards = u32::try_from(Identity::shards_of(directory)?.len().max(1)).unwrap_or(1);
@@ -167,7 +168,8 @@ impl Restore {
                 directory: first, ..
             }) = backups.get(&node)
             {
-                let (first, second) = (first.to_path_buf(), directory.clone());
+                let first = first.to_path_buf();
+                let second = directory.clone();
                 return Err(RestoreError::SameBroker {
                     node,
                     first,
@@ -468,7 +470,8 @@ fn best_log<D: Disk>(
             Position::ZERO,
         )
         .ok()?;
-        let (last, end) = (log.last(), log.durable_position());
+        let last = log.last();
+        let end = log.durable_position();
         let files: Vec<PathBuf> = log
             .recovery()
             .segments
@@ -496,9 +499,11 @@ fn best_log<D: Disk>(
         };
         (last != EntryId::ZERO).then_some((log, best))
     };
-    let (mut logs, mut damaged) = (Vec::new(), Vec::new());
+    let mut logs = Vec::new();
+    let mut damaged = Vec::new();
     for (node, backup) in backups.iter().filter(|(node, _)| !witnesses.contains(node)) {
-        let (log, state) = (read((node, backup)), backup.states.get(&group));
+        let log = read((node, backup));
+        let state = backup.states.get(&group);
         let has_files = || {
             backup
                 .disk
@@ -529,7 +534,8 @@ fn best_log<D: Disk>(
 
 /// Builds the metadata image from the whole metadata log.
 fn read_image<D: Disk>(log: &Log<D>) -> Option<MetadataImage> {
-    let (mut image, mut parts) = (MetadataImage::default(), Vec::new());
+    let mut image = MetadataImage::default();
+    let mut parts = Vec::new();
     for entry in log.replay(Index::ZERO) {
         let (header, payload) = entry.ok()?;
         match EntryInfo::decode(header, &payload).ok()?.body {

@@ -15,13 +15,17 @@ use std::collections::VecDeque;
 /// the last batches if the first ones hold too many records.
 #[must_use]
 pub fn scan(fetched: Vec<Bytes>, read: &QueueRead, settings: &ShareSettings) -> Vec<Batch> {
-    let (mut batches, mut records_total, mut decoded_bytes) = (Vec::new(), 0, 0);
+    let mut batches = Vec::new();
+    let mut records_total = 0;
+    let mut decoded_bytes = 0;
     for bytes in fetched {
         let Ok(header) = BatchHeader::decode(&bytes) else {
             break;
         };
-        let (from, up_to) = (header.base_offset.0, header.next_offset().0);
-        let (mut records, mut part) = (VecDeque::new(), None);
+        let from = header.base_offset.0;
+        let up_to = header.next_offset().0;
+        let mut records = VecDeque::new();
+        let mut part = None;
         let wanted = match &read.target {
             ReadTarget::Ahead => None,
             ReadTarget::Records(all) => Some(
@@ -149,7 +153,8 @@ pub fn dead_letters(
     source: &[Bytes],
     (now, bytes_max): (Timestamp, usize),
 ) -> (Bytes, usize) {
-    let (mut builder, mut count) = (Builder::new(Codec::None), 0);
+    let mut builder = Builder::new(Codec::None);
+    let mut count = 0;
     let mut add = |letter: &DeadLetter, record: Option<&Record<'_>>| {
         let values = [
             origin.topic.to_owned(),

@@ -29,7 +29,8 @@ const NAME: &str = "ballast";
 /// # Errors
 /// Fails on an I/O error.
 pub fn remove_if_disk_full(directory: &Path) -> io::Result<()> {
-    let (disk, path) = (RealDisk::new(directory)?, directory.join(NAME));
+    let disk = RealDisk::new(directory)?;
+    let path = directory.join(NAME);
     if disk.free_bytes(directory)? < BALLAST_BYTES && path.exists() {
         tracing::warn!(directory = %directory.display(), "the disk is full: the broker deleted its \
             placeholder file `ballast` to get enough space to start. Free some disk space");

@@ -134,7 +134,8 @@ impl Identity {
             });
         }
         if facts.feature_level > FEATURE_LEVEL_MAX {
-            let (directory, found) = (directory.to_owned(), facts.feature_level);
+            let directory = directory.to_owned();
+            let found = facts.feature_level;
             return Err(IdentityError::NewerLevel {
                 directory,
                 found,

@@ -176,10 +176,8 @@ fn every_single_flipped_bit_of_the_file_is_corrected() {
         .check_peer(NodeId(2), Incarnation(7), START)
         .unwrap();
     let path = directory.path().join(file::NAME);
-    let (good, facts) = (
-        std::fs::read(&path).unwrap(),
-        file::read(directory.path()).unwrap().unwrap().facts,
-    );
+    let good = std::fs::read(&path).unwrap();
+    let facts = file::read(directory.path()).unwrap().unwrap().facts;
     for bit in 0..good.len() * 8 {
         let mut bad = good.clone();
         bad[bit / 8] ^= 1 << (bit % 8);
@@ -493,7 +491,9 @@ fn initial_brokers_are_fixed_once_the_directory_has_joined() {
 #[test]
 fn older_metadata_cannot_undo_a_disk_replacement() {
     let directory = tempfile::tempdir().unwrap();
-    let (old, new, peer) = (Incarnation(7), Incarnation(8), NodeId(2));
+    let old = Incarnation(7);
+    let new = Incarnation(8);
+    let peer = NodeId(2);
     let identity = claim(directory.path()).unwrap();
     identity.check_peer(peer, old, START).unwrap();
     assert!(

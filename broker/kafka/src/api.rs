@@ -311,7 +311,9 @@ impl ServedApis {
     pub fn find(self, key: i16, version: i16) -> Result<Api, NotServed> {
         let serving = self.list.iter().find(|serving| serving.api.key() == key);
         let serving = serving.ok_or(NotServed::Api { key, version })?;
-        let (api, first, last) = (serving.api, serving.api.row().first, serving.last);
+        let api = serving.api;
+        let first = serving.api.row().first;
+        let last = serving.last;
         if first <= version && version <= last {
             Ok(api)
         } else {

@@ -232,7 +232,8 @@ mod tests {
                 4,
             )
         };
-        let (before, after) = (of(Features::default()), of(ALL));
+        let before = of(Features::default());
+        let after = of(ALL);
         let has = |it: &ApiVersionsResponse| {
             it.finalized_features
                 .iter()

@@ -59,7 +59,8 @@ macro_rules! messages {
             /// # Errors
             /// [`DecodeError`] if the body is malformed or over a limit. The caller must close the connection.
             pub fn decode(request: &Request) -> Result<Self, DecodeError> {
-                let (version, body) = (request.header.version, &request.body);
+                let version = request.header.version;
+                let body = &request.body;
                 match request.header.api {
                     Api::Produce => Ok(Self::Produce(ProduceRequest::decode(version, body)?)),
                     Api::Fetch => Ok(Self::Fetch(FetchRequest::decode(version, body)?)),

@@ -106,7 +106,8 @@ fn for_each_partition<'a>(
 ) -> Result<(), WireError> {
     let mut total = 0;
     for _ in 0..input.count(size_of::<Uuid>())? {
-        let (topic_id, count) = (input.uuid()?, input.count(size_of::<i32>())?);
+        let topic_id = input.uuid()?;
+        let count = input.count(size_of::<i32>())?;
         total += count;
         if total > REQUEST_ELEMENTS_MAX {
             return Err(WireError::TooMany {
@@ -124,7 +125,8 @@ fn for_each_partition<'a>(
 }
 
 fn decode_batch(input: &mut Input<'_>) -> Result<AcknowledgementBatch, WireError> {
-    let (first_offset, last_offset) = (input.i64()?, input.i64()?);
+    let first_offset = input.i64()?;
+    let last_offset = input.i64()?;
     let types = input
         .optional_bytes()?
         .ok_or(WireError::Size { found: -1 })?;

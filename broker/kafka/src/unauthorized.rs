@@ -469,7 +469,8 @@ fn offset_fetch(version: i16, body: m::OffsetFetchRequest) -> m::OffsetFetchResp
 
 fn find_coordinator(version: i16, body: m::FindCoordinatorRequest) -> m::FindCoordinatorResponse {
     use m::find_coordinator_response::Coordinator;
-    let (response, nobody) = (m::FindCoordinatorResponse::default(), m::BrokerId(-1));
+    let response = m::FindCoordinatorResponse::default();
+    let nobody = m::BrokerId(-1);
     if version < 4 {
         return response
             .with_error_code(GROUP)

@@ -147,7 +147,9 @@ fn check_densest_requests() {
     for (api, version, before, element) in dense {
         let mut body = BytesMut::from(before);
         body.put_slice(&count);
-        (0..elements).for_each(|_| body.put_slice(element));
+        for _ in 0..elements {
+            body.put_slice(element);
+        }
         body.put_slice(if api == Api::ConsumerGroupDescribe {
             &[0, 0]
         } else {

@@ -176,10 +176,8 @@ impl Preface {
     /// Checks newly arrived bytes. Returns true once the preface is complete.
     fn check(&mut self, arrived: &[u8], stream: &TcpStream) -> io::Result<bool> {
         let rest = &HTTP2_PREFACE[self.seen..];
-        let (expected, found) = (
-            &rest[..rest.len().min(arrived.len())],
-            &arrived[..rest.len().min(arrived.len())],
-        );
+        let expected = &rest[..rest.len().min(arrived.len())];
+        let found = &arrived[..rest.len().min(arrived.len())];
         if expected != found {
             // No other known protocol starts like the preface, so only the first bytes can identify the client.
             let caller = if self.seen == 0 {

@@ -125,10 +125,8 @@ impl ClientIdentity {
         right: RequiredPermission,
         header: Option<&[u8]>,
     ) -> Result<(), LoginError> {
-        let (header, is_of_brokers) = (
-            header.filter(|_| self.policy.sasl),
-            &*request.listener == BROKERS,
-        );
+        let header = header.filter(|_| self.policy.sasl);
+        let is_of_brokers = &*request.listener == BROKERS;
         let lacks_login =
             header.is_none() && self.needs_login() && right != RequiredPermission::Public;
         let refusal = match is_of_brokers {
@@ -145,7 +143,8 @@ impl ClientIdentity {
             self.trusted.cancel();
         } else if let Some(header) = header {
             let login = self.log_in(broker, request, header).await?;
-            (request.principal, request.expires) = (login.principal, login.expires);
+            request.principal = login.principal;
+            request.expires = login.expires;
         } else if broker.security.config.acls != AclMode::Off && right != RequiredPermission::Public
         {
             // Wait, so that the request is not checked against ACLs that changed while this broker was down.

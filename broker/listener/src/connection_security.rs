@@ -170,7 +170,8 @@ impl<'a> ConnectionSetup<'a> {
     }
 
     async fn open(&mut self, mut connection: Connection) -> io::Result<Box<dyn Duplex>> {
-        let (policy, has_peers) = (self.identity.policy, self.has_peers());
+        let policy = self.identity.policy;
+        let has_peers = self.has_peers();
         let may_be_tls = policy.tls != TlsMode::Off
             || (has_peers && self.broker.security.certificates.is_some());
         if may_be_tls && connection.begins_with(TLS_HANDSHAKE).await? {
@@ -236,10 +237,8 @@ impl<'a> ConnectionSetup<'a> {
             )
         })?;
         let begun = LazyConfigAcceptor::new(Acceptor::default(), read_ahead(connection)).await?;
-        let (policy, listener) = (
-            self.identity.policy,
-            Arc::clone(&self.identity.client.listener),
-        );
+        let policy = self.identity.policy;
+        let listener = Arc::clone(&self.identity.client.listener);
         let named = begun
             .client_hello()
             .alpn()

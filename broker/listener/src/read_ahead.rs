@@ -139,10 +139,8 @@ mod tests {
         let budget = Arc::new(Semaphore::new(2));
         let [first, second] = [(); 2].map(|()| ReadAhead::new(Arc::clone(&budget)));
         let data = || Full::new(Bytes::from(vec![0; 3 * READ_AHEAD_STEP_BYTES]));
-        let (mut body, _other) = (
-            Arc::clone(&first).track(data()),
-            Arc::clone(&second).track(data()),
-        );
+        let mut body = Arc::clone(&first).track(data());
+        let _other = Arc::clone(&second).track(data());
         first.received(3 * READ_AHEAD_STEP_BYTES);
         second.received(READ_AHEAD_STEP_BYTES - 1);
         assert!(!has_room(&first));

@@ -156,7 +156,8 @@ impl<M: Machine> Runtime<M> {
         elected: Option<Term>,
         actions: &mut Actions<M>,
     ) {
-        (self.elected, self.elected_at) = (elected, now.monotonic);
+        self.elected = elected;
+        self.elected_at = now.monotonic;
         match &self.leadership {
             // An append in flight is answered soon, and its outcome is worth waiting for.
             Some(leadership) if Some(leadership.term) == elected || leadership.writer.is_busy() => {

@@ -9,7 +9,8 @@ use std::io::Write as _;
 /// Returns a callback that prints the banner if the broker runs in development mode.
 pub fn banner_printer(config: &Config) -> impl FnOnce(&Ready) + Send + 'static {
     let wanted = config.dev.then(|| config.data_dir.display().to_string());
-    let (makes_topics, security) = (config.auto_create_topics, config.security.clone());
+    let makes_topics = config.auto_create_topics;
+    let security = config.security.clone();
     move |ready| {
         if let Some(data_dir) = wanted {
             // A closed stdout is not an error.
@@ -116,10 +117,8 @@ mod tests {
         );
         assert!(!other.contains("topic create"), "{other}");
         let without = text("d", &ready("127.0.0.1:7777"), false, &<_>::default());
-        let (made, used) = (
-            without.find("topic create events --brokers"),
-            without.find("produce events"),
-        );
+        let made = without.find("topic create events --brokers");
+        let used = without.find("produce events");
         assert!(
             made.is_some() && made < used,
             "the topic must be created before it is used: {without}"

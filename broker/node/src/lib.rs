@@ -40,7 +40,9 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let unread = config::unknown_variable_warnings();
     if !matches!(parsed, Ok(Invocation::Run(_))) {
         // Print these first, because a misspelt variable may be the cause of the other errors.
-        unread.iter().for_each(|line| print_error(line));
+        for line in unread.iter() {
+            print_error(line);
+        }
     }
     match parsed {
         Ok(Invocation::Run(config)) => run_broker(*config, &unread),
@@ -85,10 +87,9 @@ fn check(config: &Config) -> Result<(), Box<dyn std::error::Error>> {
         .enable_all()
         .build()?;
     let security = runtime.block_on(server::prepare(config))?;
-    security
-        .warnings(clock::Clock::start().now().wall)
-        .iter()
-        .for_each(|warning| print_error(warning));
+    for warning in security.warnings(clock::Clock::start().now().wall).iter() {
+        print_error(warning);
+    }
     Ok(writeln!(
         std::io::stdout(),
         "the configuration of broker {} of cluster {} is valid; its ports and its data directory were not checked",
@@ -125,7 +126,9 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
     };
     let served = runtime.block_on(async {
         logging::start(&config);
-        unread.iter().for_each(|line| tracing::warn!("{line}"));
+        for line in unread.iter() {
+            tracing::warn!("{line}");
+        }
         raise_descriptor_limit();
         let asked = Stop::on_signals().map_err(server::ServeError::Signals)?;
         // SIGHUP must not kill a broker that has nothing to reload. A development broker does exit with its terminal.

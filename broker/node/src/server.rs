@@ -119,10 +119,9 @@ async fn open_and_run(
     let clock = Clock::start();
     let security = Arc::new(prepare(&config).await?);
     let _reloading = security.keep_current().map_err(ServeError::Signals)?;
-    security
-        .warnings(clock.now().wall)
-        .iter()
-        .for_each(|warning| tracing::warn!("{warning}"));
+    for warning in security.warnings(clock.now().wall).iter() {
+        tracing::warn!("{warning}");
+    }
     let identity = Arc::new(rejoin::claim_or_replace(&mut config)?);
     let boot = BootId(rand::random());
     let peers = Peers::with_connector(
@@ -212,7 +211,8 @@ fn claim(config: &Config) -> Result<Identity, IdentityError> {
 /// Converts the data directory to the configured number of shards, if that is possible now. Returns the resulting
 /// number of shards.
 fn reshard(config: &Config, identity: &Identity, disk: &RealDisk) -> Result<u32, ServeError> {
-    let (owner, promised) = (identity.incarnation(), &identity.shards());
+    let owner = identity.incarnation();
+    let promised = &identity.shards();
     Resharding {
         disk,
         data_dir: &config.data_dir,
@@ -373,7 +373,8 @@ async fn run(
     write_address(&config.data_dir.join(ADDRESS_FILE), bound)?;
     log_start(config, own, bound, &told.grpc, engine.reserve_bytes());
     let cluster = &broker.cluster;
-    let (registered, wanted) = (Arc::clone(cluster), addresses.clone());
+    let registered = Arc::clone(cluster);
+    let wanted = addresses.clone();
     serving.tasks.spawn(async move {
         registration::registered(&registered, &wanted).await;
         ready(&told);
@@ -521,7 +522,8 @@ async fn persist_cluster_identity(identity: &Arc<Identity>, view: &NodeView) -> 
     loop {
         changes.borrow_and_update();
         let image = view.image();
-        let (known, level) = (identity.cluster_id(), image.feature_level);
+        let known = identity.cluster_id();
+        let level = image.feature_level;
         if let Some((id, _)) = image.cluster
             && (known != Some(id) || level > identity.feature_level())
         {

@@ -97,10 +97,8 @@ impl PeerService {
         let brokers_max = shared.known.members().len();
         let coordinator =
             LocalController::new(shards.clone(), Arc::clone(&view), clock, brokers_max);
-        let (streams, refused) = (
-            <_>::default(),
-            Arc::new(KeyedLogLimit::new(limits::PEER_LOG_INTERVAL)),
-        );
+        let streams = <_>::default();
+        let refused = Arc::new(KeyedLogLimit::new(limits::PEER_LOG_INTERVAL));
         Self {
             shared,
             shards,
@@ -132,10 +130,8 @@ impl PeerService {
         if !is_allowed(class.method()) {
             return Ok(());
         }
-        let (mut watch, mut outgoing) = (
-            reader.keep_alive_timer(class),
-            SendBuffer::with_preface(class),
-        );
+        let mut watch = reader.keep_alive_timer(class);
+        let mut outgoing = SendBuffer::with_preface(class);
         let mut verdicts = self.serve(class, caller, reader).await?;
         loop {
             tokio::select! {
@@ -238,10 +234,8 @@ impl PeerService {
                 message,
             }));
         }
-        let (shared, uptime) = (
-            Arc::clone(&self.shared),
-            self.clock.monotonic().since(Monotonic::ZERO),
-        );
+        let shared = Arc::clone(&self.shared);
+        let uptime = self.clock.monotonic().since(Monotonic::ZERO);
         let judge = move || {
             shared
                 .local

@@ -52,10 +52,8 @@ pub(crate) fn encode_command(
             incarnation,
             removal,
         } => {
-            let (is_lost, accepts_loss) = (
-                removal != Removal::Drained,
-                removal == Removal::LostWithRecords,
-            );
+            let is_lost = removal != Removal::Drained;
+            let accepts_loss = removal == Removal::LostWithRecords;
             Command::RemoveBroker(pb::RemoveBroker {
                 node: node.0,
                 incarnation: incarnation.0,
@@ -216,7 +214,8 @@ pub(crate) fn decode_command(asked: pb::CoordinateRequest) -> Option<ControllerC
             is_lost,
             accepts_loss,
         }) => {
-            let (node, incarnation) = (NodeId(node), Incarnation(incarnation));
+            let node = NodeId(node);
+            let incarnation = Incarnation(incarnation);
             ControllerCommand::RemoveBroker {
                 node,
                 incarnation,
@@ -402,7 +401,8 @@ pub(crate) fn decode_reply(reply: pb::CoordinateReply) -> Option<Result<Controll
 fn set_and_reset(
     configs: BTreeMap<String, Option<String>>,
 ) -> (BTreeMap<String, String>, Vec<String>) {
-    let (mut set, mut reset) = (BTreeMap::new(), Vec::new());
+    let mut set = BTreeMap::new();
+    let mut reset = Vec::new();
     for (name, value) in configs {
         match value {
             Some(value) => drop(set.insert(name, value)),

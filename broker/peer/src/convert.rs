@@ -351,7 +351,8 @@ pub(crate) fn decode(message: pb::GroupMessage) -> Result<Inbound, Malformed> {
             let in_sync: Vec<NodeId> = leads.in_sync.into_iter().map(NodeId).collect();
             let found = in_sync.len() as u64;
             fields.bounded("in_sync", found, VOTERS_MAX as u64)?;
-            let (term, leader) = (fields.term(leads.term)?, leads.leader.map(NodeId));
+            let term = fields.term(leads.term)?;
+            let leader = leads.leader.map(NodeId);
             Inbound::Leads {
                 group,
                 news: LeaderAnnouncement {

@@ -113,10 +113,8 @@ impl Dialler {
         pulse: HeartbeatSender,
         clock: Clock,
     ) -> Self {
-        let (logged, began) = (
-            KeyedLogLimit::new(limits::PEER_LOG_INTERVAL),
-            clock.monotonic(),
-        );
+        let logged = KeyedLogLimit::new(limits::PEER_LOG_INTERVAL);
+        let began = clock.monotonic();
         Self {
             shared,
             peer,
@@ -346,7 +344,9 @@ impl Dialler {
 
     /// Logs a failure, with a rate limit for identical messages.
     fn log(&mut self, ended: &LinkFailure, text: String) {
-        let (own, peer, address) = (self.shared.local.identity.node(), self.peer, &self.address);
+        let own = self.shared.local.identity.node();
+        let peer = self.peer;
+        let address = &self.address;
         let now = self.clock.monotonic();
         let is_starting = now.since(self.began) < limits::PEER_START_GRACE;
         if matches!(ended, LinkFailure::NotReached { .. })

@@ -237,7 +237,8 @@ impl RemoteBroker {
         group: GroupId,
         to: Option<NodeId>,
     ) -> Result<TransferOutcome, Status> {
-        let (cluster_name, to) = (self.cluster_name, to.map(|node| node.0));
+        let cluster_name = self.cluster_name;
+        let to = to.map(|node| node.0);
         let request = pb::TransferLeadershipRequest {
             cluster_name,
             group: group.0,
@@ -356,7 +357,8 @@ impl RemoteBroker {
             .read_metadata(timed(request))
             .await?
             .into_inner();
-        let (mut applied, mut parts) = (Index::ZERO, Vec::new());
+        let mut applied = Index::ZERO;
+        let mut parts = Vec::new();
         while let Some(part) = told.message().await? {
             applied = Index(part.applied);
             parts.push(

@@ -505,7 +505,8 @@ mod tests {
             offsets: vec![offset(7, "x"), offset(i64::MAX, "")],
         };
         let fetch = |partitions| {
-            let (member_id, member_epoch) = (Some(name("m")), 4);
+            let member_id = Some(name("m"));
+            let member_epoch = 4;
             GroupRequest::OffsetFetch(OffsetFetch {
                 group: name("g"),
                 member_id,
@@ -567,7 +568,8 @@ mod tests {
                 assignment,
             })
         };
-        let (topic_partition, metadata) = (place(9), name("x"));
+        let topic_partition = place(9);
+        let metadata = name("x");
         let offset = FetchedOffset {
             topic_partition,
             offset: -1,

@@ -98,7 +98,8 @@ impl Local {
     /// Returns an error message if the node does not support the cluster's feature level.
     fn feature_level_error(&self, node: NodeId, feature_level_max: u32) -> Option<String> {
         // Versions that report no level support level 1.
-        let (known, level) = (feature_level_max.max(1), self.identity.feature_level());
+        let known = feature_level_max.max(1);
+        let level = self.identity.feature_level();
         (known < level).then(|| {
             format!(
                 "broker {node} is too old for the features that this cluster uses (it supports feature \
@@ -241,7 +242,8 @@ impl Local {
     }
 
     fn refusal(&self, reason: RefusalReason, hello: &Hello, why: String) -> Refusal {
-        let (own, from) = (self.identity.node(), NodeId(hello.from_node));
+        let own = self.identity.node();
+        let from = NodeId(hello.from_node);
         let caller = if from == own {
             "another process".to_owned()
         } else {
@@ -334,7 +336,8 @@ fn negotiate_version(theirs: &RangeInclusive<u32>) -> Option<u32> {
 }
 
 fn format_versions(versions: &RangeInclusive<u32>) -> String {
-    let (oldest, newest) = (versions.start(), versions.end());
+    let oldest = versions.start();
+    let newest = versions.end();
     if oldest == newest {
         newest.to_string()
     } else {
@@ -523,7 +526,8 @@ mod tests {
 
     #[test]
     fn brokers_negotiate_the_newest_common_version() {
-        let (oldest, newest) = (*PROTOCOL_VERSIONS.start(), *PROTOCOL_VERSIONS.end());
+        let oldest = *PROTOCOL_VERSIONS.start();
+        let newest = *PROTOCOL_VERSIONS.end();
         assert_eq!(negotiate_version(&(oldest..=newest + 3)), Some(newest));
         assert_eq!(negotiate_version(&(oldest - 1..=oldest)), Some(oldest));
         assert_eq!(negotiate_version(&(oldest - 2..=oldest - 1)), None);
@@ -584,7 +588,8 @@ mod tests {
 
     #[test]
     fn a_removal_is_distinguished_from_other_rejections() {
-        let (node, incarnation) = (NodeId(4), Incarnation(1));
+        let node = NodeId(4);
+        let incarnation = Incarnation(1);
         let of_controller =
             raftline_shard::types::ControllerError::DiskRemoved { node, incarnation };
         assert!(reports_removal(&removed_disk(node, incarnation), node));

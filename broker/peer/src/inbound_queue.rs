@@ -117,7 +117,8 @@ mod tests {
         assert!(!is_ready(queue.submit(numbered(room))));
 
         drop(queue);
-        let (mut handing_over, mut is_over) = (pin!(handing_over), false);
+        let mut handing_over = pin!(handing_over);
+        let mut is_over = false;
         while !is_over {
             is_over = is_ready(&mut handing_over);
             shard.take(usize::MAX, &mut taken, &mut Vec::new());

@@ -184,7 +184,8 @@ impl Peers {
         tasks.spawn(async move {
             until.run_until_cancelled_owned(following).await;
         });
-        let (shared, stop) = (Arc::clone(&self.shared), stop.clone());
+        let shared = Arc::clone(&self.shared);
+        let stop = stop.clone();
         tasks.spawn(async move {
             let mut due = tokio::time::interval(limits::PEER_COUNTS_SAVE_INTERVAL);
             while stop.run_until_cancelled(due.tick()).await.is_some() {
@@ -330,7 +331,8 @@ impl SharedPeers {
         };
         dial_new(&mut dialling);
         let mut changes = view.changes();
-        let (mut followed, mut told) = (None::<Arc<MetadataImage>>, None);
+        let mut followed = None::<Arc<MetadataImage>>;
+        let mut told = None;
         let mut asked = clock.monotonic();
         loop {
             changes.borrow_and_update();

@@ -81,7 +81,8 @@ impl MachineStream {
         (kind, request): (CallKind, Bytes),
     ) -> Result<Bytes, Unanswered> {
         let (sender, reply) = oneshot::channel();
-        let (is_transactional, is_redis) = (kind == CallKind::Transaction, kind == CallKind::Redis);
+        let is_transactional = kind == CallKind::Transaction;
+        let is_redis = kind == CallKind::Redis;
         let is_share = kind == CallKind::Share;
         let call = Call {
             id: 0,
@@ -163,7 +164,8 @@ impl Stream for CallBatches {
         let Some(open) = state.as_mut() else {
             return Poll::Ready(None);
         };
-        let (mut calls, mut bytes) = (Vec::new(), 0);
+        let mut calls = Vec::new();
+        let mut bytes = 0;
         while bytes < MACHINE_BATCH_BYTES
             && let Poll::Ready(Some((call, sender))) = open.queued.poll_recv(context)
         {
@@ -214,9 +216,8 @@ mod tests {
     #[test]
     fn a_late_reply_reaches_no_other_request() {
         let stream = MachineStream::new();
-        let (closer, ask) = (Closer(stream.clone()), || {
-            Box::pin(stream.ask(GroupId(1), (CallKind::Table, Bytes::new())))
-        });
+        let closer = Closer(stream.clone());
+        let ask = || Box::pin(stream.ask(GroupId(1), (CallKind::Table, Bytes::new())));
         let mut timed_out = ask();
         assert!(poll(&mut timed_out).is_pending());
         assert_eq!(send(&stream), [1]);
@@ -240,7 +241,8 @@ mod tests {
     fn only_an_unsent_request_may_be_repeated_after_the_stream_breaks() {
         let stream = MachineStream::new();
         let ask = || Box::pin(stream.ask(GroupId(1), (CallKind::Table, Bytes::new())));
-        let (mut sent, mut unsent) = (ask(), ask());
+        let mut sent = ask();
+        let mut unsent = ask();
         assert!(poll(&mut sent).is_pending());
         assert_eq!(send(&stream), [1]);
         assert!(poll(&mut unsent).is_pending());

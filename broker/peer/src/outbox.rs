@@ -391,7 +391,8 @@ mod tests {
                 self.0.send(()).unwrap();
             }
         }
-        let ((mut outbox, peer), (woken, wakes)) = (outbox(), std::sync::mpsc::channel());
+        let (mut outbox, peer) = outbox();
+        let (woken, wakes) = std::sync::mpsc::channel();
         let waker = Waker::from(Arc::new(Woken(woken)));
         let [control, bulk] =
             [ConnectionClass::Control, ConnectionClass::Bulk].map(|it| peer.queues.queue(it));

@@ -14,7 +14,8 @@ impl SharedPeers {
     /// id belongs to an existing cluster. In that case it blocks while it marks the data directory as unusable.
     pub(crate) fn stop_if_second_cluster(&self, hello: &Hello, uptime: Duration) {
         let identity = &self.local.identity;
-        let (node, expected) = (identity.node(), Incarnation(hello.to_incarnation));
+        let node = identity.node();
+        let expected = Incarnation(hello.to_incarnation);
         let is_for_lost_disk = hello.cluster_name == identity.cluster_name()
             && hello.to_node == node.0
             && expected.0 != 0

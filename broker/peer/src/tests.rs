@@ -74,10 +74,8 @@ fn shards(
         .spawn(hear)
         .unwrap();
     let forward = move || {
-        let (mut submissions, mut completions): (
-            Vec<Submission>,
-            Vec<raftline_engine::threads::completion::Completion>,
-        ) = (Vec::new(), Vec::new());
+        let mut submissions: Vec<Submission> = Vec::new();
+        let mut completions: Vec<raftline_engine::threads::completion::Completion> = Vec::new();
         while !events.is_closed() {
             let count = if is_behind.load(Ordering::SeqCst) {
                 0
@@ -111,7 +109,9 @@ async fn route_connections(
 ) {
     let mut connections = JoinSet::new();
     while let Ok((stream, address)) = listener.accept().await {
-        let (service, for_grpc, mut first) = (service.clone(), for_grpc.clone(), [0]);
+        let service = service.clone();
+        let for_grpc = for_grpc.clone();
+        let mut first = [0];
         connections.spawn(async move {
             if stream.peek(&mut first).await.is_ok() && first == [FIRST_BYTE] {
                 drop(
@@ -287,7 +287,9 @@ async fn nodes_connect_and_messages_arrive_intact() {
     );
     outbox.flush();
 
-    let (mut seen_alive, mut seen_append, mut seen_vote) = (false, false, false);
+    let mut seen_alive = false;
+    let mut seen_append = false;
+    let mut seen_vote = false;
     while !(seen_alive && seen_append && seen_vote) {
         match two.event(|_| true).await {
             Delivery::Heartbeat(HeartbeatEvent::Sign { from, boot, .. }) => {
@@ -324,7 +326,8 @@ async fn a_heartbeat_arrives_behind_more_replies_than_the_inbox_holds() {
     let mut two = Node::start(2, "c", &addresses, two);
     two.is_behind.store(true, Ordering::SeqCst);
     one.connected().await;
-    let (mut outbox, groups) = (one.peers.outbox(), (1..=10_000).map(GroupId));
+    let mut outbox = one.peers.outbox();
+    let groups = (1..=10_000).map(GroupId);
     for group in groups.clone() {
         let message = Message::VoteReply {
             term: Term(2),

@@ -36,7 +36,8 @@ impl TransactionCall {
                 operation,
                 spare,
             }) => {
-                (message.transactional_id, message.spare_producer_id) = (id, spare.map(|id| id.0));
+                message.transactional_id = id;
+                message.spare_producer_id = spare.map(|id| id.0);
                 encode_operation(operation)
             }
             Self::Coordinator(TransactionRequest::List(states)) => (
@@ -58,7 +59,8 @@ impl TransactionCall {
                 (Some(write.producer), Wire::Marker(marker))
             }
         };
-        (message.producer, message.operation) = (sender.map(encode_producer), Some(operation));
+        message.producer = sender.map(encode_producer);
+        message.operation = Some(operation);
         message.encode_to_vec().into()
     }
 
@@ -117,10 +119,8 @@ impl TransactionCall {
                 return Some(Self::Participant(request(write)));
             }
         };
-        let (id, spare) = (
-            message.transactional_id,
-            message.spare_producer_id.map(ProducerId),
-        );
+        let id = message.transactional_id;
+        let spare = message.spare_producer_id.map(ProducerId);
         Some(Self::Coordinator(TransactionRequest::One {
             id,
             operation,
@@ -166,10 +166,8 @@ pub fn encode_answer(answer: TransactionAnswer) -> Bytes {
 /// Decodes a coordinator's answer. A malformed one leaves the outcome unknown.
 pub fn decode_answer(bytes: Bytes) -> TransactionAnswer {
     let listing = |it: reply::Listing| {
-        let (producer, state) = (
-            decode_producer(it.producer?)?,
-            TransactionState::named(&it.state)?,
-        );
+        let producer = decode_producer(it.producer?)?;
+        let state = TransactionState::named(&it.state)?;
         Some(TransactionListing {
             id: it.transactional_id,
             producer,

@@ -109,10 +109,9 @@ impl SendBuffer {
             while let Some(first) = self.parts.pop_front_if(|first| first.len() <= written) {
                 written -= first.len();
             }
-            self.parts
-                .front_mut()
-                .into_iter()
-                .for_each(|first| first.advance(written));
+            for first in self.parts.front_mut() {
+                first.advance(written);
+            }
         }
         Pin::new(to).poll_flush(context)
     }
@@ -131,7 +130,8 @@ pub(crate) struct FrameReader {
 
 impl FrameReader {
     pub(crate) fn new(from: impl AsyncRead + Send + Unpin + 'static) -> Self {
-        let (buffer, silence) = (BytesMut::new(), Arc::default());
+        let buffer = BytesMut::new();
+        let silence = Arc::default();
         Self {
             from: Box::new(from),
             buffer,
@@ -174,7 +174,8 @@ impl FrameReader {
         self.bytes_max = MESSAGE_BYTES_MAX;
         let mut frame: PeerFrame = take_head(&mut bytes)?;
         while !bytes.is_empty() {
-            let (number, entries) = (take_size(&mut bytes)?, take_sized(&mut bytes)?);
+            let number = take_size(&mut bytes)?;
+            let entries = take_sized(&mut bytes)?;
             let place = messages_of(&mut frame).get_mut(number).and_then(entries_of);
             *place.ok_or_else(|| {
                 invalid("log entries are attached to a type of message that cannot carry any")

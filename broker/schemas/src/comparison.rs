@@ -56,7 +56,8 @@ pub(crate) struct Comparison<'r, R: Rules> {
 
 /// Returns the incompatibilities of the `root` pair, at most [`INCOMPATIBILITIES_MAX`].
 pub(crate) fn compare<R: Rules>(rules: &R, root: R::Pair) -> ComparisonResult {
-    let (mut refuted, mut work) = (BTreeMap::new(), 0);
+    let mut refuted = BTreeMap::new();
+    let mut work = 0;
     loop {
         let mut round = Comparison {
             rules,

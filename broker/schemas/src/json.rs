@@ -34,7 +34,8 @@ pub(crate) fn parse(
     validation: Validation,
 ) -> Result<ParsedSchema, SchemaError> {
     let written = json_text::read(text)?;
-    let (draft, normal_form) = (draft_of(&written), json_text::sorted(&written));
+    let draft = draft_of(&written);
+    let normal_form = json_text::sorted(&written);
     if base_uri_bytes(&written) > BASE_URI_BYTES_MAX {
         return Err(SchemaError::Invalid(format!(
             "an `$id` is too long: together with the `$id`s of the enclosing schemas, it has more than \

@@ -14,10 +14,8 @@ pub(crate) fn read(text: &str) -> Result<Value, SchemaError> {
 
 /// Replaces `/* */` and `//` comments, which Avro's Java parser allows, with spaces. Errors keep their lines and columns.
 fn without_comments(text: &str) -> String {
-    let (mut rest, mut plain) = (
-        without_byte_order_mark(text),
-        String::with_capacity(text.len()),
-    );
+    let mut rest = without_byte_order_mark(text);
+    let mut plain = String::with_capacity(text.len());
     while let Some(start) = rest.find(['"', '/']) {
         plain.push_str(&rest[..start]);
         rest = &rest[start..];
@@ -57,7 +55,8 @@ fn string_bytes(text: &str) -> usize {
 
 /// Removes comments and the white space between tokens. Member order and the spelling of numbers are kept.
 pub(crate) fn compact(text: &str) -> String {
-    let (mut is_text, mut is_escaped) = (false, false);
+    let mut is_text = false;
+    let mut is_escaped = false;
     let stays = |one: &char| {
         let was_text = is_text;
         match one {

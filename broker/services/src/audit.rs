@@ -171,10 +171,8 @@ impl AuditLog {
         outcome: Outcome,
         why: &str,
     ) {
-        let (who, what) = (
-            (&request.principal, request.ip()),
-            (&request.listener, action, resource, why),
-        );
+        let who = (&request.principal, request.ip());
+        let what = (&request.listener, action, resource, why);
         let Some(left_out) = self
             .refusals
             .lock()
@@ -302,7 +300,8 @@ impl AuditLog {
         } else {
             AUDIT_QUEUE_MAX / 4 * 3
         };
-        let (queue, (sender, written)) = (self.queue.as_ref()?, oneshot::channel());
+        let queue = self.queue.as_ref()?;
+        let (sender, written) = oneshot::channel();
         if queue.capacity() <= places_kept
             || queue
                 .try_send(QueuedEvent {

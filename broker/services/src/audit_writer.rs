@@ -53,7 +53,8 @@ impl AuditWriter {
     /// Creates the audit topic, then appends queued events until the process stops.
     pub(crate) async fn run(self: Arc<Self>) {
         let log = &self.audit;
-        let (mut queued, mut events) = (log.queued.lock().await, Vec::new());
+        let mut queued = log.queued.lock().await;
+        let mut events = Vec::new();
         self.view.current().await;
         while log.has_topic() && self.cluster.topic(AUDIT.name).is_none() {
             let is_possible = self.view.image().feature_level >= ACCESS_LEVEL;
@@ -102,14 +103,10 @@ impl AuditWriter {
     /// Appends a batch of events on this broker. Returns `None` unless it leads the audit topic and the batch commits.
     pub async fn append_audit(&self, bytes: Bytes) -> Option<()> {
         let topic = self.cluster.topic(AUDIT.name)?;
-        let (writable, group) = (
-            Writable::by_brokers(&topic),
-            self.partitions.find(&topic, 0).ok()?.group,
-        );
-        let (info, deadline) = (
-            batch::validate(&bytes).ok()?,
-            self.clock.after(limits::FORWARD_TIMEOUT),
-        );
+        let writable = Writable::by_brokers(&topic);
+        let group = self.partitions.find(&topic, 0).ok()?.group;
+        let info = batch::validate(&bytes).ok()?;
+        let deadline = self.clock.after(limits::FORWARD_TIMEOUT);
         let (sender, reply) = oneshot::channel();
         let arrival = Arrival {
             at: self.clock.monotonic(),

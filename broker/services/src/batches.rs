@@ -212,7 +212,8 @@ mod tests {
                 }
                 builder.build()
             };
-            let (keyed, keyless) = (batch(&[Some(b"a"), Some(b"")]), batch(&[Some(b"a"), None]));
+            let keyed = batch(&[Some(b"a"), Some(b"")]);
+            let keyless = batch(&[Some(b"a"), None]);
             for policy in ["compact", "compact,delete"] {
                 assert!(validate(&configs(policy), NOW, &keyed).is_ok());
                 let refused = Err(BatchError::Record {

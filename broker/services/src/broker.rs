@@ -252,15 +252,14 @@ impl Broker {
         ));
         tasks.spawn(Arc::clone(&self.health).catch_up());
         tasks.spawn(Arc::clone(&self.copy_checks).run());
-        let (groups, replicas) = (Arc::clone(&self.groups), Arc::clone(&self.replicas));
+        let groups = Arc::clone(&self.groups);
+        let replicas = Arc::clone(&self.replicas);
         tasks.spawn(Arc::clone(&self.inspection).record_history(groups, replicas));
         tasks.spawn(Arc::clone(&self.partitions).forget_deleted_traffic());
         tasks.spawn(partition_reports::deliver_all(Arc::clone(&self.cluster)));
-        let (node, view, cluster) = (
-            self.identity.node(),
-            Arc::clone(&self.view),
-            Arc::clone(&self.cluster),
-        );
+        let node = self.identity.node();
+        let view = Arc::clone(&self.view);
+        let cluster = Arc::clone(&self.cluster);
         tasks.spawn(async move {
             view.catch_up(node, limits::CATCH_UP_WAIT).await;
             cluster.stock_producer_ids().await;

@@ -77,7 +77,8 @@ impl BrokerLiveness {
 
     /// Returns a snapshot of which brokers are up. It comes from the cache if no leader, peer or metadata has changed.
     pub fn snapshot(&self) -> Arc<LivenessSnapshot> {
-        let (change, now) = (self.view.change_count(), self.clock.monotonic());
+        let change = self.view.change_count();
+        let now = self.clock.monotonic();
         let mut last = self.last.lock();
         if let Some((known, made, outlook)) = &*last
             && *known == change
@@ -91,7 +92,9 @@ impl BrokerLiveness {
     }
 
     fn take_snapshot(&self, now: Monotonic) -> LivenessSnapshot {
-        let (own, view, image) = (self.identity.node(), &self.view, self.view.image());
+        let own = self.identity.node();
+        let view = &self.view;
+        let image = self.view.image();
         let brokers: BTreeSet<NodeId> = image.brokers.keys().copied().collect();
         let fenced = timed_out(&brokers, self.session_timeout, |node| {
             if node == own {
@@ -186,7 +189,8 @@ impl BrokerLiveness {
         if rack.is_empty() {
             return from_leader;
         }
-        let (own, image) = (self.identity.node(), self.view.image());
+        let own = self.identity.node();
+        let image = self.view.image();
         let leader = self
             .view
             .leader(record.group)

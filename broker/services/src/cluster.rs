@@ -206,7 +206,9 @@ impl Cluster {
     /// Rejects a command that assigns replicas to a broker that is down, because the reassignment would wait for that
     /// broker indefinitely. Unknown brokers pass this check, and the controller rejects them.
     fn check_brokers_are_up(&self, command: &ControllerCommand) -> Result<(), Refused> {
-        let (own, alive, image) = (self.identity.node(), self.view.alive(), self.view.image());
+        let own = self.identity.node();
+        let alive = self.view.alive();
+        let image = self.view.image();
         let coming;
         let assignment = match command {
             ControllerCommand::CreateTopic { assignment, .. }
@@ -275,13 +277,15 @@ impl Cluster {
         self.check_brokers_are_up(command)?;
         let mut alive = self.view.alive();
         alive.insert(self.identity.node());
-        let (partitions, replication) = (self.new_topics.partitions, self.default_replication());
+        let partitions = self.new_topics.partitions;
+        let replication = self.default_replication();
         let defaults = TopicDefaults {
             partitions,
             replication,
         };
         let conditions = self.view.conditions();
-        let (image, quorum) = (&self.view.image(), Quorum::default());
+        let image = &self.view.image();
+        let quorum = Quorum::default();
         let situation = Situation {
             image,
             alive: &alive,
@@ -548,7 +552,8 @@ pub(crate) mod tests {
         let shards = Shards::new(vec![sender]);
         let here = shards.clone();
         let decide = move || {
-            let (mut submissions, mut completions) = (Vec::new(), Vec::new());
+            let mut submissions = Vec::new();
+            let mut completions = Vec::new();
             for answer in answers {
                 while submissions.is_empty() {
                     receiver.take(1, &mut submissions, &mut completions);

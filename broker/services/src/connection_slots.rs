@@ -267,7 +267,8 @@ mod tests {
     #[test]
     fn the_longest_idle_connection_is_evicted_and_an_active_one_is_not() {
         let places = ConnectionSlots::with_idle_min(2, Duration::ZERO);
-        let (one, two) = (places.take().unwrap(), places.take().unwrap());
+        let one = places.take().unwrap();
+        let two = places.take().unwrap();
         one.mark_active();
         let three = places.take().unwrap();
         assert!(!is_evicted(&one) && is_evicted(&two) && !is_evicted(&three));

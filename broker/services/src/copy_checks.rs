@@ -66,7 +66,8 @@ impl CopyChecks {
 
     /// Verifies the remaining replicas of each partition led here that is about to lower its replication factor.
     pub(crate) async fn run(self: Arc<Self>) {
-        let (mut running, requests) = (JoinSet::new(), Arc::new(Semaphore::new(REQUESTS_MAX)));
+        let mut running = JoinSet::new();
+        let requests = Arc::new(Semaphore::new(REQUESTS_MAX));
         loop {
             for check in self.view.copy_checks.take().await {
                 running.spawn(Arc::clone(&self).verify_copies(check, Arc::clone(&requests)));
@@ -79,7 +80,8 @@ impl CopyChecks {
         let CopyCheck {
             group, assignment, ..
         } = check;
-        let (mut unverified, mut pause) = (check.nodes.clone(), PAUSE_MIN);
+        let mut unverified = check.nodes.clone();
+        let mut pause = PAUSE_MIN;
         while self.is_awaited(&check) {
             let permit = requests.acquire().await;
             for node in std::mem::take(&mut unverified) {
@@ -184,7 +186,8 @@ impl CopyChecks {
         self: &Arc<Self>,
         key @ (group, _): (GroupId, u64),
     ) -> watch::Receiver<ScrubState> {
-        let ((sender, state), checks) = (watch::channel(ScrubState::Running), Arc::clone(self));
+        let (sender, state) = watch::channel(ScrubState::Running);
+        let checks = Arc::clone(self);
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(async move {
             match checks.scrub(group).await {
                 Ok(true) => {

@@ -111,9 +111,9 @@ impl DiskLossCheck {
             .terms_here(Index::ZERO)
             .await
             .map(|told| (self.identity.node(), told));
-        others
-            .chain(own)
-            .for_each(|(from, told)| survey.add(from, told));
+        for (from, told) in others.chain(own) {
+            survey.add(from, told);
+        }
         why_irreplaceable(&image, node, |partition| {
             survey.is_led_without(partition.group, node)
         })

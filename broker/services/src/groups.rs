@@ -57,7 +57,8 @@ impl GroupCoordinators {
         config: GroupsConfig,
         threads: &Arc<MachineThreads>,
     ) -> Self {
-        let (view, own) = (Arc::clone(&links.view), links.own);
+        let view = Arc::clone(&links.view);
+        let own = links.own;
         let machines = Arc::new(Machines::new(links, kind(&config), threads));
         Self {
             config,
@@ -117,7 +118,8 @@ impl GroupCoordinators {
     pub async fn list(&self, list: &ListGroups) -> (CoordinatedGroups, Option<GroupError>) {
         let topic = self.topic();
         let partitions = topic.iter().flat_map(|topic| &topic.partitions);
-        let (mut found, mut refused) = (CoordinatedGroups::default(), None);
+        let mut found = CoordinatedGroups::default();
+        let mut refused = None;
         for (partition, number) in partitions.zip(0..) {
             if self.leader_of(partition) != Some(self.own) {
                 continue;

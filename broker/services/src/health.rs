@@ -165,16 +165,14 @@ impl Health {
 
     /// Returns the reasons against stopping this broker: the partitions that would be left with too few replicas.
     pub async fn not_safe_to_stop(&self) -> Vec<String> {
-        let (votes, coordinator) = (
-            self.votes_elsewhere().await,
-            self.replicas.report(GroupId::COORDINATOR).await,
-        );
-        let (own, outlook, image) = (
-            self.identity.node(),
-            self.liveness.snapshot(),
-            self.view.image(),
-        );
-        let (mut last, mut majority, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
+        let votes = self.votes_elsewhere().await;
+        let coordinator = self.replicas.report(GroupId::COORDINATOR).await;
+        let own = self.identity.node();
+        let outlook = self.liveness.snapshot();
+        let image = self.view.image();
+        let mut last = Vec::new();
+        let mut majority = Vec::new();
+        let mut unknown = Vec::new();
         let mut judge = |record: &PartitionRecord, name: &dyn Fn() -> String| {
             // A replica that is closed here is already unavailable.
             if self.view.failure(record.group).is_some() {
@@ -266,7 +264,8 @@ impl Health {
     /// An offline replica is reported in the cluster's health, but does not keep this broker from being ready.
     pub(crate) async fn catch_up(self: Arc<Self>) {
         self.view.current().await;
-        let (own, image) = (self.identity.node(), self.view.image());
+        let own = self.identity.node();
+        let image = self.view.image();
         let mut behind = BTreeMap::new();
         for topic in image.topics.iter() {
             for (record, at) in topic.partitions.iter().zip(0..) {
@@ -278,7 +277,8 @@ impl Health {
         let mut changes = self.view.changes();
         loop {
             changes.borrow_and_update();
-            let (mut left, mut names) = (BTreeMap::new(), BTreeMap::new());
+            let mut left = BTreeMap::new();
+            let mut names = BTreeMap::new();
             let image = self.view.image();
             for (group, (topic, at, name)) in behind {
                 // The topic may have been deleted, or the replica moved away.
@@ -308,7 +308,8 @@ impl Health {
     }
 
     async fn progress(&self, record: &PartitionRecord) -> Progress {
-        let (group, own) = (record.group, self.identity.node());
+        let group = record.group;
+        let own = self.identity.node();
         if self.view.failure(group).is_some() {
             return Progress::CaughtUp;
         }

@@ -130,9 +130,11 @@ impl Inspection {
         nodes: impl IntoIterator<Item = NodeId>,
         inquiry: &Inquiry,
     ) -> BTreeMap<NodeId, Result<T, String>> {
-        let (mut asked, mut answers) = (JoinSet::new(), BTreeMap::new());
+        let mut asked = JoinSet::new();
+        let mut answers = BTreeMap::new();
         for node in nodes {
-            let (inspection, inquiry) = (Arc::clone(self), inquiry.clone());
+            let inspection = Arc::clone(self);
+            let inquiry = inquiry.clone();
             asked.spawn(async move {
                 (
                     node,

@@ -138,7 +138,8 @@ where
 
     /// Starts and stops state machines so that one runs for each local replica that has records.
     pub(crate) fn reconcile(&self) {
-        let (view, mut topics) = (&self.links.view, self.bound.lock());
+        let view = &self.links.view;
+        let mut topics = self.bound.lock();
         let image = view.image();
         for id in image.topics.changed_since(&topics.examined) {
             match image

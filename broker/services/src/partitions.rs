@@ -163,7 +163,8 @@ impl Partitions {
     /// Frees the counters and histograms of deleted topics in the background, so that they are freed even if the
     /// metrics are never scraped.
     pub(crate) async fn forget_deleted_traffic(self: Arc<Self>) {
-        let (mut changes, mut known) = (self.view.changes(), self.view.image());
+        let mut changes = self.view.changes();
+        let mut known = self.view.image();
         while changes.changed().await.is_ok() {
             let image = self.view.image();
             if image.applied != known.applied && image.deleted_groups != known.deleted_groups {

@@ -146,10 +146,8 @@ impl ReplicaQueries {
     /// Returns the Raft terms of this broker's running replicas. Returns `None` if this broker has not applied the
     /// metadata through the index `applied`.
     pub async fn terms_here(&self, applied: Index) -> Option<ReplicaTerms> {
-        let (image, own) = (
-            Some(self.view.image()).filter(|image| image.applied >= applied)?,
-            self.identity.node(),
-        );
+        let image = Some(self.view.image()).filter(|image| image.applied >= applied)?;
+        let own = self.identity.node();
         let here = image
             .topics
             .iter()
@@ -204,7 +202,8 @@ impl ReplicaQueries {
         &self,
         partitions: impl Iterator<Item = GroupId>,
     ) -> Vec<(GroupId, Offset)> {
-        let (partitions, mut ends): (Vec<GroupId>, _) = (partitions.collect(), Vec::new());
+        let partitions: Vec<GroupId> = partitions.collect();
+        let mut ends = Vec::new();
         for report in self.reports(&partitions).await {
             if let ReplicaReport::Open(found) = report {
                 ends.push((found.group, found.high_watermark));
@@ -280,7 +279,8 @@ mod tests {
 
     #[test]
     fn the_leader_and_open_caught_up_replicas_are_in_sync() {
-        let (view, group) = (NodeView::default(), GroupId(3));
+        let view = NodeView::default();
+        let group = GroupId(3);
         let nodes = |nodes: &[u32]| nodes.iter().copied().map(NodeId).collect::<Vec<_>>();
         let record = PartitionRecord {
             group,

@@ -167,7 +167,8 @@ impl SchemaRegistry {
             return Ok(schema.text.clone());
         }
         let image = self.view.image();
-        let (context, schema) = (context.to_owned(), Arc::clone(schema));
+        let context = context.to_owned();
+        let schema = Arc::clone(schema);
         let describe = move |_: &CancellationToken| {
             let others = referenced(&image.schemas, &context, &schema.references)?;
             match parse(
@@ -234,7 +235,8 @@ impl SchemaRegistry {
         deleted: Deleted,
         deadline: Option<Monotonic>,
     ) -> Result<RegisteredSchema, SchemaRefusal> {
-        let (image, subject) = (self.current(deadline).await?, subject.to_owned());
+        let image = self.current(deadline).await?;
+        let subject = subject.to_owned();
         let search = move |cancelled: &CancellationToken| {
             let numbers = versions(&image.schemas, &subject, deleted)?
                 .into_keys()
@@ -368,7 +370,8 @@ fn referenced(
     context: &str,
     references: &[SchemaReference],
 ) -> Result<Vec<(String, Arc<Schema>)>, SchemaRefusal> {
-    let (mut found, mut seen) = (Vec::new(), HashSet::new());
+    let mut found = Vec::new();
+    let mut seen = HashSet::new();
     // A depth-first stack. The flag is true once the reference's own dependencies have been pushed.
     let mut waiting: Vec<(SchemaReference, bool)> = references
         .iter()
@@ -449,7 +452,8 @@ mod tests {
         let cluster = Arc::new(cluster(directory.path(), NodeId(1), String::new(), answers));
         let view = Arc::clone(&cluster.view);
         let image = |applied| {
-            let (applied, feature_level) = (Index(applied), SCHEMAS_LEVEL);
+            let applied = Index(applied);
+            let feature_level = SCHEMAS_LEVEL;
             Arc::new(MetadataImage {
                 applied,
                 feature_level,

@@ -84,7 +84,8 @@ impl Tables {
         let memory = Arc::new(MemoryBudget::new(
             options.memory_bytes.unwrap_or(host::usable_memory() / 2),
         ));
-        let (for_etcd, for_redis) = (Arc::clone(&memory), Arc::clone(&memory));
+        let for_etcd = Arc::clone(&memory);
+        let for_redis = Arc::clone(&memory);
         let etcd = replicas(
             (node, threads, router),
             |topic| TableKind::of(&topic.configs) == Some(TableKind::Etcd),
@@ -100,7 +101,8 @@ impl Tables {
             |topic| TableKind::of(&topic.configs).is_some_and(TableKind::is_redis),
             Box::new(move |_, partition| Region::new(partition, Arc::clone(&for_redis))),
         );
-        let (cluster, stop) = (Arc::clone(cluster), node.stop.clone());
+        let cluster = Arc::clone(cluster);
+        let stop = node.stop.clone();
         let (redis_steps, splits, creation) = Default::default();
         Self {
             options,
@@ -233,8 +235,8 @@ impl Tables {
         {
             if let redis::Outcome::Usage(region) = outcome {
                 let usage = usages.entry(name).or_default();
-                (usage.bytes, usage.quota_bytes) =
-                    (usage.bytes.max(region.bytes), region.quota_bytes);
+                usage.bytes = usage.bytes.max(region.bytes);
+                usage.quota_bytes = region.quota_bytes;
                 usage.keys += region.keys;
             }
         }

@@ -84,11 +84,10 @@ impl TransactionCoordinators {
         cluster: &Arc<Cluster>,
         groups: &Arc<GroupCoordinators>,
     ) -> Self {
-        let (links, counts) = (EngineHandles::of(node), Arc::<TransactionCounts>::default());
-        let (markers, shared) = (
-            Arc::new(Markers::new(links.clone(), router, groups)),
-            Arc::clone(&counts),
-        );
+        let links = EngineHandles::of(node);
+        let counts = Arc::<TransactionCounts>::default();
+        let markers = Arc::new(Markers::new(links.clone(), router, groups));
+        let shared = Arc::clone(&counts);
         let kind = MachineKind {
             name: "transaction coordinator",
             is_bound_to: is_state_topic,
@@ -98,8 +97,9 @@ impl TransactionCoordinators {
             make: Box::new(move |_, _| Transactions::new(config, Arc::clone(&shared))),
         };
         let machines = Arc::new(Machines::new(links.clone(), kind, threads));
-        let (router, cluster, groups) =
-            (Arc::clone(router), Arc::clone(cluster), Arc::clone(groups));
+        let router = Arc::clone(router);
+        let cluster = Arc::clone(cluster);
+        let groups = Arc::clone(groups);
         Self {
             config,
             counts,
@@ -132,7 +132,8 @@ impl TransactionCoordinators {
         if let Some(partition) = self.partition_of(id) {
             return Ok(partition);
         }
-        let (view, image) = (&self.links.view, self.links.view.image());
+        let view = &self.links.view;
+        let image = self.links.view.image();
         if view.may_lack_topics(self.links.own) {
             return Err(not_yet());
         }

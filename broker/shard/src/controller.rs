@@ -104,7 +104,8 @@ impl Controller {
 
     /// Returns the cluster metadata as it would be if every entry in the log committed.
     fn with_pending(&self, tail: &Tail) -> MetadataImage {
-        let (mut planned, mut snapshots) = ((*self.image).clone(), self.snapshots.clone());
+        let mut planned = (*self.image).clone();
+        let mut snapshots = self.snapshots.clone();
         for entry in tail.pending() {
             // An invalid record raises its alarm only when it commits.
             apply_entry(&mut planned, &mut snapshots, entry, |_| {});
@@ -120,7 +121,8 @@ impl Controller {
     /// Applies `records`, which were proposed as one entry, to the metadata image that includes uncommitted records.
     fn proposed(&mut self, entry: EntryId, records: &[MetadataRecord]) {
         if let Some(planned) = &mut self.planned {
-            (planned.applied, planned.term) = (entry.index, entry.term);
+            planned.applied = entry.index;
+            planned.term = entry.term;
             for record in records {
                 let applied = apply::apply(planned, record);
                 debug_assert_eq!(applied, Ok(()), "a planned record must apply");
@@ -134,7 +136,8 @@ impl Controller {
         self.planned = None;
         self.down_voters.clear();
         self.rebuild_check = None;
-        (self.balance_due, self.balanced) = (None, Index::ZERO);
+        self.balance_due = None;
+        self.balanced = Index::ZERO;
         self.refuse_from(Index::ZERO, &ControllerError::OutcomeUnknown, effects);
         for parked in self.unconfirmed.take_from(Index::ZERO) {
             effects.push(answer(

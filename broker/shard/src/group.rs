@@ -250,7 +250,8 @@ impl Group {
             .map(|changes| changes.wish);
         let is_news = (&self.wanted, self.pending_assignment) != (&wanted, wish);
         if is_news {
-            (self.wanted, self.pending_assignment) = (wanted, wish);
+            self.wanted = wanted;
+            self.pending_assignment = wish;
             self.reported = None;
             self.copy_check = PendingCopyCheck::of(partition);
         }
@@ -336,7 +337,9 @@ impl Group {
         };
         let raft = Raft::new(self.raft_config(turn.config), recovered, turn.now.monotonic);
         // Always report the opening, so that the broker's view lists the group even without a leader.
-        let (group, term, role) = (self.id, raft.term(), raft.role());
+        let group = self.id;
+        let term = raft.term();
+        let role = raft.role();
         self.stage = Stage::Open(Box::new(raft));
         turn.effects.push(Effect::LeaderChanged {
             group,
@@ -499,7 +502,8 @@ impl Group {
             again,
         }));
         self.announce_step_down(turn);
-        let (group, role) = (self.id, Role::Follower);
+        let group = self.id;
+        let role = Role::Follower;
         turn.effects.push(Effect::LeaderChanged {
             group,
             term,
@@ -609,11 +613,9 @@ impl Group {
 
     /// Describes the replica for operators. `partition` is `None` for the metadata group.
     pub fn describe(&self, partition: Option<(TopicId, PartitionIndex)>) -> ReplicaDescription {
-        let (start_offset, high_watermark, end_offset) = (
-            self.tail.start_offset(),
-            self.tail.high_watermark(),
-            self.tail.end_offset(),
-        );
+        let start_offset = self.tail.start_offset();
+        let high_watermark = self.tail.high_watermark();
+        let end_offset = self.tail.end_offset();
         let unopened = |term, membership, failure| ReplicaDescription {
             group: self.id,
             partition,

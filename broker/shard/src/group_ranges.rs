@@ -15,7 +15,8 @@ pub struct GroupRanges {
 impl GroupRanges {
     /// Adds a group, unless it is already in the set.
     pub fn insert(&mut self, group: GroupId) {
-        let (mut from, mut up_to) = (group.get(), group.get().saturating_add(1));
+        let mut from = group.get();
+        let mut up_to = group.get().saturating_add(1);
         if self.contains(group) || from == up_to {
             return;
         }

@@ -347,7 +347,8 @@ impl HeartbeatMonitor {
         {
             self.graces.remove(&(grace, node));
             if let Some(peer) = self.peers.get_mut(&node) {
-                (peer.grace, peer.heard) = (None, None);
+                peer.grace = None;
+                peer.heard = None;
                 peer.update_liveness(node, beats);
             }
         }
@@ -387,7 +388,8 @@ impl HeartbeatMonitor {
         let clock_off = self.wall.is_doubted();
         let stuck = self.stuck(monotonic, &vitals);
         let slow = self.is_slow(monotonic, &vitals);
-        let (shards, replicas_max) = (self.shards, self.replicas_max);
+        let shards = self.shards;
+        let replicas_max = self.replicas_max;
         let feature_level_max = FEATURE_LEVEL_MAX;
         let condition = Condition {
             shards,
@@ -419,7 +421,8 @@ impl HeartbeatMonitor {
         let has_listened =
             monotonic.since(self.began.max(self.awake_since)) >= self.timings.heartbeat_timeout;
         beats.extend(self.peers.iter_mut().map(|(to, peer)| {
-            let (deaf, condition) = (has_listened && peer.heard.is_none(), condition.clone());
+            let deaf = has_listened && peer.heard.is_none();
+            let condition = condition.clone();
             let back = |(sent, came)| Echo {
                 sent,
                 held: monotonic.since(came),

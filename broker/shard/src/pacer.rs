@@ -165,9 +165,11 @@ mod tests {
     /// Returns the MiB sent in the last of 40 seconds of catch-up. `latency_ms` maps the rate in MiB/s to the commit
     /// latency.
     fn settles_at(latency_ms: impl Fn(u64) -> Option<u64>) -> u64 {
-        let (mut pacer, mut sent) = (Pacer::default(), 0);
+        let mut pacer = Pacer::default();
+        let mut sent = 0;
         for ms in (0..42_000).step_by(10) {
-            let (now, catches_up) = (Monotonic(ms * 1000), ms >= 2000);
+            let now = Monotonic(ms * 1000);
+            let catches_up = ms >= 2000;
             if let Some(latency) = latency_ms(if catches_up { pacer.rate >> 20 } else { 0 }) {
                 pacer.observe(now, Duration::from_millis(latency));
             }

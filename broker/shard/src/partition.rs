@@ -167,7 +167,8 @@ impl Partition {
     /// Fails all waiting requests when this replica steps down.
     pub fn follows<P>(&mut self, leader: Option<NodeId>, context: &mut Context<'_, '_, P>) {
         self.received = Index::ZERO;
-        let (term, effects) = (context.term(), context.effects());
+        let term = context.term();
+        let effects = context.effects();
         self.refuse_produces(&ProduceError::LeadershipLost { leader }, effects);
         self.refuse_deletions_from(
             Index::ZERO,

@@ -129,7 +129,8 @@ mod tests {
 
     #[test]
     fn a_clock_jump_is_detected_before_the_next_periodic_check() {
-        let (mut peers, timings) = (Peers::default(), Timings::default());
+        let mut peers = Peers::default();
+        let timings = Timings::default();
         let at = |ms| Now {
             wall: raftline_proto::time::Timestamp(ms),
             ..Now::default()

@@ -226,7 +226,8 @@ impl Replica {
         if let Some(partition) = self.kind.partition_mut() {
             partition.update_pacer(turn.pacer, &status, turn.now.monotonic);
         }
-        let (mut outputs, mut held) = (core::mem::take(turn.outputs), Vec::new());
+        let mut outputs = core::mem::take(turn.outputs);
+        let mut held = Vec::new();
         outputs.retain_mut(|output| {
             let Output::Replicate {
                 to,
@@ -373,7 +374,9 @@ impl Replica {
         self.apply(commit_hint, turn);
         self.group.open(found, memberships, commit_hint, turn);
         self.with_kind(turn, GroupKind::opened);
-        let (own, group, peers) = (self.group.node, self.group.id, turn.peers);
+        let own = self.group.node;
+        let group = self.group.id;
+        let peers = turn.peers;
         let reached = |node: &NodeId| *node != own && peers.reaches(*node, group);
         for node in peers.alive().iter().copied().filter(reached) {
             self.step(Input::PeerUp { node }, turn);
@@ -561,7 +564,8 @@ mod tests {
     ) -> (Replica, Vec<Effect<()>>) {
         let config = ShardConfig::alone(NODE);
         let peers = Peers::new(NODE);
-        let (mut outputs, mut effects) = (Vec::new(), Vec::new());
+        let mut outputs = Vec::new();
+        let mut effects = Vec::new();
         let mut turn = Turn {
             now: Now::default(),
             config: &config,
@@ -640,7 +644,9 @@ mod tests {
                 role: BatchRole::Plain,
             };
             let deadline = Monotonic(1_000_000);
-            let (request, group, in_term) = (REQUEST, GroupId(1), None);
+            let request = REQUEST;
+            let group = GroupId(1);
+            let in_term = None;
             let produce = ProduceRequest {
                 request,
                 group,

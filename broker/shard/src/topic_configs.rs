@@ -496,10 +496,8 @@ pub fn valid_timestamp_range(
         return None;
     }
     let ms = |key: &ConfigKey| key.integer(configs).unwrap_or(i64::MAX);
-    let (before, after) = (
-        ms(&MESSAGE_TIMESTAMP_BEFORE_MAX_MS),
-        ms(&MESSAGE_TIMESTAMP_AFTER_MAX_MS),
-    );
+    let before = ms(&MESSAGE_TIMESTAMP_BEFORE_MAX_MS);
+    let after = ms(&MESSAGE_TIMESTAMP_AFTER_MAX_MS);
     let is_bounded = before < i64::MAX || after < i64::MAX;
     let bounds = (
         Timestamp(now.get().saturating_sub(before)),
@@ -557,8 +555,8 @@ pub fn changed_list(
     words: &str,
     change: ListChange,
 ) -> Option<String> {
-    let (mut changed, words): (Vec<&str>, Vec<&str>) =
-        (list(value).collect(), list(words).collect());
+    let mut changed: Vec<&str> = list(value).collect();
+    let words: Vec<&str> = list(words).collect();
     match change {
         ListChange::Append => {
             for word in words {

@@ -234,7 +234,8 @@ impl State for Region {
     }
 
     fn clear(&mut self) {
-        (self.db, self.integrity) = (Database::default(), Integrity::Exact);
+        self.db = Database::default();
+        self.integrity = Integrity::Exact;
         self.changes.clear();
     }
 }
@@ -347,7 +348,8 @@ impl Machine for Region {
         if let Some(leader) = self.leader.as_mut().filter(|_| routed != self.routed) {
             leader.upkeep_at = Some(Monotonic::ZERO);
         }
-        (self.routed, self.quota_bytes) = (routed, quota_bytes(configs));
+        self.routed = routed;
+        self.quota_bytes = quota_bytes(configs);
         self.changes.track(
             map.split_of(self.partition)
                 .map(|split| split.slots.clone()),

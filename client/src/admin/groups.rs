@@ -129,7 +129,8 @@ impl Admin {
         }
         for (partition, (start, end)) in self.ranges(partitions.keys().cloned()).await {
             if let Some(found) = partitions.get_mut(&partition) {
-                (found.start, found.end) = (Some(start), Some(end));
+                found.start = Some(start);
+                found.end = Some(end);
             }
         }
         Ok(GroupDescription {

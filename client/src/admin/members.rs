@@ -70,7 +70,8 @@ impl Admin {
             .map(|node| node.get())
             .collect();
         self.request(&question, Recipient::Controller, |mut stub| {
-            let (topic, replicas) = (topic.to_owned(), replicas.clone());
+            let topic = topic.to_owned();
+            let replicas = replicas.clone();
             let request = api::MovePartitionRequest {
                 topic,
                 partition: partition.0,
@@ -93,11 +94,10 @@ impl Admin {
         broker: &BrokerInfo,
         removal: Removal,
     ) -> Result<(), AdminError> {
-        let (node, incarnation) = (broker.node, broker.incarnation.clone());
-        let (is_lost, accepts_loss) = (
-            removal != Removal::Drained,
-            removal == Removal::LostWithRecords,
-        );
+        let node = broker.node;
+        let incarnation = broker.incarnation.clone();
+        let is_lost = removal != Removal::Drained;
+        let accepts_loss = removal == Removal::LostWithRecords;
         let request = api::RemoveBrokerRequest {
             node,
             is_lost,

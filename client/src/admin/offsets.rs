@@ -37,8 +37,8 @@ impl Admin {
         partitions: &[TopicPartition],
     ) -> Result<Vec<CommittedOffset>, AdminError> {
         let question = format!("get the committed offsets of group `{group}`");
-        let (mut offsets, require_stable) =
-            (Vec::new(), self.isolation == Isolation::ReadCommitted);
+        let mut offsets = Vec::new();
+        let require_stable = self.isolation == Isolation::ReadCommitted;
         // An empty list requests all offsets at once.
         let parts = partitions.chunks(OFFSETS_PER_REQUEST).map(by_topic);
         let parts = if partitions.is_empty() {

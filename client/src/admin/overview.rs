@@ -25,7 +25,8 @@ impl Admin {
             .iter()
             .filter(|broker| broker.node != first.answering_node)
         {
-            let (cluster, address) = (self.cluster.clone(), broker.grpc_address.clone());
+            let cluster = self.cluster.clone();
+            let address = broker.grpc_address.clone();
             let request = MetadataRequest {
                 topics: topics.clone(),
                 auto_create: false,

@@ -57,7 +57,8 @@ impl Admin {
         schema: SchemaText,
         version: Option<u32>,
     ) -> Result<Vec<String>, AdminError> {
-        let (subject, version) = (subject.to_owned(), version.unwrap_or_default());
+        let subject = subject.to_owned();
+        let version = version.unwrap_or_default();
         let request = api::CheckSchemaRequest {
             subject,
             schema: Some(schema.convert()),
@@ -153,7 +154,8 @@ impl Admin {
         version: Option<u32>,
         permanent: bool,
     ) -> Result<Vec<u32>, AdminError> {
-        let (subject, version) = (subject.to_owned(), version.unwrap_or_default());
+        let subject = subject.to_owned();
+        let version = version.unwrap_or_default();
         let request = api::DeleteSchemaRequest {
             subject,
             version,

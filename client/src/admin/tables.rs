@@ -37,10 +37,8 @@ impl TableKind {
     /// Returns a topic's kind, or `None` if it is not a table.
     #[must_use]
     pub fn of(topic: &TopicInfo) -> Option<Self> {
-        let (name, regions) = (
-            topic.configs.get(KIND_CONFIG)?.trim(),
-            u32::try_from(topic.partitions.len()).ok()?,
-        );
+        let name = topic.configs.get(KIND_CONFIG)?.trim();
+        let regions = u32::try_from(topic.partitions.len()).ok()?;
         [Self::Etcd, Self::Redis, Self::ShardedRedis { regions }]
             .into_iter()
             .find(|kind| kind.name() == name)

@@ -170,7 +170,8 @@ impl Admin {
         of: &TopicPartition,
         up_to: Offset,
     ) -> Result<Offset, AdminError> {
-        let (topic, partition) = (&*of.topic, of.partition);
+        let topic = &*of.topic;
+        let partition = of.partition;
         let request = &api::DeleteRecordsRequest {
             topic: topic.to_owned(),
             partition: partition.0,

@@ -174,7 +174,8 @@ impl Admin {
         partition: PartitionIndex,
         producer_id: u64,
     ) -> Result<(), AdminError> {
-        let (topic, partition) = (topic.to_owned(), partition.0);
+        let topic = topic.to_owned();
+        let partition = partition.0;
         self.abort_in_partition(&api::AbortPartitionTransactionRequest {
             topic,
             partition,
@@ -195,7 +196,8 @@ impl Admin {
         partition: PartitionIndex,
         producer_id: u64,
     ) -> Result<(), AdminError> {
-        let (topic, partition) = (topic.to_owned(), partition.0);
+        let topic = topic.to_owned();
+        let partition = partition.0;
         self.abort_in_partition(&api::AbortPartitionTransactionRequest {
             topic,
             partition,
@@ -209,7 +211,8 @@ impl Admin {
         &self,
         request: &api::AbortPartitionTransactionRequest,
     ) -> Result<(), AdminError> {
-        let (topic, partition) = (&*request.topic, PartitionIndex(request.partition));
+        let topic = &*request.topic;
+        let partition = PartitionIndex(request.partition);
         let question = format!("abort a transaction in topic `{topic}` partition {partition}");
         self.request(
             &question,

@@ -178,7 +178,8 @@ impl Subscription {
     fn handle_call_failure(&self, status: &tonic::Status) -> StreamEnd {
         match final_refusal(status) {
             Some(refusal) if refusal.code == ErrorCode::NotAuthorized => {
-                let (topic, partition) = (self.topic.to_string(), self.partition);
+                let topic = self.topic.to_string();
+                let partition = self.partition;
                 StreamEnd::Failed(ConsumeError::Refused {
                     topic,
                     partition,

@@ -152,7 +152,8 @@ impl Membership {
 
     /// Runs until the handle is closed or dropped, and then leaves the group.
     pub(super) async fn run(mut self) {
-        let (mut next_beat, mut news) = (clock::monotonic(), Box::pin(self.wait_for_change()));
+        let mut next_beat = clock::monotonic();
+        let mut news = Box::pin(self.wait_for_change());
         loop {
             let beats = matches!(
                 self.state,
@@ -192,12 +193,10 @@ impl Membership {
     /// Returns a future that resolves when the group coordinator has a change for this member. The long poll behind it
     /// does not change the member's epoch, so offsets can be committed while it is pending.
     fn wait_for_change(&self) -> impl Future<Output = ()> + use<> {
-        let (admin, state, group, member_id) = (
-            self.admin.clone(),
-            self.state,
-            self.group.clone(),
-            self.member_id.clone(),
-        );
+        let admin = self.admin.clone();
+        let state = self.state;
+        let group = self.group.clone();
+        let member_id = self.member_id.clone();
         async move {
             let MemberState::Joined {
                 epoch: member_epoch,

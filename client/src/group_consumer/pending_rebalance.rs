@@ -33,7 +33,8 @@ impl PendingRebalance {
             .revoke_timeout
             .min(config.rebalance_timeout / 2)
             .min(crate::limits::REVOKE_TIMEOUT_MAX);
-        let (deadline, mut hook) = (clock::monotonic() + patience, JoinSet::new());
+        let deadline = clock::monotonic() + patience;
+        let mut hook = JoinSet::new();
         let positions = watch::Sender::default();
         if let Some(listener) = &config.on_rebalance {
             hook.spawn(listener.0(Rebalance {

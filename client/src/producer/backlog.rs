@@ -91,10 +91,8 @@ impl Backlog {
     /// Removes a request whose response arrived at `now`, and records how long that took.
     pub(super) fn answered(&mut self, id: u64, now: Instant) -> Option<Request> {
         let request = self.remove(id)?;
-        let (load, took) = (
-            self.brokers.get_mut(&request.node)?,
-            now.saturating_duration_since(request.sent_at),
-        );
+        let load = self.brokers.get_mut(&request.node)?;
+        let took = now.saturating_duration_since(request.sent_at);
         let fastest = *load
             .fastest
             .insert(load.fastest.map_or(took, |fastest| fastest.min(took)));
@@ -150,10 +148,12 @@ mod tests {
 
     #[test]
     fn linger_depends_only_on_the_backlog_of_the_same_broker() {
-        let (mut backlog, busy, other) = (Backlog::default(), NodeId(1), NodeId(2));
+        let mut backlog = Backlog::default();
+        let busy = NodeId(1);
+        let other = NodeId(2);
         let now = crate::clock::monotonic();
         let send = |backlog: &mut Backlog, lanes: std::ops::Range<usize>| {
-            lanes.for_each(|lane| {
+            for lane in lanes {
                 backlog.insert(
                     lane as u64,
                     Request {
@@ -163,7 +163,7 @@ mod tests {
                         sent_at: now,
                     },
                 )
-            });
+            }
             backlog.wait(busy, now)
         };
         assert_eq!(send(&mut backlog, 0..128), Duration::ZERO);
@@ -180,9 +180,9 @@ mod tests {
                 sent_at: now,
             },
         );
-        [3, 500]
-            .into_iter()
-            .for_each(|lane| backlog.remove_lane(lane));
+        for lane in [3, 500] {
+            backlog.remove_lane(lane);
+        }
         assert_eq!(
             (
                 backlog.remove(7).map(|request| request.lane),
@@ -195,7 +195,9 @@ mod tests {
 
     #[test]
     fn linger_follows_the_time_in_a_busy_brokers_queue_and_not_its_distance() {
-        let (node, sent_at, millis) = (NodeId(1), crate::clock::monotonic(), Duration::from_millis);
+        let node = NodeId(1);
+        let sent_at = crate::clock::monotonic();
+        let millis = Duration::from_millis;
         let run = |in_flight: u64, slowest: u64| {
             let mut backlog = Backlog::default();
             for id in 0..2000 {

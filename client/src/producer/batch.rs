@@ -85,7 +85,8 @@ impl OpenBatch {
     /// Adds a record and returns its index in the batch, or `None` if the builder rejects it.
     pub(crate) fn push(&mut self, record: &Record, timestamp: Timestamp) -> Option<u32> {
         let index = self.builder.record_count();
-        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        let key = record.key.as_deref();
+        let value = record.value.as_deref();
         let pushed = with_headers(record, |headers| {
             self.builder.push(timestamp, key, value, headers)
         });

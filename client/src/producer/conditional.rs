@@ -107,7 +107,8 @@ impl Producer {
         expected: Offset,
         records: impl IntoIterator<Item = Record>,
     ) -> Result<Delivery, AppendError> {
-        let (shared, admin) = (&self.handle.shared, Admin::new(self.handle.cluster.clone()));
+        let shared = &self.handle.shared;
+        let admin = Admin::new(self.handle.cluster.clone());
         let mut batch = self
             .batch_for(partition, records.into_iter().collect())
             .await?;
@@ -142,13 +143,11 @@ impl Producer {
                 &attempts,
             )
             .await;
-        let (
-            AppendAttempts {
-                undecided,
-                next_offset,
-            },
-            partition,
-        ) = (attempts.into_inner(), partition.clone());
+        let AppendAttempts {
+            undecided,
+            next_offset,
+        } = attempts.into_inner();
+        let partition = partition.clone();
         let keep_identity = |records: u32| {
             let next = identity.map(|(identity, sequence)| (identity, sequence + records));
             // An id is replaced before its sequence numbers would wrap around.

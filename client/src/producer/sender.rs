@@ -180,9 +180,9 @@ impl Sender {
             Event::IdentityDenied(refusal) => {
                 self.identifying = false;
                 self.mark_waiting();
-                self.lanes
-                    .iter_mut()
-                    .for_each(|entry| entry.lane.deny_identity(&refusal));
+                for entry in self.lanes.iter_mut() {
+                    entry.lane.deny_identity(&refusal);
+                }
             }
             Event::Flush(reply) => {
                 let tickets = self.flush();
@@ -380,7 +380,8 @@ impl Sender {
     fn end_transaction(&mut self) {
         self.adopt_queues();
         self.identity = None;
-        let (now, refusal) = (clock::monotonic(), transaction_refusal(ABORTED));
+        let now = clock::monotonic();
+        let refusal = transaction_refusal(ABORTED);
         for index in 0..self.lanes.len() {
             self.lanes[index].queue.close_open();
             self.take_queued(index, now);
@@ -464,7 +465,8 @@ impl Sender {
     /// Returns how long a batch that is not full waits for more records. `None` means that it waits until the broker
     /// answers one of the partition's batches in flight.
     fn linger(&self, index: usize, now: Instant) -> Option<Duration> {
-        let (config, LaneEntry { lane, sent_to, .. }) = (&self.shared.config, &self.lanes[index]);
+        let config = &self.shared.config;
+        let LaneEntry { lane, sent_to, .. } = &self.lanes[index];
         let by_backlog = sent_to.map_or(Duration::ZERO, |node| self.in_flight.wait(node, now));
         let has_room = if by_backlog.is_zero() {
             lane.can_accept()
@@ -596,7 +598,8 @@ impl Sender {
     }
 
     fn set_timer(&mut self, index: usize, gathering_since: Option<Instant>, now: Instant) {
-        let (config, linger) = (&self.shared.config, self.linger(index, now));
+        let config = &self.shared.config;
+        let linger = self.linger(index, now);
         let entry = &mut self.lanes[index];
         let gathering = gathering_since.map(|since| match linger {
             Some(linger) => (since + linger)
@@ -622,7 +625,8 @@ impl Sender {
         if std::mem::replace(&mut self.refreshing, true) {
             return;
         }
-        let (cluster, answers) = (self.cluster.clone(), self.answers.clone());
+        let cluster = self.cluster.clone();
+        let answers = self.answers.clone();
         let missing = self.shared.config.missing_topic;
         tokio::spawn(async move {
             let seen = cluster.view().version;

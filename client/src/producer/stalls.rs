@@ -53,7 +53,8 @@ mod tests {
     #[test]
     fn stalled_lanes_share_refreshes_and_need_fewer_for_a_responsive_broker() {
         let refreshes_in_six_seconds = |stalled_at| {
-            let (mut stalls, began) = (Stalls::default(), crate::clock::monotonic());
+            let mut stalls = Stalls::default();
+            let began = crate::clock::monotonic();
             let each_millisecond = (0..6000).map(|ms| began + Duration::from_millis(ms));
             let refreshes = each_millisecond.filter(|now| {
                 stalls.answered(NodeId(1), *now);

@@ -222,7 +222,8 @@ mod tests {
     async fn tickets_of_one_batch_get_consecutive_offsets() {
         let budget = Arc::new(Semaphore::new(0));
         let mut settler = Settler::new(PartitionIndex(3), budget.clone());
-        let (first, second) = (settler.ticket(0, 10), settler.ticket(1, 20));
+        let first = settler.ticket(0, 10);
+        let second = settler.ticket(1, 20);
         assert!(first.outcome_now().is_none());
         let delivery = BatchDelivery {
             base_offset: Offset(100),

@@ -211,7 +211,8 @@ impl<'a> BrokerStream<'a> {
     }
 
     fn on_fetched(&mut self, fetched: pb::Fetched) {
-        let (asked, mut deliveries) = (self.fetching.take().unwrap_or_default(), Vec::new());
+        let asked = self.fetching.take().unwrap_or_default();
+        let mut deliveries = Vec::new();
         let locked = (
             clock::monotonic(),
             Duration::from_millis(fetched.lock_duration_ms.into()),
@@ -247,8 +248,8 @@ impl<'a> BrokerStream<'a> {
                     };
                     self.held.insert((partition.clone(), offset), self.fetches);
                     if let Some(record) = records.remove(&offset) {
-                        let (record, stream) =
-                            ((record, range.delivery_count), self.commands.0.clone());
+                        let record = (record, range.delivery_count);
+                        let stream = self.commands.0.clone();
                         deliveries.push(QueueDelivery::new(record, lock, locked, stream));
                     } else {
                         missing.get_or_insert(Offset(offset));
@@ -266,7 +267,8 @@ impl<'a> BrokerStream<'a> {
                 let reason = corruption.unwrap_or_else(|| {
                     "the broker assigned the record to this consumer, but did not send its contents".into()
                 });
-                let (topic, partition) = (topic.to_string(), PartitionIndex(partition.1));
+                let topic = topic.to_string();
+                let partition = PartitionIndex(partition.1);
                 self.shared.report(QueueError::Corrupt {
                     topic,
                     partition,
@@ -282,10 +284,8 @@ impl<'a> BrokerStream<'a> {
         if self.is_closing || deliveries.is_empty() {
             return deliveries.into_iter().for_each(QueueDelivery::give_back);
         }
-        let (mut inbox, latest) = (
-            self.shared.inbox.lock(),
-            clock::wall().0 + QUEUE_EARLY_MARGIN_MS,
-        );
+        let mut inbox = self.shared.inbox.lock();
+        let latest = clock::wall().0 + QUEUE_EARLY_MARGIN_MS;
         if !inbox.has_warned_of_due_time
             && deliveries
                 .iter()
@@ -311,7 +311,8 @@ impl<'a> BrokerStream<'a> {
             let rest = self
                 .queued
                 .split_off(self.queued.len().min(ACKNOWLEDGED_OFFSETS_MAX));
-            let (mut runs, mut sent) = (BTreeMap::<_, Vec<u64>>::new(), Vec::new());
+            let mut runs = BTreeMap::<_, Vec<u64>>::new();
+            let mut sent = Vec::new();
             for command in std::mem::replace(&mut self.queued, rest) {
                 let key = (command.lock.partition.clone(), command.lock.offset);
                 if self.held.get(&key) != Some(&command.lock.fetch) {
@@ -346,8 +347,8 @@ impl<'a> BrokerStream<'a> {
                         },
                     );
             self.acknowledgements += 1;
-            let (correlation_id, acknowledgements) =
-                (self.acknowledgements, acknowledgements.collect());
+            let correlation_id = self.acknowledgements;
+            let acknowledgements = acknowledgements.collect();
             self.send(Request::Acknowledge(pb::Acknowledge {
                 correlation_id,
                 acknowledgements,
@@ -359,10 +360,8 @@ impl<'a> BrokerStream<'a> {
     fn on_acknowledged(&mut self, acknowledged: pb::Acknowledged) {
         let mut errors = HashMap::new();
         for failure in acknowledged.failures {
-            let (partition, refusal) = (
-                decode(failure.partition),
-                refusal(failure.error.unwrap_or_default()),
-            );
+            let partition = decode(failure.partition);
+            let refusal = refusal(failure.error.unwrap_or_default());
             if matches!(
                 refusal.code,
                 ErrorCode::NotLeader | ErrorCode::LeadershipLost
@@ -455,7 +454,8 @@ fn decode_records(
 ) -> (HashMap<u64, ConsumedRecord>, Option<String>) {
     let first = Offset(fetched.locked.first().map_or(0, |range| range.first_offset));
     let last = Offset(fetched.locked.last().map_or(0, |range| range.last_offset));
-    let (mut records, mut corruption) = (HashMap::new(), None);
+    let mut records = HashMap::new();
+    let mut corruption = None;
     for batch in &fetched.batches {
         let view = BatchView::open(batch).map_err(|error| format!("{error:#}"));
         match view.and_then(|view| chunk::records(&view, first, topic, partition)) {

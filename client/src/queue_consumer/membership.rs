@@ -35,10 +35,8 @@ struct Streams {
 
 impl ShareMember {
     pub async fn join(shared: Arc<QueueContext>, topics: Vec<String>) -> Result<Self, AdminError> {
-        let (admin, patience) = (
-            Admin::new(Arc::clone(&shared.cluster)),
-            shared.cluster.config.request_timeout,
-        );
+        let admin = Admin::new(Arc::clone(&shared.cluster));
+        let patience = shared.cluster.config.request_timeout;
         let heartbeat = ShareGroupHeartbeatRequest {
             group: shared.group.clone(),
             member_id: format!("{:032x}", rand::random::<u128>()),
@@ -59,7 +57,8 @@ impl ShareMember {
 
     /// Runs until the consumer is closed. Returns the first failure among the last acknowledgements.
     pub async fn run(mut self, mut closed: oneshot::Receiver<()>) -> Result<(), AcknowledgeError> {
-        let (shared, assignment) = (Arc::clone(&self.shared), self.assignment.subscribe());
+        let shared = Arc::clone(&self.shared);
+        let assignment = self.assignment.subscribe();
         let mut streams = Streams::default();
         tokio::select! {
             _ = &mut closed => {}
@@ -116,10 +115,9 @@ impl ShareMember {
             .assignment
             .filter(|new| new.topics != *self.assignment.borrow())
         {
-            assignment
-                .topics
-                .iter()
-                .for_each(|topic| self.shared.cluster.track_topic(&topic.name));
+            for topic in assignment.topics.iter() {
+                self.shared.cluster.track_topic(&topic.name);
+            }
             self.assignment.send_replace(assignment.topics);
         }
         Ok(())
@@ -133,7 +131,8 @@ impl Streams {
         shared: &Arc<QueueContext>,
         mut assignment: watch::Receiver<Vec<AssignedTopic>>,
     ) {
-        let (cluster, mut backoff) = (&shared.cluster, Backoff::new(&shared.cluster.config));
+        let cluster = &shared.cluster;
+        let mut backoff = Backoff::new(&shared.cluster.config);
         loop {
             // If no broker answers, the known leaders stay in use.
             let refreshed = cluster
@@ -159,10 +158,11 @@ impl Streams {
         view: &View,
         assignment: &[AssignedTopic],
     ) -> bool {
-        let (mut led, mut is_complete) = (HashMap::<&str, Partitions>::new(), true);
+        let mut led = HashMap::<&str, Partitions>::new();
+        let mut is_complete = true;
         for topic in assignment {
-            let (id, name): (Arc<str>, Arc<str>) =
-                (topic.id.as_str().into(), topic.name.as_str().into());
+            let id: Arc<str> = topic.id.as_str().into();
+            let name: Arc<str> = topic.name.as_str().into();
             let is_known = view
                 .topics
                 .get(&topic.name)

@@ -51,7 +51,8 @@ impl Table {
     /// [`TableError::InvalidCounter`] if the value or the sum is not a 64-bit integer. [`TableError::TimedOut`] if other
     /// clients keep changing the key. After [`TableError::OutcomeUnknown`], repeating the call may count twice.
     pub async fn increment(&self, key: impl AsRef<[u8]>, delta: i64) -> Result<i64, TableError> {
-        let (key, action) = (key.as_ref(), "increment a counter");
+        let key = key.as_ref();
+        let action = "increment a counter";
         let waited = self.cluster.config.request_timeout;
         let deadline = clock::monotonic() + waited;
         let mut backoff = Backoff::new(&self.cluster.config);

@@ -175,7 +175,8 @@ impl LeaderWatch {
                 },
             };
             if !self.has_reported || leader != self.leader {
-                (self.has_reported, self.leader) = (true, leader.clone());
+                self.has_reported = true;
+                self.leader = leader.clone();
                 return Ok(leader);
             }
         }

@@ -51,7 +51,8 @@ impl Table {
             let (sent, reply) = self
                 .request("create a lease", Resend::Always, message, call)
                 .await?;
-            let (id, ttl) = (LeaseId(reply.id), Duration::from_secs(unsigned(reply.ttl)));
+            let id = LeaseId(reply.id);
+            let ttl = Duration::from_secs(unsigned(reply.ttl));
             grants += 1;
             // A grant that waited for an election would count as lost almost at once.
             if clock::monotonic() < sent + ttl / 2 || grants == LEASE_GRANTS_MAX {
@@ -111,7 +112,8 @@ impl Table {
         expiry: &Expiry,
     ) -> TableError {
         let call = |session, request| async move {
-            let (sent, (request, _open)) = (clock::monotonic(), open_stream(request));
+            let sent = clock::monotonic();
+            let (request, _open) = open_stream(request);
             let mut replies = LeaseClient::new(session)
                 .lease_keep_alive(request)
                 .await?
@@ -123,7 +125,8 @@ impl Table {
             })?;
             Ok(Response::new((sent, reply.ttl)))
         };
-        let (interval, message) = (ttl / 3, LeaseKeepAliveRequest { id: id.0 });
+        let interval = ttl / 3;
+        let message = LeaseKeepAliveRequest { id: id.0 };
         let waited = interval.min(LEASE_RENEWAL_TIMEOUT_MAX);
         loop {
             tokio::time::sleep_until(renewed + interval).await;
@@ -181,7 +184,8 @@ impl Lease {
     pub async fn revoke(mut self) -> Result<(), TableError> {
         self.expiry.end();
         (&mut self.task).await.unwrap_or_else(|error| {
-            let (table, last_failure) = (self.table.name.to_string(), error.to_string());
+            let table = self.table.name.to_string();
+            let last_failure = error.to_string();
             Err(TableError::OutcomeUnknown {
                 table,
                 action: "revoke a lease",

@@ -95,7 +95,8 @@ impl RedisTable {
         commands: &[C],
         resend: Resend,
     ) -> Result<Vec<RedisReply>, TableError> {
-        let (count, action) = (commands.len(), "execute Redis commands");
+        let count = commands.len();
+        let action = "execute Redis commands";
         let commands = commands
             .iter()
             .map(|command| encode_command(command.as_ref()))

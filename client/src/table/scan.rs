@@ -114,10 +114,8 @@ impl Scan {
     async fn fetch_page(&mut self) -> Result<(), TableError> {
         let reply = loop {
             // A limit of 0 would mean no limit on the wire.
-            let (limit, count_only) = (
-                signed(self.page_keys.min(self.remaining)),
-                self.remaining == 0,
-            );
+            let limit = signed(self.page_keys.min(self.remaining));
+            let count_only = self.remaining == 0;
             match self
                 .table
                 .read(RangeRequest {

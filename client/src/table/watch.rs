@@ -220,7 +220,8 @@ impl WatchCursor {
             .watch(request)
             .await
             .map_err(|status| classify(self.table.name(), &status))?;
-        let (address, responses) = (address.to_owned(), responses.into_inner());
+        let address = address.to_owned();
+        let responses = responses.into_inner();
         Ok(WatchCall {
             address,
             responses,

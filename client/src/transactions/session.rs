@@ -70,7 +70,8 @@ impl ProducerSession {
         id: String,
         config: TransactionConfig,
     ) -> Result<Self, TransactionError> {
-        let (admin, failure) = (client.admin(), FirstFailure::default());
+        let admin = client.admin();
+        let failure = FirstFailure::default();
         let id = Arc::new(TransactionalId::new(id, config.timeout));
         let owner = admin
             .init_transactions(&id, None)
@@ -124,7 +125,8 @@ impl ProducerSession {
         group: &str,
         offsets: &BTreeMap<TopicPartition, Offset>,
     ) -> Result<(), TransactionError> {
-        let (owner, unchecked) = (Some(&self.owner), BTreeMap::new());
+        let owner = Some(&self.owner);
+        let unchecked = BTreeMap::new();
         let commit = self.admin.commit_as(
             self.request_timeout,
             group,
@@ -176,7 +178,8 @@ impl ProducerSession {
             }
             Err(failure) => failure,
         };
-        let (last_failure, cause) = (failure.error.brief(), AbortCause::Commit(failure.error));
+        let last_failure = failure.error.brief();
+        let cause = AbortCause::Commit(failure.error);
         let error = match cause.is_fencing() {
             true => {
                 let resumed = self.resume().await;

@@ -23,10 +23,8 @@ async fn both_results<F: Future>(call: impl Fn() -> F) -> [F::Output; 2] {
 #[tokio::test]
 async fn suspended_metadata_refresh_does_not_block_the_next() {
     let mock = Mock::start(1, 1).await;
-    let (client, known) = (
-        mock.client().await,
-        mock.shared.state.lock().brokers[&1].clone(),
-    );
+    let client = mock.client().await;
+    let known = mock.shared.state.lock().brokers[&1].clone();
     let admin = client.admin();
     mock.shared.state.lock().brokers.insert(2, known);
     // Only a refresh finds the new broker.

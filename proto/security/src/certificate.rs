@@ -31,7 +31,8 @@ impl Holder {
             .ok()?
             .into_iter()
             .flat_map(|(_, names)| names.0);
-        let (mut uris, mut dns_names) = (Vec::new(), Vec::new());
+        let mut uris = Vec::new();
+        let mut dns_names = Vec::new();
         for name in alternatives {
             match name {
                 GeneralName::UniformResourceIdentifier(uri) => uris.push(uri.to_string()),

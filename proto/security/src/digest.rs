@@ -5,9 +5,9 @@ use aws_lc_rs::digest::{Context, SHA256};
 /// Returns the SHA-256 digest of the concatenated `parts`.
 pub fn sha256(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> [u8; 32] {
     let mut context = Context::new(&SHA256);
-    parts
-        .into_iter()
-        .for_each(|part| context.update(part.as_ref()));
+    for part in parts {
+        context.update(part.as_ref());
+    }
     context
         .finish()
         .as_ref()

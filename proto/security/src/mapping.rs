@@ -63,7 +63,9 @@ impl Replacement {
     /// Follows Java's `String::replaceAll`, which Kafka calls with the unanchored pattern. Unlike Rust's, it also replaces an empty
     /// match that directly follows another match.
     fn replace_all(&self, subject: &str) -> Option<String> {
-        let (mut user, mut copied, mut position) = (String::new(), 0, 0);
+        let mut user = String::new();
+        let mut copied = 0;
+        let mut position = 0;
         while position <= subject.len()
             && let Some(groups) = self.pattern.captures_from_pos(subject, position).ok()?
         {
@@ -77,7 +79,8 @@ impl Replacement {
                     }
                 }
             }
-            (copied, position) = (found.end, found.end);
+            copied = found.end;
+            position = found.end;
             if found.is_empty() {
                 position += subject[position..].chars().next().map_or(1, char::len_utf8);
             }
@@ -91,7 +94,8 @@ impl FromStr for PrincipalRules {
     type Err = String;
 
     fn from_str(written: &str) -> Result<Self, String> {
-        let (mut rules, mut rest) = (Vec::new(), written);
+        let mut rules = Vec::new();
+        let mut rest = written;
         loop {
             // Kafka ignores empty rules.
             rest = rest.trim_start_matches(|next: char| next == ',' || next.is_whitespace());
@@ -143,10 +147,8 @@ fn rule(text: &str) -> Result<(Rule, &str), String> {
         built.map_err(|error| invalid(error.to_string()))
     };
     let translated = java_regex::translate(pattern).map_err(invalid)?;
-    let (pattern, whole) = (
-        compile(&translated)?,
-        compile(&format!(r"\A(?:{translated})\z"))?,
-    );
+    let pattern = compile(&translated)?;
+    let whole = compile(&format!(r"\A(?:{translated})\z"))?;
     let template = template(replacement, &pattern)?;
     Ok((
         Rule::Replace(Box::new(Replacement {
@@ -180,7 +182,8 @@ fn template(replacement: &str, pattern: &Regex) -> Result<Vec<TemplatePart>, Str
              or ${{name}} for a group, and \\$ for a dollar sign"
         )
     };
-    let (mut parts, mut characters) = (Vec::new(), replacement.chars().peekable());
+    let mut parts = Vec::new();
+    let mut characters = replacement.chars().peekable();
     while let Some(character) = characters.next() {
         parts.push(match character {
             '\\' => TemplatePart::Literal(characters.next().ok_or_else(invalid)?),

@@ -69,7 +69,9 @@ impl Resolver {
         let found = self.resolve_host(&host.to_ascii_lowercase()).await;
         let mut found =
             found.map_err(|why| io::Error::other(format!("cannot resolve {host}: {why}")))?;
-        found.iter_mut().for_each(|address| address.set_port(port));
+        for address in found.iter_mut() {
+            address.set_port(port);
+        }
         Ok(found)
     }
 
@@ -126,7 +128,8 @@ impl Resolver {
             hosts.retain(|_, host| host.pending.is_some());
         }
         let (sender, receiver) = watch::channel(None);
-        let (resolver, owned) = (self.clone(), name.to_owned());
+        let resolver = self.clone();
+        let owned = name.to_owned();
         std::thread::Builder::new()
             .name("dns".into())
             .spawn(move || drop(sender.send_replace(Some(resolver.run(&owned)))))
@@ -180,7 +183,8 @@ mod tests {
     /// Returns a resolver whose look-ups report their host name to the test, and then block until the test answers. The
     /// name `fast` resolves immediately.
     fn scripted() -> (Resolver, mpsc::Receiver<String>, Answers) {
-        let ((asked, questions), (answers, answered)) = (mpsc::channel(), mpsc::channel());
+        let (asked, questions) = mpsc::channel();
+        let (answers, answered) = mpsc::channel();
         let answered = Mutex::new(answered);
         let resolver = Resolver::new(move |name| {
             if name == "fast" {

@@ -22,10 +22,8 @@ pub fn salted_password(
         ScramMechanism::Sha256 => pbkdf2::PBKDF2_HMAC_SHA256,
         ScramMechanism::Sha512 => pbkdf2::PBKDF2_HMAC_SHA512,
     };
-    let (mut salted, iterations) = (
-        vec![0; mechanism.key_bytes()],
-        NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN),
-    );
+    let mut salted = vec![0; mechanism.key_bytes()];
+    let iterations = NonZeroU32::new(iterations).unwrap_or(NonZeroU32::MIN);
     pbkdf2::derive(
         algorithm,
         iterations,
@@ -108,14 +106,16 @@ impl ScramServer {
         if other.is_some_and(|other| other != user) {
             return Err(SaslError::OtherIdentity);
         }
-        let (credential, nonce) = (find(&user), format!("{client_nonce}{own_nonce}"));
+        let credential = find(&user);
+        let nonce = format!("{client_nonce}{own_nonce}");
         let challenge = format!(
             "r={nonce},s={},i={}",
             STANDARD.encode(&credential.salt),
             credential.iterations
         );
         let binding = STANDARD.encode(&message[..message.len() - bare.len()]);
-        let (client_nonce, transcript) = (client_nonce.to_owned(), format!("{bare},{challenge}"));
+        let client_nonce = client_nonce.to_owned();
+        let transcript = format!("{bare},{challenge}");
         Ok((
             Self {
                 mechanism,
@@ -206,13 +206,12 @@ impl ScramClient {
         password: &Secret,
     ) -> Result<(String, Secret), SaslError> {
         const MALFORMED: SaslError = SaslError::InvalidChallenge;
-        let (mechanism, challenge) = (self.mechanism, text(challenge).or(Err(MALFORMED))?);
+        let mechanism = self.mechanism;
+        let challenge = text(challenge).or(Err(MALFORMED))?;
         let [nonce, salt, iterations] =
             attributes(challenge, ["r=", "s=", "i="]).ok_or(MALFORMED)?;
-        let (salt, iterations) = (
-            STANDARD.decode(salt).or(Err(MALFORMED))?,
-            iterations.parse().or(Err(MALFORMED))?,
-        );
+        let salt = STANDARD.decode(salt).or(Err(MALFORMED))?;
+        let iterations = iterations.parse().or(Err(MALFORMED))?;
         if !nonce.starts_with(&self.nonce) || !SCRAM_ITERATIONS.contains(&iterations) {
             return Err(MALFORMED);
         }

@@ -291,7 +291,8 @@ mod tests {
 
     #[test]
     fn only_the_issuers_signature_is_accepted() {
-        let (issuer, claims) = (TokenIssuer::new("k"), claims().to_string());
+        let issuer = TokenIssuer::new("k");
+        let claims = claims().to_string();
         assert_eq!(
             verify(&issuer, &TokenIssuer::new("k").sign(&claims)),
             Err(TokenError::Signature)

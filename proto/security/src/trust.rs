@@ -47,7 +47,8 @@ impl TrustStore {
     /// The file cannot be read, has no certificate, or has a malformed one.
     pub fn read(path: &Path) -> Result<Self, FileError> {
         let pinned = files::read_certificates(path)?;
-        let (mut all, mut roots) = (RootCertStore::empty(), RootCertStore::empty());
+        let mut all = RootCertStore::empty();
+        let mut roots = RootCertStore::empty();
         for (number, certificate) in (1..).zip(&pinned) {
             let malformed = |error| FileError::new(path, format!("certificate {number}: {error}"));
             all.add(certificate.clone()).map_err(malformed)?;

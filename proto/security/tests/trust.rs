@@ -114,7 +114,8 @@ async fn handshakes(host: &str, client: End<'_>, server: End<'_>) -> [String; 2]
         let mut config =
             tls::client_config(Some(client.1.certificate_file().path()), None).unwrap();
         config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(client.0.clone()));
-        let ((near, far), address) = (tokio::io::duplex(1 << 16), format!("{host}:1"));
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let address = format!("{host}:1");
         let (client, server) = tokio::join!(
             tls::handshake(near, &address, config.into()),
             TlsAcceptor::from(Arc::new(server)).accept(far)
@@ -214,10 +215,8 @@ async fn a_rejected_certificate_is_explained() {
 
 #[test]
 fn a_version_1_certificate_must_match_its_key() {
-    let (certificate, key) = (
-        Identity::version_1(None),
-        Identity::leaf(None).key.serialize_pem(),
-    );
+    let certificate = Identity::version_1(None);
+    let key = Identity::leaf(None).key.serialize_pem();
     let error = files::read_key_pair(certificate.certificate_file().path(), saved(&key).path())
         .unwrap_err();
     assert!(

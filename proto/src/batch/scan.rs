@@ -45,7 +45,8 @@ struct Scanner<'a> {
 impl Scanner<'_> {
     fn run(&mut self, batch: &[u8]) -> Result<(), BatchError> {
         let header = BatchHeader::decode(batch)?;
-        let (codec, body) = (header.attributes.codec()?, &batch[HEADER_BYTES..]);
+        let codec = header.attributes.codec()?;
+        let body = &batch[HEADER_BYTES..];
         let Some(mut decoder) = Decoder::new(codec, body)? else {
             return self.visit_rest(Records::new(&header, body));
         };

@@ -28,8 +28,8 @@ pub fn validate(bytes: &[u8]) -> Result<BatchInfo, BatchError> {
     // Offsets must be consecutive (ARCHITECTURE.md). A batch with gaps would create offsets that no record ever had.
     // Only compaction may leave gaps.
     if header.record_count != header.offset_count {
-        let (record_count, last_offset_delta) =
-            (signed(header.record_count), signed(header.offset_count - 1));
+        let record_count = signed(header.record_count);
+        let last_offset_delta = signed(header.offset_count - 1);
         return Err(BatchError::LastOffsetDelta {
             record_count,
             last_offset_delta,

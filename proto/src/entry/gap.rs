@@ -167,11 +167,13 @@ impl Gap {
 
     /// Returns the headers of the individual entries from the index `from`, as readers see them.
     pub fn entries(&self, from: Index) -> impl Iterator<Item = EntryHeader> + '_ {
-        let (mut index, mut offset) = (self.first.index, self.base_offset);
+        let mut index = self.first.index;
+        let mut offset = self.base_offset;
         self.runs.iter().flat_map(move |run| {
             let each = u64::from(run.offsets);
             let skipped = from.since(index).min(u64::from(run.entries));
-            let (first, base) = (index + skipped, offset + skipped * each);
+            let first = index + skipped;
+            let base = offset + skipped * each;
             index += u64::from(run.entries);
             offset += u64::from(run.entries) * each;
             let count = u64::from(run.entries) - skipped;
@@ -194,7 +196,8 @@ impl Gap {
 fn decode_runs(header: &EntryHeader, payload: &[u8]) -> Result<Vec<Run>, PayloadError> {
     let mut reader = Reader::new(payload);
     let mut runs = Vec::new();
-    let (mut entries, mut offsets) = (0_u64, 0_u64);
+    let mut entries = 0_u64;
+    let mut offsets = 0_u64;
     while !reader.is_empty() {
         let run = Run {
             entries: bound("entries in one range", reader.varint()?, ENTRIES_MAX)?,
@@ -309,7 +312,8 @@ mod tests {
             ..dropped(2, 1, 1)
         };
         assert!(!gap.try_extend(&other));
-        let (mut index, mut offset) = (2, 1);
+        let mut index = 2;
+        let mut offset = 1;
         let mut push = |gap: &mut Gap, count| {
             let took = gap.try_extend(&dropped(index, offset, count));
             if took {

@@ -116,9 +116,9 @@ fn put_credential(
     }
     writer.u32(*iterations);
     writer.u8(u8::try_from(salt.len()).or(Err(NO_CREDENTIAL))?);
-    [salt, stored_key, server_key]
-        .into_iter()
-        .for_each(|bytes| writer.bytes(bytes));
+    for bytes in [salt, stored_key, server_key] {
+        writer.bytes(bytes);
+    }
     Ok(())
 }
 

@@ -52,7 +52,9 @@ pub(super) fn put_indexes(
 ) -> Result<(), PayloadError> {
     check_indexes(indexes)?;
     put_count(writer, indexes.len());
-    indexes.iter().for_each(|index| writer.u32(index.0));
+    for index in indexes.iter() {
+        writer.u32(index.0);
+    }
     Ok(())
 }
 
@@ -107,7 +109,9 @@ pub(super) fn put_placed(
     ] {
         at_most("brokers of a partition", nodes.len(), limits::BROKERS_MAX)?;
         put_count(writer, nodes.len());
-        nodes.iter().for_each(|node| writer.u32(node.0));
+        for node in nodes.iter() {
+            writer.u32(node.0);
+        }
     }
     if is_extended(partition) {
         at_most("witnesses", changes.witnesses.len(), limits::VOTERS_MAX)?;
@@ -122,14 +126,20 @@ pub(super) fn put_placed(
 }
 
 pub(super) fn get_placed(reader: &mut Reader<'_>) -> Result<PartitionRecord, PayloadError> {
-    let (group, settled, wish) = (GroupId(reader.u64()?), Term(reader.u64()?), reader.u64()?);
+    let group = GroupId(reader.u64()?);
+    let settled = Term(reader.u64()?);
+    let wish = reader.u64()?;
     let mut nodes = || -> Result<Vec<NodeId>, PayloadError> {
         let count = reader.count(limits::BROKERS_MAX, size_of::<u32>())?;
         (0..count).map(|_| Ok(NodeId(reader.u32()?))).collect()
     };
     let replicas = nodes()?;
-    let (first, before, leaving) = (nodes()?, nodes()?, nodes()?);
-    let (lost, returning, former) = (nodes()?, nodes()?, nodes()?);
+    let first = nodes()?;
+    let before = nodes()?;
+    let leaving = nodes()?;
+    let lost = nodes()?;
+    let returning = nodes()?;
+    let former = nodes()?;
     let changes = ReplicaChanges {
         first,
         before,
@@ -162,7 +172,8 @@ pub(super) fn get_extended(reader: &mut Reader<'_>) -> Result<PartitionRecord, P
     at_most("witnesses", changes.witnesses.len(), limits::VOTERS_MAX)?;
     let is_sorted = changes.witnesses.is_sorted_by(|left, right| left < right);
     if let epoch @ 1.. = reader.u32()? {
-        let (term, survivor) = (Term(reader.u64()?), get_nodes(reader)?);
+        let term = Term(reader.u64()?);
+        let survivor = get_nodes(reader)?;
         at_most("survivors", survivor.len(), 1)?;
         changes.recovery = Some(UnsafeRecovery {
             epoch,

@@ -124,9 +124,9 @@ impl ReplyWriter {
             return self.bulk(text);
         }
         put_header(&mut self.bytes, b'=', signed(text.len() + 4));
-        [b"txt:", text.as_bytes(), b"\r\n"]
-            .iter()
-            .for_each(|part| self.raw(part));
+        for part in [b"txt:", text.as_bytes(), b"\r\n"].iter() {
+            self.raw(part);
+        }
     }
 
     pub fn null(&mut self) {
@@ -169,7 +169,9 @@ impl ReplyWriter {
     /// Appends an array of strings.
     pub fn strings<S: AsRef<[u8]>>(&mut self, strings: impl ExactSizeIterator<Item = S>) {
         self.array(strings.len());
-        strings.for_each(|string| self.bulk(string));
+        for string in strings {
+            self.bulk(string);
+        }
     }
 
     /// Appends one line. Control characters become spaces, so that quoted input cannot pose as another reply.

@@ -66,7 +66,8 @@ impl CommandScanner {
             if count > COMMAND_BYTES_MAX / b"$0\r\n\r\n".len() {
                 return Err(ProtocolError::ArrayLength);
             }
-            (self.position, self.arguments_left) = (bytes, count);
+            self.position = bytes;
+            self.arguments_left = count;
         }
         while self.arguments_left > 0 {
             let Some((_, bytes)) =
@@ -128,9 +129,9 @@ pub fn encode_command<A: AsRef<[u8]>>(arguments: &[A]) -> Vec<u8> {
             + 8,
     );
     put_header(&mut encoded, b'*', signed(arguments.len()));
-    arguments
-        .iter()
-        .for_each(|argument| put_bulk(&mut encoded, argument.as_ref()));
+    for argument in arguments.iter() {
+        put_bulk(&mut encoded, argument.as_ref());
+    }
     encoded
 }
 

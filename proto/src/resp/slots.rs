@@ -17,9 +17,11 @@ fn hash_tag(key: &[u8]) -> Option<&[u8]> {
 
 /// The table of CRC-16/XMODEM.
 const CRC16: [u16; 256] = {
-    let (mut table, mut byte) = ([0; 256], 0_u16);
+    let mut table = [0; 256];
+    let mut byte = 0_u16;
     while byte < 256 {
-        let (mut crc, mut bit) = (byte << 8, 0);
+        let mut crc = byte << 8;
+        let mut bit = 0;
         while bit < 8 {
             crc = (crc << 1) ^ ((crc >> 15) * 0x1021);
             bit += 1;

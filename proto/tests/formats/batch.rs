@@ -394,7 +394,8 @@ fn each_invalid_header_field_has_its_own_error() {
 
     let mut flipped = bytes.to_vec();
     flipped[62] ^= 1;
-    let (stored, computed) = (crc32c_naive(&bytes[21..]), crc32c_naive(&flipped[21..]));
+    let stored = crc32c_naive(&bytes[21..]);
+    let computed = crc32c_naive(&flipped[21..]);
     assert_eq!(
         refused(flipped.into()),
         BatchError::Crc { stored, computed }
@@ -605,7 +606,8 @@ fn headers_keep_their_order_and_duplicates() {
 
 #[test]
 fn consecutive_batches_are_split() {
-    let (first, second) = (by_hand(), one(Codec::Zstd, &[1; 500]));
+    let first = by_hand();
+    let second = one(Codec::Zstd, &[1; 500]);
     let mut rest: Bytes = [first.clone(), second.clone()].concat().into();
     let mut found = Vec::new();
     while let Some(batch) = batch::next(&rest) {

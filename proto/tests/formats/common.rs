@@ -305,7 +305,8 @@ pub fn metadata() -> impl Strategy<Value = Vec<MetadataRecord>> {
             proptest::option::of("[a-z]{0,5}")
         )
             .prop_map(|(node, incarnation, grpc_address, kafka, rack)| {
-                let (node, incarnation) = (NodeId(node), Incarnation(incarnation));
+                let node = NodeId(node);
+                let incarnation = Incarnation(incarnation);
                 MetadataRecord::Broker(BrokerRecord {
                     node,
                     incarnation,

@@ -83,10 +83,8 @@ fn remaining_records_are_unchanged() {
             |at| at != 5,
         ] {
             let after = some(left(&batch, keep));
-            let (old, new) = (
-                BatchView::open(&batch).unwrap(),
-                BatchView::open(&after).unwrap(),
-            );
+            let old = BatchView::open(&batch).unwrap();
+            let new = BatchView::open(&after).unwrap();
             let all = old.records().map(Result::unwrap);
             let expected: Vec<_> = all.filter(|record| keep(record.offset.0 - BASE)).collect();
             assert_eq!(

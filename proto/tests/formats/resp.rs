@@ -10,8 +10,10 @@ type Command = Vec<Vec<u8>>;
 
 /// Feeds `input` to a scanner in pieces of `step` bytes.
 fn parse(input: &[u8], step: usize) -> (Vec<Command>, Option<ProtocolError>) {
-    let (mut scanner, mut commands, mut start, mut end) =
-        (CommandScanner::default(), Vec::new(), 0, 0);
+    let mut scanner = CommandScanner::default();
+    let mut commands = Vec::new();
+    let mut start = 0;
+    let mut end = 0;
     loop {
         match scanner.scan(&input[start..end]) {
             Err(error) => return (commands, Some(error)),

@@ -97,7 +97,8 @@ fn a_body_that_is_not_in_the_named_codec_is_rejected() {
 #[test]
 fn the_record_count_must_match_the_header() {
     for codec in CODECS {
-        let (one, three) = (build(codec, &[900]), build(codec, &[900; 3]));
+        let one = build(codec, &[900]);
+        let three = build(codec, &[900; 3]);
         let extra = value_sizes(&with_body(&one, codec, &three[HEADER_BYTES..]));
         assert!(matches!(
             extra,

@@ -60,8 +60,9 @@ impl Catalog {
 
     /// Returns the interned state of `node`, which it reached through `steps`.
     pub fn state(&mut self, node: &Node, steps: Vec<Step>) -> Arc<NodeState> {
-        let (fingerprint, raft, disk) =
-            (node.fingerprint(), &node.replica.raft, &node.replica.disk);
+        let fingerprint = node.fingerprint();
+        let raft = &node.replica.raft;
+        let disk = &node.replica.disk;
         let state = self.states.entry(fingerprint).or_insert_with(|| {
             Arc::new(NodeState {
                 fingerprint,

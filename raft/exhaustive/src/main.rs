@@ -35,7 +35,8 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     };
     // Print only the first panic: an engine assertion may fail on thousands of paths before the search stops.
-    let (print, once) = (std::panic::take_hook(), Once::new());
+    let print = std::panic::take_hook();
+    let once = Once::new();
     std::panic::set_hook(Box::new(move |panic| once.call_once(|| print(panic))));
     if scenarios.into_iter().all(passes) {
         ExitCode::SUCCESS

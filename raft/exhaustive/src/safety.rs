@@ -129,6 +129,7 @@ pub fn state_machine_safety(group: &Group) -> bool {
 
 /// Returns whether the log holds this entry with the same payload, or a snapshot that covers it.
 fn covers(log: &Log, stored: &Stored) -> bool {
-    let (id, start) = (stored.entry.id, log.start.previous);
+    let id = stored.entry.id;
+    let start = log.start.previous;
     id.index < start.index || id == start || log.get(id.index) == Some(stored)
 }

@@ -62,7 +62,8 @@ fn node_text(node: &NodeState) -> String {
         log,
         ..
     } = node;
-    let (start, entries) = (log.start.previous, list(log.entries.iter().map(entry_text)));
+    let start = log.start.previous;
+    let entries = list(log.entries.iter().map(entry_text));
     let unsynced = node.unsynced_count + node.unsaved_count;
     format!(
         "{role:?} in term {term}, commit {commit}, {unsynced} unsynced, log after {start}: {entries}"

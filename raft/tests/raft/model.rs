@@ -47,7 +47,8 @@ fn run(seed: u64, faults: Faults, verbose: bool) -> crate::support::checker::Mar
     let mut world = World::new(seed, faults, verbose);
     // At a faster pace, less virtual time yields as many events.
     let scale = |us: u64| if world.pace() == 1 { us } else { us / 3 };
-    let (faulty_us, calm_us) = (scale(FAULTY_US), scale(CALM_US));
+    let faulty_us = scale(FAULTY_US);
+    let calm_us = scale(CALM_US);
     world.run_until(faulty_us);
     world.calm();
     world.run_until(faulty_us + calm_us);

@@ -52,8 +52,8 @@ fn play(script: &str) -> String {
 
 /// Describes the first line in which two texts differ, with context.
 fn difference(expected: &str, found: &str) -> String {
-    let (expected, found): (Vec<&str>, Vec<&str>) =
-        (expected.lines().collect(), found.lines().collect());
+    let expected: Vec<&str> = expected.lines().collect();
+    let found: Vec<&str> = found.lines().collect();
     let same = expected
         .iter()
         .zip(&found)
@@ -117,9 +117,9 @@ fn every_script_is_safe_and_recovers_under_every_disk_fault() {
             .collect();
         let played = |count: usize| {
             let mut stage = Stage::default();
-            commands[..count]
-                .iter()
-                .for_each(|command| drop(stage.command(command)));
+            for command in commands[..count].iter() {
+                drop(stage.command(command));
+            }
             stage
         };
         for at in 1..=commands.len() {

@@ -62,7 +62,9 @@ impl<D: Disk> Compaction<D> {
             }
             .run(pieces)
         };
-        let (mut round, mut share, has_old_markers) = (0, Some(0), Cell::new(false));
+        let mut round = 0;
+        let mut share = Some(0);
+        let has_old_markers = Cell::new(false);
         while let Some(first) = share {
             let keys = survey.keys(&reading, &pieces, &rule, before.0, first)?;
             share = keys.next_share();

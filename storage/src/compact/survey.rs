@@ -78,9 +78,9 @@ impl Survey {
                 {
                     noted.clear();
                     self.hash_keys(frame, &mut noted);
-                    noted
-                        .iter()
-                        .for_each(|(hash, offset)| keys.note(*hash, *offset));
+                    for (hash, offset) in noted.iter() {
+                        keys.note(*hash, *offset);
+                    }
                 }
                 Ok(ControlFlow::Continue(()))
             })?;
@@ -95,7 +95,8 @@ impl Survey {
         pieces: &[InputSegment],
         rule: &CompactionRule,
     ) -> Result<Vec<Index>, CompactionError> {
-        let (mut obsolete, mut with_batches) = (Vec::new(), BTreeSet::new());
+        let mut obsolete = Vec::new();
+        let mut with_batches = BTreeSet::new();
         for piece in pieces
             .iter()
             .filter(|piece| piece.header.base_offset < rule.tombstones_before)

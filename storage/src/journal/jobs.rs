@@ -66,9 +66,9 @@ impl<D: Disk> JournalWrite<D> {
     /// An fsync failed. Never retry: stop the process.
     pub fn run(&self) -> io::Result<()> {
         let mut bytes = Vec::with_capacity(usize::try_from(self.bytes()).unwrap_or_default());
-        self.records
-            .iter()
-            .for_each(|redo| redo.encode(self.lap.lap, self.at, &mut bytes));
+        for redo in self.records.iter() {
+            redo.encode(self.lap.lap, self.at, &mut bytes);
+        }
         match self
             .file
             .write_at(&[IoSlice::new(&bytes)], self.lap.records_at() + self.at)
@@ -209,7 +209,8 @@ fn create_journal<D: Disk>(
     dir: &Path,
     headers: [LapHeader; 2],
 ) -> io::Result<JobOutcome<D>> {
-    let (aside, len) = (temporary_path(dir), headers[0].file_bytes());
+    let aside = temporary_path(dir);
+    let len = headers[0].file_bytes();
     let refused = || {
         drop(disk.remove(&aside));
         Ok(JobOutcome::NotCreated)

@@ -197,7 +197,9 @@ impl Appends {
         ] {
             into.extend_from_slice(&field.to_le_bytes());
         }
-        self.parts().for_each(|part| into.extend_from_slice(part));
+        for part in self.parts() {
+            into.extend_from_slice(part);
+        }
         let crc = crc32(&into[start + 4..]);
         into[start..start + 4].copy_from_slice(&crc.to_le_bytes());
         into.resize(into.len().next_multiple_of(ALIGN), 0);
@@ -224,7 +226,9 @@ pub(super) struct JournalContent {
 impl JournalContent {
     /// Reads the whole journal file. Fails if `owner` is given and the journal belongs to another data directory.
     pub(super) fn read(file: &impl DiskFile, owner: Option<Incarnation>) -> io::Result<Self> {
-        let (len, mut content, mut sound) = (file.len()?, Self::default(), Vec::new());
+        let len = file.len()?;
+        let mut content = Self::default();
+        let mut sound = Vec::new();
         for half in 0..2 {
             let Some(header) = LapHeader::read(file, half)? else {
                 continue;
@@ -256,7 +260,10 @@ impl JournalContent {
             start: 0,
             is_readable: true,
         };
-        let (mut at, mut sound_end, mut first_gap, mut is_whole) = (0, 0, None, true);
+        let mut at = 0;
+        let mut sound_end = 0;
+        let mut first_gap = None;
+        let mut is_whole = true;
         while at < sound_end + GAP_BYTES_MAX
             && let Some(head) = half.bytes(at, RECORD_HEAD_BYTES as u64)?
         {
@@ -310,7 +317,8 @@ impl<F: DiskFile> HalfReader<'_, F> {
     /// Returns `count` bytes at `at`, or `None` past the end of this region of the journal file.
     fn bytes(&mut self, at: u64, count: u64) -> io::Result<Option<&[u8]>> {
         let place = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);
-        let (read, up_to) = (self.start + self.bytes.len() as u64, at + count);
+        let read = self.start + self.bytes.len() as u64;
+        let up_to = at + count;
         if read < up_to && up_to <= self.header.bytes {
             self.bytes.drain(..place(at.min(read) - self.start));
             self.start = at.min(read);
@@ -318,10 +326,8 @@ impl<F: DiskFile> HalfReader<'_, F> {
                 place(up_to.next_multiple_of(READ_BYTES).min(self.header.bytes) - self.start),
                 0,
             );
-            let (new, from) = (
-                &mut self.bytes[place(read - self.start)..],
-                self.header.records_at() + read,
-            );
+            let new = &mut self.bytes[place(read - self.start)..];
+            let from = self.header.records_at() + read;
             if none_if_lost(self.file.read_at(new, from))?.is_none() {
                 self.is_readable = false;
                 for (page, at) in new.chunks_mut(PAGE_BYTES).zip((from..).step_by(PAGE_BYTES)) {
@@ -346,7 +352,8 @@ pub(super) fn records_belong_to<F: DiskFile>(
     if !records().all(|redo| redo.belongs_to(&header)) {
         return Ok(false);
     }
-    let (len, mut first_change) = (file.len()?, None::<u64>);
+    let len = file.len()?;
+    let mut first_change = None::<u64>;
     for redo in records().filter(|redo| redo.at < len) {
         let mut there =
             vec![0; usize::try_from(redo.end().min(len) - redo.at).map_err(io::Error::other)?];

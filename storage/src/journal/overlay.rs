@@ -32,7 +32,8 @@ impl<D: Disk> Overlay<D> {
     /// # Errors
     /// A journal cannot be read, has a newer version, or belongs to another `owner` if one is given.
     pub fn of(disk: D, data_dir: &Path, owner: Option<Incarnation>) -> io::Result<Self> {
-        let (mut by_file, mut damaged) = (BTreeMap::<PathBuf, Vec<Redo>>::new(), Vec::new());
+        let mut by_file = BTreeMap::<PathBuf, Vec<Redo>>::new();
+        let mut damaged = Vec::new();
         let names = none_if_lost(disk.list(data_dir))?.unwrap_or_default();
         for name in names.iter().filter(|name| name.starts_with("shard-")) {
             let path = path(&data_dir.join(name));
@@ -45,9 +46,9 @@ impl<D: Disk> Overlay<D> {
                 io::Error::new(error.kind(), format!("{name}/journal: {error}"))
             })?;
             damaged.extend(headers.is_none().then_some(path));
-            records
-                .into_iter()
-                .for_each(|redo| by_file.entry(redo.path(data_dir)).or_default().push(redo));
+            for redo in records {
+                by_file.entry(redo.path(data_dir)).or_default().push(redo);
+            }
         }
         let sorted = |(path, mut records): (PathBuf, Vec<Redo>)| {
             records.sort_by_key(|redo| redo.at);
@@ -144,7 +145,8 @@ impl<D: Disk> Disk for Overlay<D> {
 
 impl<F: DiskFile> DiskFile for OverlayFile<F> {
     fn len(&self) -> io::Result<u64> {
-        let (len, end) = (self.file.len()?, self.records.last().map_or(0, Redo::end));
+        let len = self.file.len()?;
+        let end = self.records.last().map_or(0, Redo::end);
         Ok(if len < end { whole_pages(end) } else { len })
     }
 
@@ -164,7 +166,8 @@ impl<F: DiskFile> DiskFile for OverlayFile<F> {
             .iter()
             .take_while(|redo| redo.at < up_to)
         {
-            let (from, end) = (redo.at.max(at), redo.end().min(up_to));
+            let from = redo.at.max(at);
+            let end = redo.end().min(up_to);
             into[count(from - at)..count(end - at)]
                 .copy_from_slice(&redo.bytes[count(from - redo.at)..count(end - redo.at)]);
         }

@@ -117,7 +117,8 @@ fn write_journal_back<D: Disk>(
         .into_iter()
         .filter(|group| disk.list(&log_dir(data_dir, *group)).is_err())
         .collect();
-    let (was_damaged, is_torn) = (headers.is_none(), is_torn || is_marked);
+    let was_damaged = headers.is_none();
+    let is_torn = is_torn || is_marked;
     if was_damaged {
         // After a process crash, the page cache still holds the data of the lost records.
         sync_logs(disk, data_dir)?;

@@ -123,7 +123,9 @@ pub(crate) fn scan_all<D: Disk>(
         }
     }
     if let Some((_, before)) = scans.split_last_mut() {
-        before.iter_mut().for_each(|scan| scan.is_blank = false);
+        for scan in before.iter_mut() {
+            scan.is_blank = false;
+        }
     }
     Ok(scans)
 }
@@ -268,7 +270,8 @@ pub(crate) fn scan_entries<F: DiskFile>(
 
 /// Returns the distance from `from` to the end of the last non-zero byte.
 fn tail_used<F: DiskFile>(reader: &mut Reader<'_, F>, from: u64) -> io::Result<u64> {
-    let (mut at, mut used) = (from, 0);
+    let mut at = from;
+    let mut used = 0;
     while at < reader.len {
         let step = (reader.len - at).min(READ_BYTES);
         let Some(bytes) = reader.bytes(at, step)? else {

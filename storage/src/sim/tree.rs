@@ -216,7 +216,8 @@ impl Tree {
         let mut survivors = BTreeMap::new();
         let names: BTreeSet<&String> = self.live.keys().chain(self.durable.keys()).collect();
         for name in names {
-            let (live, durable) = (self.live.get(name), self.durable.get(name));
+            let live = self.live.get(name);
+            let durable = self.durable.get(name);
             let Some(decider) = live.or(durable) else {
                 continue;
             };

@@ -306,7 +306,8 @@ impl FloorSlot {
         if magic != MAGIC || u32_at(slot, 0) != crc32(&slot[4..]) {
             return None;
         }
-        let (first, second) = (u64_at(slot, 8), u64_at(slot, 16));
+        let first = u64_at(slot, 8);
+        let second = u64_at(slot, 16);
         match slot[6] {
             KIND_STATE_SYNCED => Some(Self::StateSynced((first, second), u64_at(slot, 24))),
             KIND_FLOOR => Some(Self::Floor(GroupId(first), Position(second))),

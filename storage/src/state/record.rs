@@ -271,7 +271,8 @@ fn check(slot: &[u8; SLOT_BYTES]) -> Result<(), SlotError> {
     if slot == &[0; SLOT_BYTES] {
         return Err(SlotError::Empty);
     }
-    let (stored, computed) = (u32_at(slot, 0), crc32(&slot[4..]));
+    let stored = u32_at(slot, 0);
+    let computed = crc32(&slot[4..]);
     if stored != computed {
         return Err(SlotError::Crc { stored, computed });
     }

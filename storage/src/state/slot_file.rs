@@ -384,7 +384,8 @@ fn read_records(
         * 64;
     let slots = &slots[..slots.len() - unused];
     for (slot, bytes) in (0..).zip(slots) {
-        let (generation, sequence) = (record::low_half(header.generation), header.first + slot);
+        let generation = record::low_half(header.generation);
+        let sequence = header.first + slot;
         match SlotRecord::decode(bytes, generation, sequence) {
             Ok(record) => {
                 vouched_through = vouched_through.max(record.synced_through);

@@ -104,14 +104,17 @@ fn hints_and_floors_are_written_with_a_hard_state_or_a_flush() {
 
 #[test]
 fn floors_in_adjacent_and_distant_slots_are_all_written() {
-    let (disk, raised) = (disk(), [1, 2, 66, 131, 400]);
+    let disk = disk();
+    let raised = [1, 2, 66, 131, 400];
     let mut state = open(&disk);
-    (1..=400).for_each(|group| state.note_floor(GroupId(group), Position(1)));
+    for group in 1..=400 {
+        state.note_floor(GroupId(group), Position(1));
+    }
     flush(&mut state, LazyWrites::Flush);
     state.write_floors().unwrap();
-    raised
-        .iter()
-        .for_each(|group| state.note_floor(GroupId(*group), Position(2)));
+    for group in raised.iter() {
+        state.note_floor(GroupId(*group), Position(2));
+    }
     state.write_floors().unwrap();
     let next = open(&disk);
     assert!(
@@ -281,10 +284,8 @@ fn random_life(seed: u64) {
                 };
                 state = open(&disk);
                 for (group, now) in &now {
-                    let (found, before) = (
-                        state.get(*group),
-                        confirmed.get(group).copied().unwrap_or_default(),
-                    );
+                    let found = state.get(*group);
+                    let before = confirmed.get(group).copied().unwrap_or_default();
                     let terms = before.hard_state.term..=now.hard_state.term;
                     assert!(
                         terms.contains(&found.hard_state.term),
@@ -323,7 +324,8 @@ fn file_is_rewritten_when_most_records_are_obsolete() {
 fn writing_votes_never_fsyncs_on_the_calling_thread() {
     let disk = disk();
     let mut state = open(&disk);
-    let (mut written_anew, mut term) = (0, 0);
+    let mut written_anew = 0;
+    let mut term = 0;
     while written_anew < 3 {
         term += 1;
         state.set_hard_state(GroupId(term % 3), vote(term, 1));
@@ -421,7 +423,8 @@ fn old_floor_is_erased_even_if_no_file_can_be_created() {
         |disk| disk.set_capacity(Some(disk.used_bytes())),
     ];
     for shortage in shortages {
-        let (disk, group) = (disk(), GroupId(1));
+        let disk = disk();
+        let group = GroupId(1);
         let mut state = open(&disk);
         state.note_floor(group, Position(500));
         flush(&mut state, LazyWrites::Flush);
@@ -519,7 +522,8 @@ fn decreasing_term_panics() {
 fn leftovers_of_a_failed_write_never_override_a_later_vote() {
     let disk = disk();
     let mut state = open(&disk);
-    let (first, second) = (GroupId(1), GroupId(2));
+    let first = GroupId(1);
+    let second = GroupId(2);
     state.note_commit(first, Index(7));
     state.set_hard_state(second, vote(5, 2));
     // The write fails before its last byte, which is zero, so both records are complete. The second holds term 5.
@@ -643,7 +647,8 @@ fn record_count_never_decreases_and_restarts_do_not_raise_it() {
     for seed in 0..50 {
         let mut rng = Rng::new(seed);
         let mut disk = disk();
-        let (mut told, mut term) = (0, 0);
+        let mut told = 0;
+        let mut term = 0;
         for _ in 0..12 {
             let mut state = open(&disk);
             assert!(
@@ -683,7 +688,8 @@ fn record_count_never_decreases_and_restarts_do_not_raise_it() {
 
 #[test]
 fn power_cut_does_not_restore_the_floor_of_a_removed_group() {
-    let (gone, other) = (GroupId(1), GroupId(2));
+    let gone = GroupId(1);
+    let other = GroupId(2);
     let disk = disk();
     let mut state = open(&disk);
     state.note_floor(gone, Position(1562));

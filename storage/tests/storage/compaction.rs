@@ -434,7 +434,8 @@ fn compaction_makes_a_log_smaller_and_merges_segments() {
     let (disk, mut log) = fresh(16_000);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
-    let (bytes, segments) = (log.bytes(), log.segment_count());
+    let bytes = log.bytes();
+    let segments = log.segment_count();
     for _ in 0..3 {
         let rule = CompactionRule {
             through: raw.last(),
@@ -618,7 +619,8 @@ fn log_stays_usable_while_a_compacted_segment_is_installed() {
             let before = seen(&log);
             // Close the cached files, so that the log has to rely on the pinned one.
             log.close_idle();
-            let (named, what) = (rng.random_bool(0.5), rng.random_range(0..8));
+            let named = rng.random_bool(0.5);
+            let what = rng.random_range(0..8);
             if named {
                 placement.run().unwrap();
             }
@@ -684,7 +686,8 @@ fn log_stays_usable_while_a_compacted_segment_is_installed() {
 #[test]
 fn segment_truncated_during_its_installation_is_kept() {
     for from in 101..=120 {
-        let (mut rng, mut raw) = (random(from), Raw::new());
+        let mut rng = random(from);
+        let mut raw = Raw::new();
         raw.grow(&mut rng, 120);
         let [(disk, mut log), (_, mut twin)] = [fresh(1 << 20), fresh(1 << 20)];
         let [mut done, of_twin] = [&mut log, &mut twin].map(|log| {

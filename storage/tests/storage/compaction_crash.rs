@@ -96,7 +96,8 @@ fn cut(seed: u64, operations: u64) -> Cut {
         tombstones_before: Offset(200),
         memory_bytes_max,
     };
-    let (before, after) = (seen(&log), raw.compacted(&second));
+    let before = seen(&log);
+    let after = raw.compacted(&second);
     assert!(second.through > first.through || second.tombstones_before > first.tombstones_before);
     let mut floor = log.durable_position();
     power.cut_after(operations);

@@ -272,7 +272,8 @@ fn records_trimmed_for_size_are_not_reported_as_too_old() {
     }
     log.write().unwrap();
     assert_eq!(log.segment_count(), 4);
-    let (older_than, half) = (Some(Timestamp(100)), Some(log.bytes() / 2));
+    let older_than = Some(Timestamp(100));
+    let half = Some(log.bytes() / 2);
     let up_to = Index(5);
     let by = |records, reason| {
         Some(ExpiredPrefix {
@@ -316,7 +317,8 @@ fn segment_without_records_does_not_block_retention() {
     }
     log.write().unwrap();
     assert_eq!(log.segment_count(), 3);
-    let (older_than, all_but_one) = (Some(Timestamp(100)), Some(log.bytes() - first_bytes));
+    let older_than = Some(Timestamp(100));
+    let all_but_one = Some(log.bytes() - first_bytes);
     let old = Some(ExpiredPrefix {
         below: Offset(1),
         reason: TrimReason::Age,
@@ -584,7 +586,9 @@ fn one_round_syncs_many_logs_and_each_directory_once() {
         let count = round.len();
         let split = round.split(parts);
         assert_eq!(split.len(), parts.min(count));
-        split.iter().for_each(|part| part.run().unwrap());
+        for part in split.iter() {
+            part.run().unwrap();
+        }
         state.done(ticket);
         let after = disk.counters();
         assert_eq!(after.file_syncs - before.file_syncs, 21);

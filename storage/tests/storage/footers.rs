@@ -52,7 +52,8 @@ fn answers(log: &Log<SimDisk>) -> impl PartialEq + std::fmt::Debug + use<> {
 #[test]
 fn footers_give_the_same_log_as_a_scan() {
     let (disk, log) = log_with_footers();
-    let (before, floor) = (answers(&log), log.durable_position());
+    let before = answers(&log);
+    let floor = log.durable_position();
     let mut again = open(&disk.kill(), 40_000, floor).unwrap();
     assert_eq!(answers(&again), before);
     assert!(again.footer_wanted(again.last().index, 0).is_none());
@@ -70,7 +71,8 @@ fn footers_give_the_same_log_as_a_scan() {
 #[test]
 fn open_does_not_scan_a_segment_with_a_footer() {
     let (disk, log) = log_with_footers();
-    let (floor, disk) = (log.durable_position(), disk.kill());
+    let floor = log.durable_position();
+    let disk = disk.kill();
     disk.damage(&segment_files(&disk)[0], 5000, b"rot").unwrap();
     let again = open(&disk, 40_000, floor).unwrap();
     assert!(again.examine(1, 5000).is_err_and(|error| error.is_damage()));
@@ -84,7 +86,8 @@ fn open_does_not_scan_a_segment_with_a_footer() {
 fn torn_or_corrupt_footer_is_ignored() {
     for seed in 0..20 {
         let (disk, log) = log_with_footers();
-        let (before, floor) = (answers(&log), log.durable_position());
+        let before = answers(&log);
+        let floor = log.durable_position();
         if seed % 2 == 0 {
             let file = &segment_files(&disk)[0];
             let bytes = disk.read(file).unwrap();
@@ -106,7 +109,9 @@ fn torn_or_corrupt_footer_is_ignored() {
 /// Returns the file contents of a random log with footers. Without `keeps_drafts`, the summaries collected during
 /// writes are dropped first, so the footers come from scans.
 fn files_with_footers(seed: u64, keeps_drafts: bool) -> Vec<Vec<u8>> {
-    let ((disk, mut log), mut random, mut term) = (fresh(60_000), random(seed), 1);
+    let (disk, mut log) = fresh(60_000);
+    let mut random = random(seed);
+    let mut term = 1;
     let producers = if seed.is_multiple_of(3) { 5000 } else { 40 };
     for _ in 0..2500 {
         let mut writer = Writer::of(&log);

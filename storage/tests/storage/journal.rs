@@ -267,7 +267,8 @@ fn missing_journal_and_missing_log_directory_are_both_detected() {
 #[test]
 fn another_file_of_the_same_name_is_not_written_to() {
     let (rig, _) = two_rounds();
-    let (cut, segment) = (rig.disk.durable(), dir(0).join(file_name(1)));
+    let cut = rig.disk.durable();
+    let segment = dir(0).join(file_name(1));
     cut.rename(&dir(1).join(file_name(1)), &segment).unwrap();
     let before = cut.read(&segment).unwrap();
     replay(&cut, data(), shard(), OWNER).unwrap();
@@ -277,7 +278,8 @@ fn another_file_of_the_same_name_is_not_written_to() {
 #[test]
 fn the_journal_of_another_directory_is_refused() {
     let (rig, _) = two_rounds();
-    let (cut, other) = (rig.disk.durable(), Incarnation(8));
+    let cut = rig.disk.durable();
+    let other = Incarnation(8);
     let error = replay(&cut, data(), shard(), other).unwrap_err();
     assert!(
         error
@@ -294,7 +296,9 @@ fn old_journal_changes_no_valid_entry_and_the_current_one_repairs_corrupt_ones()
     let (old, _) = two_rounds();
     // Recreate the same logs with different entries.
     let mut rig = Rig::new(SEGMENT_BYTES);
-    (0..LOGS).for_each(|log| assert!(rig.append(log, 2, 50)));
+    for log in 0..LOGS {
+        assert!(rig.append(log, 2, 50));
+    }
     rig.sync();
     let garbled = rig.disk.durable();
     garbled
@@ -390,7 +394,8 @@ fn logs_stay_durable_when_journal_writes_fail() {
 
 /// Interleaves appends, truncations, rounds and checkpoints for a random time, or until an fsync fails.
 fn live(rig: &mut Rig, rng: &mut Random, term: &mut u64) -> io::Result<usize> {
-    let (mut journaled, mut job) = (0, None);
+    let mut journaled = 0;
+    let mut job = None;
     for _ in 0..rng.random_range(1..25) {
         match rng.random_range(0..30) {
             0 => rig.disk.fail_next_sync(),
@@ -407,9 +412,9 @@ fn live(rig: &mut Rig, rng: &mut Random, term: &mut u64) -> io::Result<usize> {
             _ => {}
         }
         job = job.or_else(|| rig.journal.next_job());
-        (0..rng.random_range(0..8)).for_each(|_| {
+        for _ in 0..rng.random_range(0..8) {
             _ = rig.append(rng.random_range(0..LOGS), *term, rng.random_range(1..900))
-        });
+        }
         let round = rig.begin_round();
         rig.append(rng.random_range(0..LOGS), *term, 30);
         if let Some(job) = job.take_if(|_| rng.random()) {
@@ -440,14 +445,12 @@ fn crashes_lose_no_durable_entry_and_the_overlay_matches_replay() {
             large_bytes: LIMITS.bytes << (seed % 3),
             ..LIMITS
         };
-        let (mut rig, mut term) = (
-            Rig::of(
-                LOGS,
-                limits,
-                [3000, 20_000, SEGMENT_BYTES][rng.random_range(0..3)],
-            ),
-            1,
+        let mut rig = Rig::of(
+            LOGS,
+            limits,
+            [3000, 20_000, SEGMENT_BYTES][rng.random_range(0..3)],
         );
+        let mut term = 1;
         rig.work().unwrap();
         rig.tails = (seed % 2 == 1).then(|| tails::limits(1000 << rng.random_range(0..8), 300));
         for _ in 0..5 {

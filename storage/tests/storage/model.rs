@@ -263,7 +263,8 @@ fn check(rng: &mut Random, log: &Log<SimDisk>, model: &Model) {
 }
 
 fn check_entries(rng: &mut Random, log: &Log<SimDisk>, model: &Model) {
-    let (from, up_to) = (model.index(rng), model.index(rng));
+    let from = model.index(rng);
+    let up_to = model.index(rng);
     let bytes_max = rng.random_range(0..5000);
     let read = log.read_entries(from, up_to, bytes_max).unwrap();
     let mut expected = Vec::new();
@@ -295,7 +296,8 @@ fn check_entries(rng: &mut Random, log: &Log<SimDisk>, model: &Model) {
 
 fn check_batches(rng: &mut Random, log: &Log<SimDisk>, model: &Model) {
     let range = model.start.1.0..model.next_offset().0 + 2;
-    let (from, up_to) = (rng.random_range(range.clone()), rng.random_range(range));
+    let from = rng.random_range(range.clone());
+    let up_to = rng.random_range(range);
     let bytes_max = rng.random_range(0..5000);
     let read = log
         .read_batches(Offset(from), Offset(up_to), bytes_max)

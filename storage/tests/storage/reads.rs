@@ -333,7 +333,8 @@ fn peer_reads_skip_verification_only_before_the_first_sync() {
 fn inline_and_deferred_reads_return_the_same_batches() {
     let (_, mut log) = fresh(40_000);
     fill(&mut log, 1, 3000, 100);
-    let (mut here, mut elsewhere) = (0, 0);
+    let mut here = 0;
+    let mut elsewhere = 0;
     for from in (0..log.next_offset().0).step_by(97).map(Offset) {
         for bytes_max in [1, 5000, 200_000, u64::MAX] {
             let read = match log.begin_read(from, log.next_offset(), bytes_max).unwrap() {
@@ -421,7 +422,8 @@ struct Answers {
 
 impl Answers {
     fn of(log: &Log<SimDisk>) -> Self {
-        let (end, last) = (log.next_offset(), log.last().index.next());
+        let end = log.next_offset();
+        let last = log.last().index.next();
         let is_whole = |failed: Option<ReadError>| {
             assert!(
                 failed.as_ref().is_none_or(ReadError::is_damage),
@@ -476,7 +478,8 @@ impl Answers {
             );
         }
         for (given, truth) in self.entries.iter().zip(&truth.entries) {
-            let (given_bytes, truth) = (given.0.concat(), truth.0.concat());
+            let given_bytes = given.0.concat();
+            let truth = truth.0.concat();
             assert!(
                 truth.starts_with(&given_bytes),
                 "{what}: other entries than there were"

@@ -63,10 +63,8 @@ fn only_followers_evict_the_page_cache_and_keep_the_tail() {
     let roots = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let [mut leader, mut follower] = roots.each_ref().map(|root| open(root.path(), 64 << 20));
     let unread_mib = |log: &mut Log<RealDisk>| {
-        let (ticket, mut round) = (
-            log.begin_sync().unwrap(),
-            SyncSet::new(RealDisk::new(roots[0].path()).unwrap()),
-        );
+        let ticket = log.begin_sync().unwrap();
+        let mut round = SyncSet::new(RealDisk::new(roots[0].path()).unwrap());
         round.add(&ticket);
         round.run().unwrap();
         log.durable_through(ticket.through());

@@ -28,7 +28,8 @@ fn fetch(peer: &Log<SimDisk>, range: EntryRange, bytes_max: u64) -> Vec<u8> {
 /// Returns a closed replica with corruption at offset `at` of its second segment, and its repair.
 fn flipped(at: u64) -> (SimDisk, Position, Repair<SimDisk>) {
     let (disk, log) = replica(1, 100);
-    let (disk, floor) = (disk.kill(), log.durable_position());
+    let disk = disk.kill();
+    let floor = log.durable_position();
     disk.damage(&segment_files(&disk)[1], at, b"rot").unwrap();
     let repair = Repair::locate(disk.clone(), &dir(), GROUP, floor, None)
         .unwrap()
@@ -40,14 +41,14 @@ fn flipped(at: u64) -> (SimDisk, Position, Repair<SimDisk>) {
 fn any_corruption_in_the_middle_of_a_log_is_repaired_durably() {
     let (_, peer) = replica(1, 100);
     for seed in 0..300 {
-        let (mut rng, (disk, log)) = (random(seed), replica(1, 100));
-        let (disk, floor) = (disk.kill(), log.durable_position());
+        let mut rng = random(seed);
+        let (disk, log) = replica(1, 100);
+        let disk = disk.kill();
+        let floor = log.durable_position();
         for _ in 0..rng.random_range(1..=3) {
             let files = segment_files(&disk);
-            let (file, at) = (
-                &files[rng.random_range(1..files.len() - 1)],
-                rng.random_range(0..2800),
-            );
+            let file = &files[rng.random_range(1..files.len() - 1)];
+            let at = rng.random_range(0..2800);
             match rng.random_range(0..4) {
                 0 => disk.remove(file).unwrap(),
                 1 => drop(disk.corrupt_live(file, LiveCorruption::Shortened { len: at })),
@@ -92,7 +93,8 @@ fn only_the_original_entries_fill_a_hole() {
 
 #[test]
 fn replica_that_is_corrupt_elsewhere_can_supply_the_entries() {
-    let ((disk, floor, mut repair), (other, ..)) = (flipped(2000), flipped(500));
+    let (disk, floor, mut repair) = flipped(2000);
+    let (other, ..) = flipped(500);
     assert_eq!(
         salvage(&disk, &dir(), repair.missing(), 9999).unwrap(),
         None
@@ -136,7 +138,8 @@ fn truncation_fails_on_a_corrupt_record_count() {
 /// Regression test for simulator seed 1004178.
 #[test]
 fn discarded_log_is_durable_even_if_its_directories_were_lost() {
-    let (disk, floor) = (crate::common::disk(), raftline_proto::ids::Position(1000));
+    let disk = crate::common::disk();
+    let floor = raftline_proto::ids::Position(1000);
     raftline_storage::repair::discard(&disk, &dir(), GROUP, floor).unwrap();
     open(&disk.durable(), 4096, floor).unwrap();
 }

@@ -9,7 +9,8 @@ use rand::Rng;
 /// Runs one full pass. Returns the bytes read, and whether any suspect location was corrupt.
 fn pass(disk: &SimDisk, log: &Log<SimDisk>, bytes_max: u64) -> (u64, bool) {
     let mut scrub = Scrub::new(disk.clone(), "/data/groups".into());
-    let (mut read, mut found) = (0, false);
+    let mut read = 0;
+    let mut found = false;
     for _ in 0..100_000 {
         let seen = scrub.step(bytes_max).unwrap();
         read += seen.bytes;

@@ -36,7 +36,8 @@ fn staging(disk: &SimDisk) -> Staging<SimDisk> {
 
 /// Copies one segment file to the replica on `disk`, and returns the number of chunks that were needed.
 fn ship(log: &Log<SimDisk>, segment: SealedSegment, disk: &SimDisk) -> usize {
-    let (mut at, mut chunks) = (0, 0);
+    let mut at = 0;
+    let mut chunks = 0;
     while at < segment.bytes {
         at = staging(disk)
             .store(
@@ -52,7 +53,8 @@ fn ship(log: &Log<SimDisk>, segment: SealedSegment, disk: &SimDisk) -> usize {
 
 #[test]
 fn installed_segments_survive_a_power_cut() {
-    let ((log, range, segments), disk) = (source(), empty());
+    let (log, range, segments) = source();
+    let disk = empty();
     for segment in segments.iter().rev() {
         assert!(
             staging(&disk)
@@ -87,7 +89,8 @@ fn installed_segments_survive_a_power_cut() {
 
 #[test]
 fn shipment_resumes_after_a_kill() {
-    let ((log, _, segments), disk) = (source(), empty());
+    let (log, _, segments) = source();
+    let disk = empty();
     assert_eq!(ship(&log, segments[0], &disk), 10);
     staging(&disk)
         .store(
@@ -121,7 +124,8 @@ fn shipment_resumes_after_a_kill() {
 
 #[test]
 fn a_segment_with_any_byte_changed_is_not_kept() {
-    let ((log, _, segments), disk) = (source(), empty());
+    let (log, _, segments) = source();
+    let disk = empty();
     let sound = log
         .defer_chunk(segments[1], 0, u64::MAX)
         .unwrap()

@@ -75,7 +75,8 @@ fn any_corrupt_byte_in_or_before_a_snapshot_is_repaired() {
     let files = segment_files(&disk);
     let before = |nth: usize| vec![SnapshotRepair::Before(files[nth].clone())];
     let without = |nth: usize| vec![SnapshotRepair::Snapshot(files[nth].clone())];
-    let (mut opened, mut refused) = ([0; 5], 0);
+    let mut opened = [0; 5];
+    let mut refused = 0;
     for (nth, file) in files.iter().enumerate() {
         for at in 0..disk.read(file).unwrap().len().min(700) {
             let disk = disk.kill();
@@ -193,7 +194,9 @@ fn truncated_snapshot_cannot_start_the_log() {
     let (disk, mut log) = fresh(1 << 20);
     let mut writer = Writer::of(&log);
     writer.data(&mut log, 1, 40);
-    (0..3).for_each(|part| drop(writer.part(&mut log, 1, part, part == 2)));
+    for part in 0..3 {
+        drop(writer.part(&mut log, 1, part, part == 2));
+    }
     log.write().unwrap();
     log.truncate(Index(4)).unwrap();
     fill(&mut log, 2, 3, 40);

@@ -92,10 +92,8 @@ fn rebuild(header: &BatchHeader, view: &BatchView) {
     );
     let again = BatchView::open(&rebuilt).expect("a built batch is valid");
     for (one, other) in view.records().zip(again.records()) {
-        let (one, other) = (
-            one.expect("read before"),
-            other.expect("a built batch is valid"),
-        );
+        let one = one.expect("read before");
+        let other = other.expect("a built batch is valid");
         assert_eq!(
             (one.key, one.value, one.timestamp),
             (other.key, other.value, other.timestamp)

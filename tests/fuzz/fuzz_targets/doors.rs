@@ -48,7 +48,8 @@ static BROKER: LazyLock<(Ready, Runtime)> = LazyLock::new(|| {
     let Ok(Invocation::Run(config)) = parse(flags.iter().chain(&listeners).map(Into::into)) else {
         panic!("{flags:?}")
     };
-    let (runtime, (tell, told)) = (Runtime::new().expect("threads"), mpsc::channel());
+    let runtime = Runtime::new().expect("threads");
+    let (tell, told) = mpsc::channel();
     runtime.spawn(serve_behind(
         Arc::new(Watchful),
         *config,

@@ -17,8 +17,11 @@ static KEYS: LazyLock<KeySet> =
     LazyLock::new(|| KeySet::parse(ISSUER.jwks().as_bytes()).expect("a JWKS"));
 
 fuzz_target!(|text: &str| {
-    let (issuer, audiences, user_claim) = ("i".into(), vec!["a".into()], "sub".into());
-    let (audience_claim, clock_skew) = ("aud".into(), Duration::from_secs(30));
+    let issuer = "i".into();
+    let audiences = vec!["a".into()];
+    let user_claim = "sub".into();
+    let audience_claim = "aud".into();
+    let clock_skew = Duration::from_secs(30);
     let rules = TokenRules {
         issuer,
         audiences,

@@ -65,9 +65,11 @@ impl Summary {
             self.elapsed_moving_corrupt += outcome.elapsed;
         }
         if outcome.recovery > self.recovery_max {
-            (self.recovery_max, self.slowest) = (outcome.recovery, outcome.seed);
+            self.recovery_max = outcome.recovery;
+            self.slowest = outcome.seed;
         }
-        let (mine, theirs) = (&mut self.counts, &outcome.counts);
+        let mine = &mut self.counts;
+        let theirs = &outcome.counts;
         mine.acks += theirs.acks;
         mine.elections += theirs.elections;
         mine.faults += theirs.faults;

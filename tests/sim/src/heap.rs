@@ -68,10 +68,9 @@ impl<T> EventHeap<T> {
     /// Reschedules all events that match `is_due` to the current time.
     pub fn bring_forward(&mut self, is_due: impl Fn(&T) -> bool) {
         let mut planned = std::mem::take(&mut self.heap).into_vec();
-        planned
-            .iter_mut()
-            .filter(|due| is_due(&due.what))
-            .for_each(|due| due.at = self.now);
+        for due in planned.iter_mut().filter(|due| is_due(&due.what)) {
+            due.at = self.now;
+        }
         self.heap = planned.into();
     }
 

@@ -129,7 +129,9 @@ impl Ledger {
                 rule.tombstones_before = rule.tombstones_before.max(agreed.tombstones_before);
             }
             let transactions = self.transactions.entry(*group).or_default();
-            entries.iter().for_each(|entry| transactions.add(entry));
+            for entry in entries.iter() {
+                transactions.add(entry);
+            }
             let known = self.groups.entry(*group).or_default();
             known.extend(entries.iter().map(|digest| LedgerEntry {
                 digest: *digest,

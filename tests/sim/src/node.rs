@@ -264,7 +264,8 @@ impl Node {
         shard_dirs::check(&self.disk, &dir, plan.shards as usize)
             .map_err(|error| error.to_string())?;
         let mut promised = Vec::new();
-        let (mut pulse, mut shards) = (None, Vec::new());
+        let mut pulse = None;
+        let mut shards = Vec::new();
         let mut effects = Vec::new();
         // The smallest budgets and tails overflow, and the largest never do. Zero disables lazy writes.
         let tails = TailLimits {
@@ -321,8 +322,12 @@ impl Node {
             shards.push(ShardRunner::new(shard, executor));
         }
         let pulse = pulse.expect("at least one shard");
-        let (heard, synced, beat_at) = (BTreeMap::new(), None, None);
-        let (born, metadata_closed, machines) = (now, false, Machines::default());
+        let heard = BTreeMap::new();
+        let synced = None;
+        let beat_at = None;
+        let born = now;
+        let metadata_closed = false;
+        let machines = Machines::default();
         let process = Process {
             life,
             boot,

@@ -148,7 +148,8 @@ fn line(at: Monotonic, place: Place, what: &str, detail: &str) -> String {
     let group = place
         .group
         .map_or_else(|| "-".to_owned(), |group| format!("g{group}"));
-    let (seconds, micros) = (at.0 / 1_000_000, at.0 % 1_000_000);
+    let seconds = at.0 / 1_000_000;
+    let micros = at.0 % 1_000_000;
     write!(
         line,
         "{seconds:>4}.{micros:06} {node:<4} {group:<4} {what:<14} {detail}"

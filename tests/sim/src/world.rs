@@ -469,7 +469,8 @@ impl World {
 
     /// Returns when to check a paused node again, or `None` if it runs. The pause ends early if the faults stop.
     fn resumes_at(&self, node: NodeId) -> Option<Monotonic> {
-        let (until, now) = (self.nodes.get(&node)?.paused_until, self.heap.now());
+        let until = self.nodes.get(&node)?.paused_until;
+        let now = self.heap.now();
         (until > now).then(|| until.min(now + Duration::from_millis(50)))
     }
 
@@ -496,7 +497,8 @@ impl World {
         }
         self.swap_disk(id);
         let now = self.heap.now();
-        let (boot, seed) = (BootId(self.rng.any()), self.rng.any());
+        let boot = BootId(self.rng.any());
+        let seed = self.rng.any();
         let Some(node) = self
             .nodes
             .get_mut(&id)

@@ -34,7 +34,8 @@ pub fn run(root: &Path, choice: Selection<'_>) -> Result<()> {
     let chosen = choose(&faults, choice)?;
     let copy = MutatedTree::new(root, &faults)?;
     copy.build(&chosen)?;
-    let (next, unnoticed) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let next = AtomicUsize::new(0);
+    let unnoticed = AtomicUsize::new(0);
     let judge = || -> Result<()> {
         while let Some(fault) = chosen.get(next.fetch_add(1, Ordering::Relaxed)) {
             let found = match &fault.test {

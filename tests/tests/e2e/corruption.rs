@@ -260,7 +260,8 @@ async fn a_corrupt_last_entry_is_resent_after_a_power_cut() {
             (read("state") != before).then_some(())
         })
         .await;
-        let (state, floors) = (read("state"), read("floors"));
+        let state = read("state");
+        let floors = read("floors");
         story.produce(TOPIC, 1).await;
         wait_for("the follower's disk to have it", async || {
             (read("floors") != floors).then_some(())
@@ -317,7 +318,8 @@ async fn a_corrupt_last_entry_is_resent_after_a_power_cut() {
         Some((replica.durable_index, replica.end_offset))
     };
     wait_for("the follower to have it again", async || {
-        let (held, wanted) = (end(follower).await?, end(leader).await?);
+        let held = end(follower).await?;
+        let wanted = end(leader).await?;
         (held == wanted).then_some(())
     })
     .await;

@@ -136,7 +136,8 @@ async fn an_old_backup_copied_over_the_directory_is_rejected() {
         .await;
     }
     cluster.kill(node);
-    let (note, right_note) = (dir.join("recorded"), dir.join("right-note"));
+    let note = dir.join("recorded");
+    let right_note = dir.join("right-note");
     std::fs::rename(&note, &right_note).expect("it is there");
     copy(&backup.join("."), &dir);
     assert_start_fails(
@@ -230,7 +231,8 @@ impl Snapshot {
 
     fn restore(self, dir: &Path) {
         // This file is modified in place, so write the old contents into the same inode.
-        let (floors, kept) = ("shard-0/floors", self.files.join("floors"));
+        let floors = "shard-0/floors";
+        let kept = self.files.join("floors");
         std::fs::rename(dir.join(floors), &kept).expect("it is there");
         std::fs::write(
             &kept,
@@ -253,7 +255,8 @@ fn state(dir: &Path) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_rolled_back_to_a_snapshot_is_rejected_and_no_record_is_lost() {
     let (mut cluster, client) = begin("set-back").await;
-    let (absent, node) = (NodeId(2), NodeId(3));
+    let absent = NodeId(2);
+    let node = NodeId(3);
     // Only node 1 will observe the state after the snapshot.
     cluster.kill(absent);
     let snapshot = Snapshot::take(&cluster, node);

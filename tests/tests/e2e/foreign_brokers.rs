@@ -79,7 +79,8 @@ async fn brokers_with_swapped_directories_refuse_to_start() {
     let mut cluster = Cluster::start(PROGRAM, "swapped", 3);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
-    let (second, third) = (NodeId(2), THIRD);
+    let second = NodeId(2);
+    let third = THIRD;
     cluster.kill(second);
     cluster.kill(third);
     let aside = cluster.data_dir(third).with_extension("aside");

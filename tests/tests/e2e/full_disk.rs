@@ -448,7 +448,8 @@ impl SmallDisk {
 
     /// Mounts an ext4 image in which a tenth of the blocks is reserved for root.
     fn mount_with_root_reserve(root: &Path, mebibytes: u64) -> Option<Self> {
-        let (image, path) = (root.join("image"), root.join("disk"));
+        let image = root.join("image");
+        let path = root.join("disk");
         std::fs::create_dir(&path).expect("a mount point");
         let file = std::fs::File::create(&image).expect("an image");
         file.set_len(mebibytes << 20).expect("a sparse file");

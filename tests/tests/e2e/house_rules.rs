@@ -304,7 +304,8 @@ fn paths_are_followed_to_their_module() {
 
 #[test]
 fn modules_use_only_lower_layers() {
-    let (mut wrong, mut unknown) = (Vec::new(), Vec::new());
+    let mut wrong = Vec::new();
+    let mut unknown = Vec::new();
     for ModuleLayers {
         sources: folder,
         layers,
@@ -565,7 +566,8 @@ fn public_types_and_functions_are_documented() {
     let mut silent = Vec::new();
     for path in sources().iter().filter(is_library) {
         let text = fs::read_to_string(path).expect("readable");
-        let (mut above, mut is_in_attribute) = ("", false);
+        let mut above = "";
+        let mut is_in_attribute = false;
         for line in text
             .lines()
             .take_while(|line| !line.starts_with("#[cfg(test)]"))

@@ -45,7 +45,8 @@ async fn every_broker_knows_every_leader() {
         wait_for("all leaders", async || leaders(&cluster, node).await).await;
     }
     // New leaders must become known too, even to a broker that was down during the election.
-    let (away, victim) = (NodeId(4), NodeId(1));
+    let away = NodeId(4);
+    let victim = NodeId(1);
     cluster.kill(away);
     cluster.kill(victim);
     cluster.start_broker(away);

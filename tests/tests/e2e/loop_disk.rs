@@ -16,7 +16,8 @@ pub struct Frozen<'a>(&'a LoopDisk);
 impl LoopDisk {
     /// Creates and mounts the image, or returns `None` if this user may not mount.
     pub fn mount(root: &Path, name: &str, bytes: u64) -> Option<Self> {
-        let (image, path) = (root.join("image"), root.join(name));
+        let image = root.join("image");
+        let path = root.join(name);
         std::fs::create_dir(&path).expect("a mount point");
         let file = std::fs::File::create(&image).expect("an image");
         file.set_len(bytes).expect("a sparse file");

@@ -118,7 +118,8 @@ fn log_bytes(cluster: &Cluster, node: NodeId, group: GroupId, last: Index) -> Ve
         .join(group.to_string());
     let log = open(&dir, group);
     let mut bytes = Vec::new();
-    let (mut next, up_to) = (log.start().0.index.next(), last.next());
+    let mut next = log.start().0.index.next();
+    let up_to = last.next();
     assert!(
         up_to <= log.last().index.next(),
         "node {node} lost entries that it had synced"
@@ -127,9 +128,9 @@ fn log_bytes(cluster: &Cluster, node: NodeId, group: GroupId, last: Index) -> Ve
         let read = log
             .read_entries(next, up_to, u64::MAX)
             .expect("the log can be read");
-        read.parts
-            .iter()
-            .for_each(|part| bytes.extend_from_slice(part));
+        for part in read.parts.iter() {
+            bytes.extend_from_slice(part);
+        }
         next = read.up_to;
     }
     bytes

@@ -72,7 +72,8 @@ impl ReadTotals {
 
     /// Counts a consumed record, and returns true if its consumer group has more to read.
     fn count(&self, group: &GroupProgress, record: &ConsumedRecord) -> bool {
-        let (partition, offset) = (record.partition.get() as usize, record.offset.get());
+        let partition = record.partition.get() as usize;
+        let offset = record.offset.get();
         let is_new = self
             .ends
             .get(partition)
@@ -136,11 +137,9 @@ pub async fn run(common: &GlobalOptions, args: &ConsumeBenchArgs) -> anyhow::Res
             .join_timeout(common.timeout());
         read_in_groups(&client, args, groups, &config, &reading).await?
     } else {
-        let (mut consumer, progress, began) = (
-            client.consumer(config),
-            reading.progress(),
-            clock::monotonic(),
-        );
+        let mut consumer = client.consumer(config);
+        let progress = reading.progress();
+        let began = clock::monotonic();
         for (partition, start, _) in ranges.iter().filter(|(_, start, end)| start < end) {
             consumer.assign(args.topic.as_str(), *partition, StartAt::Offset(*start));
         }
@@ -159,10 +158,8 @@ pub async fn run(common: &GlobalOptions, args: &ConsumeBenchArgs) -> anyhow::Res
         "groups": args.groups,
         "members": args.groups.map(|_| args.members),
     });
-    let (records, bytes) = (
-        reading.records.load(Ordering::Relaxed),
-        reading.bytes.load(Ordering::Relaxed),
-    );
+    let records = reading.records.load(Ordering::Relaxed);
+    let bytes = reading.bytes.load(Ordering::Relaxed);
     print_result(
         common,
         "consume",
@@ -188,11 +185,9 @@ async fn read_in_groups(
     let names: Vec<_> = (1..=groups)
         .map(|nth| format!("bench-{run:08x}-{nth}"))
         .collect();
-    let (mut members, began, time) = (
-        JoinSet::new(),
-        clock::monotonic(),
-        Duration::from_secs_f64(args.duration),
-    );
+    let mut members = JoinSet::new();
+    let began = clock::monotonic();
+    let time = Duration::from_secs_f64(args.duration);
     for name in &names {
         let progress = reading.progress();
         for _ in 0..args.members {

@@ -47,10 +47,8 @@ pub async fn measure(client: Client, schedule: Schedule) -> Costs {
         }
         (own, told)
     };
-    let (before, after) = (
-        sample(schedule.measure_from).await,
-        sample(schedule.end).await,
-    );
+    let before = sample(schedule.measure_from).await;
+    let after = sample(schedule.end).await;
     let brokers =
         between(before.1.into_values().zip(after.1.into_values())).filter(|_| !nodes.is_empty());
     Costs {

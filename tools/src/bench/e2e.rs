@@ -35,7 +35,8 @@ pub async fn run(common: &GlobalOptions, args: LoadArgs) -> anyhow::Result<()> {
         );
     }
     let rate = Some(args.rate.unwrap_or(RATE_DEFAULT));
-    let (values, disk) = (args.values(MARK_BYTES)?, args.measure_disk()?);
+    let values = args.values(MARK_BYTES)?;
+    let disk = args.measure_disk()?;
     let log = LatencyLog::create(args.latency_log.as_deref())?;
     let client = common.client().await?;
     let partitions = ensure_topics(&client, &args).await?;
@@ -155,7 +156,8 @@ async fn read(
     mut expected: watch::Receiver<Option<u64>>,
     log: LatencyLog,
 ) -> anyhow::Result<(Latencies, u64)> {
-    let (mut latencies, mut bytes) = (Latencies::default(), 0);
+    let mut latencies = Latencies::default();
+    let mut bytes = 0;
     loop {
         let all = *expected.borrow();
         if all.is_some_and(|all| arrived.load(Ordering::Relaxed) >= all) {

@@ -61,10 +61,12 @@ fn curve(title: &str, points: &[(String, f64)]) -> String {
         .map(|(_, value)| *value)
         .fold(f64::MIN_POSITIVE, f64::max);
     let y = |value: f64| TOP + HEIGHT * (1.0 - value / most);
-    let (mut marks, mut line) = (String::new(), String::new());
+    let mut marks = String::new();
+    let mut line = String::new();
     let digits = if most < 100.0 { 2 } else { 0 };
     for value in [0.0, most / 2.0, most] {
-        let (y, right) = (y(value), LEFT + WIDTH);
+        let y = y(value);
+        let right = LEFT + WIDTH;
         let _ = write!(
             marks,
             r#"<line x1="{LEFT}" x2="{right}" y1="{y:.1}" y2="{y:.1}"/>"#
@@ -75,10 +77,8 @@ fn curve(title: &str, points: &[(String, f64)]) -> String {
         );
     }
     for (nth, (name, value)) in points.iter().enumerate() {
-        let (x, y) = (
-            LEFT + WIDTH * nth as f64 / points.len().saturating_sub(1).max(1) as f64,
-            y(*value),
-        );
+        let x = LEFT + WIDTH * nth as f64 / points.len().saturating_sub(1).max(1) as f64;
+        let y = y(*value);
         let _ = write!(line, "{x:.1},{y:.1} ");
         let _ = write!(
             marks,

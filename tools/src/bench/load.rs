@@ -116,10 +116,8 @@ impl LoadResult {
     fn count_unsent(&mut self, schedule: &Schedule, sent: u64, now: Instant) {
         let Some(rate) = schedule.rate else { return };
         let due_before = |at: Instant| rounded(((at - schedule.start).as_secs_f64() * rate).ceil());
-        let (mut next, all) = (
-            sent.max(due_before(schedule.measure_from)),
-            due_before(schedule.end),
-        );
+        let mut next = sent.max(due_before(schedule.measure_from));
+        let all = due_before(schedule.end);
         self.unsent = all.saturating_sub(next);
         // Record them in groups, since an unreachable rate can leave billions.
         while next < all {
@@ -159,7 +157,8 @@ impl Values {
     /// Creates a generator of values whose sizes in bytes are uniformly distributed over `sizes`.
     pub fn new(sizes: RangeInclusive<usize>, filling: ValueContent) -> Self {
         const POOL: usize = 4 << 20;
-        let (mut bytes, mut rng) = (Vec::new(), rand::rng());
+        let mut bytes = Vec::new();
+        let mut rng = rand::rng();
         match filling {
             ValueContent::Random => {
                 bytes.resize(POOL + sizes.end(), 0);
@@ -205,14 +204,13 @@ pub async fn run(
     acknowledged: Arc<AtomicU64>,
     log: LatencyLog,
 ) -> anyhow::Result<LoadResult> {
-    let (mut settlers, settled) = (
-        HashMap::new(),
-        Arc::new(Mutex::new(LoadResult {
-            log,
-            ..LoadResult::default()
-        })),
-    );
-    let (mut sent, mut timer) = (0_u64, Timer::new()?);
+    let mut settlers = HashMap::new();
+    let settled = Arc::new(Mutex::new(LoadResult {
+        log,
+        ..LoadResult::default()
+    }));
+    let mut sent = 0_u64;
+    let mut timer = Timer::new()?;
     for (nth, topic) in targets.topics.iter().enumerate().cycle() {
         let now = clock::monotonic();
         let due = match schedule.rate {
@@ -235,7 +233,8 @@ pub async fn run(
             timer.sleep(early).await?;
         }
         let value = value(due);
-        let (bytes, mut record) = (value.len(), Record::to(Arc::clone(topic)).value(value));
+        let bytes = value.len();
+        let mut record = Record::to(Arc::clone(topic)).value(value);
         if let Some(keys) = targets.keys {
             record = record.key(format!("key-{}", sent / targets.topics.len() as u64 % keys));
         }

@@ -18,7 +18,8 @@ use std::time::Duration;
 /// # Errors
 /// The cluster is unreachable, or no record was acknowledged.
 pub async fn run(common: &GlobalOptions, args: &LoadArgs) -> anyhow::Result<()> {
-    let (values, disk) = (args.values(0)?, args.measure_disk()?);
+    let values = args.values(0)?;
+    let disk = args.measure_disk()?;
     let log = LatencyLog::create(args.latency_log.as_deref())?;
     let client = common.client().await?;
     let partitions = ensure_topics(&client, args).await?[0];

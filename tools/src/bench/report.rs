@@ -258,7 +258,8 @@ mod tests {
             ..BenchResult::default()
         };
         assert!(print_result(&common, "produce", json!({}), &measured).is_ok());
-        (measured.failed, measured.failure) = (1, Some("no answer".into()));
+        measured.failed = 1;
+        measured.failure = Some("no answer".into());
         let error = print_result(&common, "produce", json!({}), &measured).expect_err("one failed");
         assert_eq!(
             error.to_string(),

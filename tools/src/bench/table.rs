@@ -57,10 +57,8 @@ type KeyOperation<'a> = (String, Option<&'a Bytes>);
 
 pub(super) async fn run(common: &GlobalOptions, args: TableBenchArgs) -> anyhow::Result<()> {
     let client = common.client().await?;
-    let (table, value) = (
-        open(&client, &args).await?,
-        Bytes::from(vec![b'v'; args.size]),
-    );
+    let table = open(&client, &args).await?;
+    let value = Bytes::from(vec![b'v'; args.size]);
     let at_once = (FILL_BYTES / args.size).clamp(1, 500);
     for first in (0..args.keys).step_by(at_once) {
         let writes: Vec<_> = (first..args.keys)
@@ -79,12 +77,12 @@ pub(super) async fn run(common: &GlobalOptions, args: TableBenchArgs) -> anyhow:
         end: start + Duration::from_secs_f64(args.duration),
         rate: None,
     };
-    let (costs, mut clients) = (
-        tokio::spawn(costs::measure(client, schedule)),
-        JoinSet::new(),
-    );
+    let costs = tokio::spawn(costs::measure(client, schedule));
+    let mut clients = JoinSet::new();
     for _ in 0..args.clients {
-        let (table, value, args) = (table.clone(), value.clone(), args.clone());
+        let table = table.clone();
+        let value = value.clone();
+        let args = args.clone();
         clients.spawn(async move {
             let mut latencies = Latencies::default();
             while let Some(sent) = Some(clock::monotonic()).filter(|now| *now < schedule.end) {
@@ -106,12 +104,11 @@ pub(super) async fn run(common: &GlobalOptions, args: TableBenchArgs) -> anyhow:
     while let Some(done) = clients.join_next().await {
         latencies.add(&done??);
     }
-    let (records, time) = (latencies.count(), clock::monotonic() - start);
-    let (bytes, latencies, costs) = (
-        records * args.size as u64,
-        Some(latencies),
-        Some(costs.await?),
-    );
+    let records = latencies.count();
+    let time = clock::monotonic() - start;
+    let bytes = records * args.size as u64;
+    let latencies = Some(latencies);
+    let costs = Some(costs.await?);
     let TableBenchArgs {
         table,
         keys,
@@ -158,7 +155,8 @@ async fn open(client: &Client, args: &TableBenchArgs) -> anyhow::Result<AnyTable
         }
         _ => {}
     }
-    let (etcd, redis) = (client.table(&args.table), client.redis_table(&args.table));
+    let etcd = client.table(&args.table);
+    let redis = client.redis_table(&args.table);
     match etcd.status().await {
         Err(TableError::NotATable { .. }) => {
             Ok(redis.status().await.map(|_| AnyTable::Redis(redis))?)

@@ -46,7 +46,8 @@ mod tests {
     async fn fires_every_time_and_never_early() {
         let mut timer = Timer::new().unwrap();
         for micros in [0, 300, 1, 2500] {
-            let (began, time) = (crate::clock::monotonic(), Duration::from_micros(micros));
+            let began = crate::clock::monotonic();
+            let time = Duration::from_micros(micros);
             timer.sleep(time).await.unwrap();
             assert!(crate::clock::monotonic() - began >= time);
         }

@@ -61,7 +61,8 @@ impl BrokerChecks {
                 let unknown =
                     vec!["the broker does not answer, so the effect of stopping it is unknown. See `raftline cluster \
                      health`".into()];
-                let (not_live, not_ready) = (silent.clone(), silent);
+                let not_live = silent.clone();
+                let not_ready = silent;
                 return Self {
                     not_live,
                     not_ready,

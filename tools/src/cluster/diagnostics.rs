@@ -204,7 +204,8 @@ async fn ask_brokers<T>(
             })
         })
     };
-    let (mut answers, mut failures) = (Vec::new(), Vec::new());
+    let mut answers = Vec::new();
+    let mut failures = Vec::new();
     for (node, reply) in nodes
         .iter()
         .zip(join_all(nodes.iter().map(|node| ask_in_time(*node))).await)

@@ -145,9 +145,11 @@ impl Health {
 /// Reports brokers that were chosen as voters of the metadata group but are not voting yet. Until they are, the cluster
 /// tolerates fewer failures than its voter count suggests.
 fn pending_voters(sight: &ClusterSnapshot) -> Option<String> {
-    let (now, wanted) = (sight.voters(), sight.voters_wanted());
+    let now = sight.voters();
+    let wanted = sight.voters_wanted();
     wanted.iter().any(|node| !now.contains(node)).then(|| {
-        let (now, wanted) = (output::nodes(&now), output::nodes(&wanted));
+        let now = output::nodes(&now);
+        let wanted = output::nodes(&wanted);
         format!(
             "the cluster metadata's Raft voters are changing from brokers {now} to brokers {wanted}. Until the change \
              completes, keep a majority of the old voters and a majority of the new voters running"
@@ -158,7 +160,8 @@ fn pending_voters(sight: &ClusterSnapshot) -> Option<String> {
 /// Warns if the metadata group has too few voters to survive the loss of one, although the cluster has enough brokers
 /// for more.
 fn few_voters(sight: &ClusterSnapshot) -> Option<String> {
-    let (wanted, brokers) = (sight.voters_wanted(), sight.metadata.brokers.len());
+    let wanted = sight.voters_wanted();
+    let brokers = sight.metadata.brokers.len();
     (matches!(wanted.len(), 1 | 2) && brokers >= 3).then(|| {
         let cordoned = sight.metadata.brokers.iter().filter(|broker| broker.cordoned);
         let cordoned: Vec<u32> = cordoned.map(|broker| broker.node).collect();
@@ -197,7 +200,8 @@ const FREE_INODES_MIN: u64 = 1000;
 fn of_node(status: &NodeStatus) -> Vec<String> {
     let node = status.node;
     let mut problems = Vec::new();
-    let (free, reserve) = (status.disk_free_bytes, status.disk_reserve_bytes);
+    let free = status.disk_free_bytes;
+    let reserve = status.disk_reserve_bytes;
     let left = || format!("broker {node} has {} of disk left", output::bytes(free));
     if free < reserve {
         let reserve = output::bytes(reserve);
@@ -213,7 +217,8 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
             left()
         ));
     }
-    let (files_free, files_max) = (status.files_free, status.files_max);
+    let files_free = status.files_free;
+    let files_max = status.files_max;
     if files_free < FREE_INODES_MIN && files_free * 10 < files_max {
         problems.push(format!(
             "broker {node}: its disk has only {files_free} of {files_max} inodes free. Delete topics or other \
@@ -247,7 +252,8 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
             .filter(|_| condition.disk_slow)
             .map(|text| format!("broker {node}: {text}")),
     );
-    let (open, max) = (status.descriptors_open, status.descriptors_max);
+    let open = status.descriptors_open;
+    let max = status.descriptors_max;
     if status.descriptors_short {
         problems.push(format!(
             "broker {node}: partitions had to wait for a free file descriptor in the last minute (limit {max}). \
@@ -411,7 +417,8 @@ fn leaderless(sight: &ClusterSnapshot) -> Vec<String> {
             _ => format!(". Start {}, which are down", output::brokers(&down)),
         };
         let has = if places.len() == 1 { "has" } else { "have" };
-        let (places, replicas) = (abbreviate(&places), output::nodes(&replicas));
+        let places = abbreviate(&places);
+        let replicas = output::nodes(&replicas);
         format!(
             "{places} {has} no leader: a majority of brokers {replicas} has to be up, with their replicas \
              online{witness}{start}. If too many replicas are permanently lost, see `raftline partition \
@@ -605,7 +612,8 @@ fn uneven_leaders(sight: &ClusterSnapshot) -> Option<String> {
             movable.map(|replica| places.insert(replica.group)).count();
     }
     let total: usize = led.values().sum();
-    let (most, least) = (led.values().max()?, led.values().min()?);
+    let most = led.values().max()?;
+    let least = led.values().min()?;
     let hint = match partitions(sight).filter(|(_, partition)| partition.pinned).count() {
         0 => "By default, the cluster rebalances leaders once the brokers have been healthy for 30 s. If it \
             does not, check the broker option --preferred-leader-after-ms"

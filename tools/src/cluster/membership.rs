@@ -134,7 +134,8 @@ pub async fn replace(
         );
         return print_outcome(common, &json!({ "node": node, "done": false }), &said);
     }
-    let (mut said, mut asked) = (Instant::now(), false);
+    let mut said = Instant::now();
+    let mut asked = false;
     loop {
         let metadata = admin.overview(Vec::new()).await?;
         let is_up = metadata

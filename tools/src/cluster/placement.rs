@@ -18,7 +18,8 @@ pub struct Assignment {
 
 impl Assignment {
     fn of(topic: &TopicInfo, found: &PartitionInfo) -> Self {
-        let (topic, witnesses) = (topic.name.clone(), found.witnesses.clone());
+        let topic = topic.name.clone();
+        let witnesses = found.witnesses.clone();
         Self {
             topic,
             partition: found.partition,
@@ -159,7 +160,8 @@ impl Layout {
     /// # Errors
     /// Returns the partitions that no other broker can take.
     pub fn plan_drain(mut self, node: u32) -> Result<Vec<Assignment>, Vec<String>> {
-        let (mut moves, mut stuck) = (Vec::new(), Vec::new());
+        let mut moves = Vec::new();
+        let mut stuck = Vec::new();
         for mut placed in self.partitions.clone() {
             let Some(at) = placed.replicas.iter().position(|replica| *replica == node) else {
                 continue;
@@ -313,7 +315,8 @@ mod tests {
 
     #[test]
     fn drain_keeps_a_replica_that_is_being_rebuilt() {
-        let (replicas, destination) = (vec![1, 3, 2], vec![1, 2, 3]);
+        let replicas = vec![1, 3, 2];
+        let destination = vec![1, 2, 3];
         let partitions = vec![
             PartitionInfo::default()
                 .replicas(replicas)
@@ -325,10 +328,8 @@ mod tests {
                 .node(node)
                 .alive(true)
         };
-        let (brokers, topics) = (
-            (1..=4).map(broker).collect(),
-            vec![TopicInfo::default().partitions(partitions)],
-        );
+        let brokers = (1..=4).map(broker).collect();
+        let topics = vec![TopicInfo::default().partitions(partitions)];
         let moves = Layout::of(&ClusterMetadata::default().brokers(brokers).topics(topics))
             .plan_drain(3)
             .expect("4 takes it");

@@ -136,7 +136,8 @@ async fn until_empty(admin: &Admin, node: u32) -> anyhow::Result<()> {
         };
         if said.elapsed() >= PROGRESS_INTERVAL {
             said = Instant::now();
-            let (left, to) = (1 + leaving.count(), output::nodes(&replicas));
+            let left = 1 + leaving.count();
+            let to = output::nodes(&replicas);
             let _ = writeln!(
                 io::stderr(),
                 "{left} replica(s) left on broker {node}; waiting for {topic}/{partition} to be copied to brokers {to}"
@@ -247,7 +248,8 @@ async fn cancel(
     metadata: &ClusterMetadata,
     node: u32,
 ) -> anyhow::Result<()> {
-    let (mut taken_back, mut refused) = (Vec::new(), Vec::new());
+    let mut taken_back = Vec::new();
+    let mut refused = Vec::new();
     for topic in &metadata.topics {
         let of_node = |found: &&PartitionInfo| {
             [&found.adding, &found.removing, &found.awaited]
@@ -289,8 +291,10 @@ async fn perform_moves(
     no_wait: bool,
 ) -> anyhow::Result<Vec<Assignment>> {
     let mut waiting = moves.iter();
-    let (mut under_way, mut done): (Vec<&Assignment>, usize) = (Vec::new(), 0);
-    let (mut said, mut stalled) = (Instant::now(), StalledMoves::default());
+    let mut under_way: Vec<&Assignment> = Vec::new();
+    let mut done: usize = 0;
+    let mut said = Instant::now();
+    let mut stalled = StalledMoves::default();
     loop {
         while no_wait || under_way.len() < CONCURRENT_MOVES_MAX {
             let Some(next) = waiting.next() else { break };

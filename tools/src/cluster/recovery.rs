@@ -385,7 +385,8 @@ async fn submit_recoveries(
     scope: Scope,
 ) -> anyhow::Result<()> {
     let admin = common.client().await?.admin();
-    let (mut current, mut looked) = (Vec::<PlannedRecovery>::new(), Instant::now());
+    let mut current = Vec::<PlannedRecovery>::new();
+    let mut looked = Instant::now();
     for (done, order) in accepted.iter().enumerate() {
         let PartitionRecovery {
             topic, partition, ..
@@ -411,7 +412,8 @@ async fn submit_recoveries(
                 .iter()
                 .filter_map(Loss::plan)
                 .collect();
-            (looked, looks) = (Instant::now(), looks + 1);
+            looked = Instant::now();
+            looks = looks + 1;
         };
         match admin.recover_partition(request).await {
             Err(refusal) if refusal.code() == Some(ErrorCode::InvalidRequest) => {
@@ -451,10 +453,8 @@ pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Resu
              broker, run `raftline cluster replace NODE`"
         );
     }
-    let (nodes, losses): (Vec<u32>, _) = (
-        lost.iter().map(|broker| broker.node).collect(),
-        Loss::all(&sight, Scope::default()),
-    );
+    let nodes: Vec<u32> = lost.iter().map(|broker| broker.node).collect();
+    let losses = Loss::all(&sight, Scope::default());
     let unsure = match replica.last_index.saturating_sub(replica.commit_index) {
         0 => String::new(),
         count => format!(

@@ -67,7 +67,8 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
                 .keys()
                 .map(|node| format!("--peer {node}=HOST:PORT"))
                 .collect();
-            let (name, peers) = (&restore.cluster_name, peers.join(" "));
+            let name = &restore.cluster_name;
+            let peers = peers.join(" ");
             lines.extend(restore.nodes.iter().map(|(node, shards)| {
                 let directory = Restore::data_dir(&to, *node);
                 format!(

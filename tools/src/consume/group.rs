@@ -71,7 +71,8 @@ pub(super) async fn run(
     let mut stops = StopSignals::new()?;
     let own = OwnedPartitions::new(common, group, &args.topics.to_string());
     let source = || Source::Group(group.to_owned(), own.partitions.borrow().clone());
-    let (mut printed, mut since) = (0, common.began);
+    let mut printed = 0;
+    let mut since = common.began;
     // A pattern that the coordinator matches could not exclude internal topics, so the names are looked up here.
     let mut changes =
         (args.topics.regex && until.is_none()).then(|| args.topics.watch(&admin, matched.clone()));

@@ -52,8 +52,10 @@ pub(super) async fn starts(
         && let Some((partition, (start, high_watermark))) =
             outside.iter().max_by_key(|(_, (_, end))| *end)
     {
-        let (topic, partition) = (partition.topic.to_string(), partition.partition);
-        let (start, high_watermark) = (*start, *high_watermark);
+        let topic = partition.topic.to_string();
+        let partition = partition.partition;
+        let start = *start;
+        let high_watermark = *high_watermark;
         return Err(ConsumeError::OffsetOutOfRange {
             topic,
             partition,

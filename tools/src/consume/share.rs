@@ -43,7 +43,8 @@ pub(super) async fn run(
     group: &str,
     args: ConsumeArgs,
 ) -> anyhow::Result<()> {
-    let (admin, stops) = (client.admin(), StopSignals::new()?);
+    let admin = client.admin();
+    let stops = StopSignals::new()?;
     let joining = async {
         let partitions = args.topics.find(&admin).await?.partitions();
         let topics: BTreeSet<&str> = partitions
@@ -107,8 +108,11 @@ async fn print_all(
     let mut schemas = args
         .schema
         .then(|| SchemaReader::new(admin.clone(), args.skip_unreadable));
-    let (mut printed, mut since, mut unconfirmed) = (0, common.began, FuturesUnordered::new());
-    let (source, mut has_warned) = (|| Source::Partitions(partitions.to_vec()), false);
+    let mut printed = 0;
+    let mut since = common.began;
+    let mut unconfirmed = FuturesUnordered::new();
+    let source = || Source::Partitions(partitions.to_vec());
+    let mut has_warned = false;
     while args.number != Some(printed) {
         let delivery = tokio::select! {
             biased;

@@ -49,20 +49,16 @@ impl TopicsArgs {
     }
 
     pub(super) async fn lookup(&self, admin: &Admin) -> anyhow::Result<Matched> {
-        let (
-            ClusterMetadata {
-                topics, applied, ..
-            },
-            mut topic_ids,
-        ) = (self.metadata(admin).await?, BTreeMap::new());
+        let ClusterMetadata {
+            topics, applied, ..
+        } = self.metadata(admin).await?;
+        let mut topic_ids = BTreeMap::new();
         for topic in topics {
             if let Some(error) = topic.error {
                 bail!("{}", error.message);
             }
-            let (name, count) = (
-                Arc::<str>::from(topic.name),
-                u32::try_from(topic.partitions.len())?,
-            );
+            let name = Arc::<str>::from(topic.name);
+            let count = u32::try_from(topic.partitions.len())?;
             if let Some(absent) = self.partition.iter().find(|partition| **partition >= count) {
                 bail!("topic `{name}` has no partition {absent}: it has {count}, numbered from 0");
             }
@@ -81,7 +77,9 @@ impl TopicsArgs {
     /// Spawns a task that watches the metadata. It sends the new list of matching partitions whenever partitions or
     /// topics are added or deleted.
     pub(super) fn watch(&self, admin: &Admin, mut known: Matched) -> mpsc::Receiver<Matched> {
-        let (this, admin, (sender, changes)) = (self.clone(), admin.clone(), mpsc::channel(1));
+        let this = self.clone();
+        let admin = admin.clone();
+        let (sender, changes) = mpsc::channel(1);
         tokio::spawn(async move {
             while tokio::time::timeout(REFRESH_INTERVAL, sender.closed())
                 .await

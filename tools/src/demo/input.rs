@@ -59,7 +59,9 @@ fn line(rng: &mut Random, seconds: u64) -> String {
         "Mozilla/5.0 (Windows NT 10.0; Win64; x64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/126.0 Safari/537.36",
         "curl/8.5.0",
     ]);
-    let (hours, minutes, seconds) = (seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
+    let hours = seconds / 3600 % 24;
+    let minutes = seconds / 60 % 60;
+    let seconds = seconds % 60;
     write!(
         line,
         "10.{}.{}.{} - - [22/Nov/2026:{hours:02}:{minutes:02}:{seconds:02} +0000] \"{method} /{section}{page} HTTP/1.1\" \

@@ -182,7 +182,8 @@ async fn collect(
                 let now = clock::monotonic();
                 let pause = last.map_or(Duration::ZERO, |last| now - last);
                 if pause > history.pause {
-                    (history.pause, history.pause_from) = (pause, last);
+                    history.pause = pause;
+                    history.pause_from = last;
                 }
                 last = Some(now);
                 counts.acknowledged[partition].fetch_add(1, Ordering::Relaxed);

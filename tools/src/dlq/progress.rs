@@ -27,12 +27,10 @@ pub(super) struct LetterPartition {
 
 impl RedriveProgress {
     pub async fn create_topic(client: &Client) -> anyhow::Result<()> {
-        let (admin, topic) = (
-            client.admin(),
-            NewTopic::new(TOPIC)
-                .partitions(1)
-                .config("cleanup.policy", "compact"),
-        );
+        let admin = client.admin();
+        let topic = NewTopic::new(TOPIC)
+            .partitions(1)
+            .config("cleanup.policy", "compact");
         if admin.describe_topic(TOPIC).await.is_ok() {
             return Ok(());
         }
@@ -58,10 +56,8 @@ impl RedriveProgress {
     /// Reads up to the high watermark, and so waits for the transactions of earlier redrives to end. Fails if the topic
     /// seems absent, because a broker with outdated metadata must not cause a second redrive.
     pub async fn read_existing(common: &GlobalOptions, client: &Client) -> anyhow::Result<Self> {
-        let (admin, partition) = (
-            client.admin(),
-            TopicPartition::new(TOPIC, PartitionIndex(0)),
-        );
+        let admin = client.admin();
+        let partition = TopicPartition::new(TOPIC, PartitionIndex(0));
         let unreadable =
             || format!("cannot read topic {TOPIC}, which stores the progress of `dlq redrive`");
         let (start, end) = offset_ranges(&admin, std::slice::from_ref(&partition))

@@ -48,7 +48,8 @@ impl RangeReader {
 
     /// Returns the next record, or `None` at the end of the range. Fails if none arrives within `--timeout`.
     pub async fn next(&mut self) -> anyhow::Result<Option<ConsumedRecord>> {
-        let (TopicPartition { topic, partition }, began) = (&self.partition, Instant::now());
+        let TopicPartition { topic, partition } = &self.partition;
+        let began = Instant::now();
         while !self.unread.is_empty() {
             if let Ok(record) = timeout(END_CHECK_INTERVAL, self.consumer.next()).await {
                 let record = record?;

@@ -137,7 +137,8 @@ impl Redrive<'_> {
         for found in &partitions {
             let mut reader = self.reader(&found.partition, found.next..found.end);
             while self.args.number != Some(self.committed.total()) {
-                let (mut letters, mut bytes) = (Vec::new(), 0);
+                let mut letters = Vec::new();
+                let mut bytes = 0;
                 while letters.len() < TRANSACTION_LETTERS_MAX && bytes < TRANSACTION_BYTES {
                     let Some(letter) = reader.next().await? else {
                         break;
@@ -161,17 +162,17 @@ impl Redrive<'_> {
         letters: Vec<ConsumedRecord>,
     ) -> anyhow::Result<()> {
         let mut originals = self.originals(&letters).await?;
-        let (mut totals, mut records, mut next, mut failure) =
-            (self.committed.clone(), Vec::new(), None, None);
+        let mut totals = self.committed.clone();
+        let mut records = Vec::new();
+        let mut next = None;
+        let mut failure = None;
         for letter in letters {
             if self.args.number == Some(totals.total()) {
                 break;
             }
-            let (offset, copy, origin) = (
-                letter.offset,
-                self.hash_of_copy(&letter),
-                Origin::of(&letter),
-            );
+            let offset = letter.offset;
+            let copy = self.hash_of_copy(&letter);
+            let origin = Origin::of(&letter);
             // A crash can duplicate a letter, and several groups can give up on one record. Copies that differ are
             // from a topic that was deleted and created again.
             let earlier = origin.as_ref().and_then(|origin| self.handled.get(origin));
@@ -255,7 +256,8 @@ impl Redrive<'_> {
         &mut self,
         letters: &[ConsumedRecord],
     ) -> anyhow::Result<HashMap<Origin, ConsumedRecord>> {
-        let (admin, mut wanted) = (self.client.admin(), Vec::new());
+        let admin = self.client.admin();
+        let mut wanted = Vec::new();
         self.sources.clear();
         for (origin, letter) in letters
             .iter()

@@ -74,17 +74,16 @@ pub(super) async fn explain(
         tokio::time::sleep(window).await;
         admin.describe_group(name).await?
     };
-    let (mut paces, seconds) = (paces(&before, &after), began.elapsed().as_secs_f64());
+    let mut paces = paces(&before, &after);
+    let seconds = began.elapsed().as_secs_f64();
     let has_only_markers = discount_markers(common, &mut paces).await;
     let evidence = paces
         .iter()
         .take(PARTITIONS_SHOWN)
         .filter(|it| it.lag > 0)
         .map(|it| {
-            let (lag, member) = (
-                records(it.lag),
-                crate::output::printable(it.now.member_id.as_deref().unwrap_or("nobody")),
-            );
+            let lag = records(it.lag);
+            let member = crate::output::printable(it.now.member_id.as_deref().unwrap_or("nobody"));
             let pace = if is_plain {
                 String::new()
             } else {
@@ -96,10 +95,8 @@ pub(super) async fn explain(
             };
             format!("{}: {lag} behind, read by {member}{pace}", it.now.partition)
         });
-    let (mut evidence, total): (Vec<_>, _) = (
-        evidence.collect(),
-        records(paces.iter().map(|it| it.lag).sum()),
-    );
+    let mut evidence: Vec<_> = evidence.collect();
+    let total = records(paces.iter().map(|it| it.lag).sum());
     let (mut cause, mut why) = cause(&before, &after, &paces, seconds);
     if has_only_markers && cause == "none" {
         why =
@@ -131,7 +128,8 @@ pub(super) async fn explain(
             && pace.now.member_id.is_some()
             && matches!(cause, "stuck" | "too-slow" | "catching-up")
         {
-            (cause, why) = ("open-transaction", format!("{held}. {remedy}"));
+            cause = "open-transaction";
+            why = format!("{held}. {remedy}");
         } else if is_waiting && cause == "no-members" {
             why = format!(
                 "the group has no members, so start its consumers. In addition, {held}. {remedy}"
@@ -168,9 +166,9 @@ async fn discount_markers(common: &GlobalOptions, paces: &mut [PartitionPace<'_>
         return false;
     };
     let empty = open_transaction::without_records(&client, ranges).await;
-    paces
-        .iter_mut()
-        .for_each(|pace| pace.is_behind &= !empty.contains(&pace.now.partition));
+    for pace in paces.iter_mut() {
+        pace.is_behind &= !empty.contains(&pace.now.partition);
+    }
     !empty.is_empty()
 }
 
@@ -200,10 +198,8 @@ fn paces<'a>(before: &GroupDescription, after: &'a GroupDescription) -> Vec<Part
         .collect();
     let paces = after.partitions.iter().map(|now| {
         let then = earlier.get(&now.partition).copied().unwrap_or(now);
-        let (end, read) = (
-            then.end.unwrap_or_default(),
-            now.committed.unwrap_or_default().since(position(then)),
-        );
+        let end = then.end.unwrap_or_default();
+        let read = now.committed.unwrap_or_default().since(position(then));
         PartitionPace {
             now,
             lag: lag(now),
@@ -246,7 +242,8 @@ fn cause(
     let behind: Vec<_> = paces.iter().filter(|it| it.is_behind).collect();
     let sum =
         |of: fn(&PartitionPace<'_>) -> u64| behind.iter().map(|it| of(it)).sum::<u64>() as f64;
-    let (came, read) = (sum(|it| it.produced) / seconds, sum(|it| it.read) / seconds);
+    let came = sum(|it| it.produced) / seconds;
+    let read = sum(|it| it.read) / seconds;
     let rates = format!(
         "the lagging partitions receive {came:.0} records per second, and the group commits {read:.0} per second"
     );

@@ -86,7 +86,8 @@ pub(super) async fn without_records(
     for (of, range) in &ranges {
         consumer.assign(of.topic.clone(), of.partition, StartAt::Offset(range.start));
     }
-    let (mut empty, deadline) = (BTreeSet::new(), tokio::time::Instant::now() + READ_TIME_MAX);
+    let mut empty = BTreeSet::new();
+    let deadline = tokio::time::Instant::now() + READ_TIME_MAX;
     while !ranges.is_empty() && tokio::time::Instant::now() < deadline {
         match tokio::time::timeout(READ_POLL, consumer.next()).await {
             Ok(Ok(record)) => {

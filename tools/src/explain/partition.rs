@@ -12,10 +12,8 @@ struct PartitionView<'a> {
 }
 
 pub(super) fn explain(sight: &ClusterSnapshot, topic: &str, info: &PartitionInfo) -> Explanation {
-    let (seen, name) = (
-        PartitionView { sight, info },
-        format!("{topic}/{}", info.partition),
-    );
+    let seen = PartitionView { sight, info };
+    let name = format!("{topic}/{}", info.partition);
     let hindered: Vec<String> = info
         .replicas
         .iter()
@@ -109,7 +107,8 @@ impl PartitionView<'_> {
             (Some(ms @ 1000..), None) => format!("has had no leader for at least {} s", ms / 1000),
             _ => "has no leader".to_owned(),
         };
-        let (count, mut nodes) = (self.info.replicas.len(), self.info.replicas.clone());
+        let count = self.info.replicas.len();
+        let mut nodes = self.info.replicas.clone();
         nodes.sort_by_key(|node| (Some(*node) != last, *node));
         if nodes.iter().all(|node| self.problem(*node).is_none()) {
             return format!(

@@ -17,16 +17,15 @@ enum Query {
 type Panel = (&'static str, &'static str, Query);
 
 pub(super) fn document() -> Value {
-    let (mut panels, mut top) = (Vec::new(), 0);
+    let mut panels = Vec::new();
+    let mut top = 0;
     for (title, (width, height), row) in ROWS {
         panels.push(
             json!({ "type": "row", "title": title, "gridPos": { "x": 0, "y": top, "w": COLUMNS, "h": 1 } }),
         );
         for (index, shown) in row.iter().enumerate() {
-            let (x, y) = (
-                index * width % COLUMNS,
-                top + 1 + index * width / COLUMNS * height,
-            );
+            let x = index * width % COLUMNS;
+            let y = top + 1 + index * width / COLUMNS * height;
             panels.push(panel(
                 *shown,
                 &json!({ "x": x, "y": y, "w": width, "h": height }),
@@ -34,9 +33,9 @@ pub(super) fn document() -> Value {
         }
         top += 1 + (row.len() * width).div_ceil(COLUMNS) * height;
     }
-    (1..)
-        .zip(&mut panels)
-        .for_each(|(id, panel)| panel["id"] = json!(id));
+    for (id, panel) in (1..).zip(&mut panels) {
+        panel["id"] = json!(id);
+    }
     let variables = json!([
         { "name": "source", "type": "datasource", "query": "prometheus" },
         { "name": "job", "type": "query", "datasource": source(), "query": "label_values(raftline_build_info, job)", "refresh": 2 },

@@ -82,7 +82,8 @@ fn parse_csv(text: &str) -> anyhow::Result<Offsets> {
         lines.drain(..titles);
     }
     let separator = lines.first().map_or(',', |(_, line)| separator_of(line));
-    let (mut offsets, mut header) = (Offsets::new(), None);
+    let mut offsets = Offsets::new();
+    let mut header = None;
     for (number, line) in lines {
         let mut fields = split(line, separator);
         if let Some(columns) = header_columns(&fields) {

@@ -93,7 +93,8 @@ pub(super) async fn reset(
         to,
     } = args;
     change.check_group(admin).await?;
-    let (group, mut topics) = (&change.group, BTreeSet::from_iter(topic));
+    let group = &change.group;
+    let mut topics = BTreeSet::from_iter(topic);
     if all_topics {
         topics.extend(
             admin
@@ -135,7 +136,9 @@ pub(super) async fn export(
     admin.group_members(group).await?;
     let committed = admin.committed_offsets(group, &[]).await?;
     let told = committed.iter().filter_map(|found| {
-        let (topic, partition, offset) = (&found.topic, found.partition, found.offset?);
+        let topic = &found.topic;
+        let partition = found.partition;
+        let offset = found.offset?;
         Some((
             format!("{topic},{partition},{offset}\n"),
             json!({ "topic": topic, "partition": partition, "offset": offset }),

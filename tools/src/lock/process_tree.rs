@@ -85,7 +85,8 @@ impl ProcessTree {
     fn signal_all(&self, signals: &[Signal]) -> usize {
         let mut others = processes();
         others.retain(|process| !self.unrelated.contains(&process.id));
-        let (mut parents, mut count) = (vec![getpid()], 0);
+        let mut parents = vec![getpid()];
+        let mut count = 0;
         while let Some(parent) = parents.pop() {
             for child in others.extract_if(.., |process| process.parent == parent) {
                 for signal in signals {

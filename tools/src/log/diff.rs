@@ -132,7 +132,8 @@ fn compare_entries(
                 } else {
                     "header"
                 };
-                let (name, other_name) = (super::entry_name(&entry.0), super::entry_name(&other.0));
+                let name = super::entry_name(&entry.0);
+                let other_name = super::entry_name(&other.0);
                 comparison.difference = Some(if name == other_name {
                     format!("{name} has a different {what} in copy {one} than in copy {copy}")
                 } else {

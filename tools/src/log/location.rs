@@ -71,7 +71,8 @@ pub fn find(path: &Path, wanted: Option<GroupId>) -> anyhow::Result<Vec<LogLocat
 }
 
 fn of_broker(path: &Path, groups: &Path) -> anyhow::Result<Vec<LogLocation>> {
-    let (mut vouched, disk) = (DurableFloors::read(path)?, journals(path)?);
+    let mut vouched = DurableFloors::read(path)?;
+    let disk = journals(path)?;
     let mut places = Vec::new();
     for name in ReadOnlyDisk
         .list(groups)

@@ -66,7 +66,8 @@ pub(super) async fn run(
                 .pinning(pinning),
         )
         .await?;
-    let (mut say_at, mut stalled) = (Instant::now(), super::StalledMoves::default());
+    let mut say_at = Instant::now();
+    let mut stalled = super::StalledMoves::default();
     let mut info = lookup(admin, &args.partition).await?;
     let change = info.change;
     while !has_arrived(&info) && !args.no_wait {
@@ -83,7 +84,8 @@ pub(super) async fn run(
             } else {
                 &info.adding
             };
-            let (adding, removing) = (output::brokers(adding), output::brokers(&info.removing));
+            let adding = output::brokers(adding);
+            let removing = output::brokers(&info.removing);
             let _ = writeln!(
                 io::stderr(),
                 "{topic}/{partition}: adding {adding}, removing {removing}{backlog}"
@@ -168,7 +170,8 @@ pub(super) async fn outcome(
     wanted: &PartitionArg,
     id: u64,
 ) -> anyhow::Result<()> {
-    let (PartitionArg { topic, partition }, info) = (wanted, lookup(admin, wanted).await?);
+    let PartitionArg { topic, partition } = wanted;
+    let info = lookup(admin, wanted).await?;
     let last = info.change;
     anyhow::ensure!(
         (1..=last).contains(&id),

@@ -30,10 +30,8 @@ impl StalledMoves {
             self.0.remove(&info.group);
             return Ok(());
         };
-        let (since, name) = (
-            self.0.entry(info.group).or_insert_with(Instant::now),
-            format!("{topic}/{}", info.partition),
-        );
+        let since = self.0.entry(info.group).or_insert_with(Instant::now);
+        let name = format!("{topic}/{}", info.partition);
         anyhow::ensure!(
             since.elapsed() < REPAIR_WAIT,
             "the move of {name} is stalled: the partition has no leader, and its replica on broker {node} is \

@@ -70,7 +70,8 @@ impl InputArgs {
         &self,
         content: LineContent,
     ) -> anyhow::Result<mpsc::Receiver<InputLine>> {
-        let (mut lines, (sender, receiver)) = (self.lines(content)?, mpsc::channel(LINES_AHEAD));
+        let mut lines = self.lines(content)?;
+        let (sender, receiver) = mpsc::channel(LINES_AHEAD);
         // The send fails once the command has stopped, which ends the thread.
         let read = move || lines.try_for_each(|line| sender.blocking_send(line));
         std::thread::Builder::new().name("lines".into()).spawn(read).context(

@@ -42,9 +42,10 @@ impl KcatRecord {
     }
 
     pub(super) fn fill(self, mut record: Record) -> anyhow::Result<Record> {
-        (record.key, record.value) = (self.key.map(|key| key.0), self.payload.map(|value| value.0));
-        (record.partition, record.timestamp) =
-            (Some(PartitionIndex(self.partition)), self.ts.map(Timestamp));
+        record.key = self.key.map(|key| key.0);
+        record.value = self.payload.map(|value| value.0);
+        record.partition = Some(PartitionIndex(self.partition));
+        record.timestamp = self.ts.map(Timestamp);
         record.headers.extend(headers(self.headers)?);
         Ok(record)
     }

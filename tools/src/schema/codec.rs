@@ -117,8 +117,9 @@ impl Codec {
                 let all: Vec<&apache_avro::Schema> =
                     [&**schema].into_iter().chain(others).collect();
                 let mut types = avro_json::Types::new();
-                all.iter()
-                    .for_each(|schema| avro_json::collect_types(schema, &mut types));
+                for schema in all.iter() {
+                    avro_json::collect_types(schema, &mut types);
+                }
                 let written = avro_json::from_json(&value, schema, &types).map_err(mismatch)?;
                 GenericDatumWriter::builder(schema)
                     .schemata(all)?
@@ -162,8 +163,9 @@ impl Codec {
                 let all: Vec<&apache_avro::Schema> =
                     [&**schema].into_iter().chain(others).collect();
                 let mut types = avro_json::Types::new();
-                all.iter()
-                    .for_each(|schema| avro_json::collect_types(schema, &mut types));
+                for schema in all.iter() {
+                    avro_json::collect_types(schema, &mut types);
+                }
                 LimitCheck::check(data, schema, &types)?;
                 let reader = GenericDatumReader::builder(schema)
                     .writer_schemata(all)?
@@ -233,7 +235,8 @@ impl SchemaReader {
         let Some(value) = &record.value else {
             return Ok(Some(record));
         };
-        let (offset, partition) = (record.offset, record.partition);
+        let offset = record.offset;
+        let partition = record.partition;
         match self.decode(value).await {
             Ok(read) => record.value = Some(read),
             Err(error) => {
@@ -276,7 +279,8 @@ async fn referenced(
     admin: &Admin,
     references: &[SchemaReference],
 ) -> anyhow::Result<Vec<(String, String)>> {
-    let (mut found, mut seen) = (Vec::new(), HashSet::new());
+    let mut found = Vec::new();
+    let mut seen = HashSet::new();
     // A reference is pushed again with its text, and emitted after its own references.
     let mut waiting: Vec<(SchemaReference, Option<String>)> = references
         .iter()
@@ -336,7 +340,8 @@ fn select_message(
 /// Returns the indexes that locate a Protobuf message type in its file, from the top-level message down to the nested
 /// one.
 fn message_path(message: &MessageDescriptor) -> Vec<usize> {
-    let (mut places, mut at) = (Vec::new(), Some(message.clone()));
+    let mut places = Vec::new();
+    let mut at = Some(message.clone());
     while let Some(message) = at {
         let outer = message.parent_message();
         let siblings: Vec<MessageDescriptor> = match &outer {

@@ -88,7 +88,8 @@ pub(super) async fn alter(
             .is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition))
             .then_some(topic))
     };
-    let (mut text, mut created) = (format!("Updated share group {group}\n"), None);
+    let mut text = format!("Updated share group {group}\n");
+    let mut created = None;
     if let Some(topic) = bounded(common, altering).await? {
         if create_dlq || wants_topic(&topic).await? {
             let creating = admin

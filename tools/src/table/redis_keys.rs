@@ -175,9 +175,9 @@ async fn read_entries(
         let value = replies.get(1).and_then(|reply| strings(reply).pop());
         let mut document = json!({ "type": kind });
         put_bytes(&mut document, "key", Some(key));
-        value
-            .iter()
-            .for_each(|value| put_bytes(&mut document, "value", Some(value)));
+        for value in value.iter() {
+            put_bytes(&mut document, "value", Some(value));
+        }
         (kind != "none").then(|| RedisEntry {
             key: key.clone(),
             kind,
@@ -200,7 +200,8 @@ async fn selected_keys(
     if let Some(key) = selection.single_key() {
         return Ok(vec![key.to_vec()]);
     }
-    let (mut keys, mut cursor) = (BTreeSet::new(), b"0".to_vec());
+    let mut keys = BTreeSet::new();
+    let mut cursor = b"0".to_vec();
     loop {
         let replies = read(table, &[vec![b"SCAN", &cursor, b"COUNT", b"5000"]]).await?;
         let [RedisReply::Array(page)] = &replies[..] else {

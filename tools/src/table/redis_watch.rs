@@ -13,16 +13,13 @@ use std::time::Duration;
 
 pub(super) async fn watch(common: &GlobalOptions, args: WatchArgs) -> anyhow::Result<()> {
     let client = common.client().await?;
-    let (table, mut consumer) = (
-        client.redis_table(&args.table),
-        client.consumer(ConsumerConfig::default()),
-    );
-    let (mut rows, mut assigned, mut start) =
-        (RowWriter::new(common), BTreeSet::new(), StartAt::End);
-    let (mut checks, mut left) = (
-        tokio::time::interval(REGION_CHECK_INTERVAL),
-        args.limit.unwrap_or(u64::MAX),
-    );
+    let table = client.redis_table(&args.table);
+    let mut consumer = client.consumer(ConsumerConfig::default());
+    let mut rows = RowWriter::new(common);
+    let mut assigned = BTreeSet::new();
+    let mut start = StartAt::End;
+    let mut checks = tokio::time::interval(REGION_CHECK_INTERVAL);
+    let mut left = args.limit.unwrap_or(u64::MAX);
     while left > 0 {
         tokio::select! {
             _ = checks.tick() => {
@@ -82,10 +79,8 @@ impl<'a> KeyChange<'a> {
             (Some(_), None) => "delete-element",
         };
         let kind = header(record, "type").map(|kind| [b"(", kind, b")"].concat());
-        let (place, value) = (
-            format!("{}/{}", record.partition, record.offset),
-            kind.as_deref().or(record.value.as_deref()),
-        );
+        let place = format!("{}/{}", record.partition, record.offset);
+        let value = kind.as_deref().or(record.value.as_deref());
         let fields: Vec<&[u8]> = [place.as_bytes(), action.as_bytes(), self.key]
             .into_iter()
             .chain(self.element)
@@ -96,10 +91,9 @@ impl<'a> KeyChange<'a> {
                 json!({ "type": action, "partition": record.partition.0, "offset": record.offset.0 });
             let parts =
                 [("key", Some(self.key)), ("element", self.element), ("value", record.value.as_deref())];
-            parts
+            for (name, part) in parts
                 .into_iter()
-                .filter(|(_, part)| part.is_some())
-                .for_each(|(name, part)| put_bytes(&mut document, name, part));
+                .filter(|(_, part)| part.is_some()) { put_bytes(&mut document, name, part); }
             document
         })?;
         rows.stdout.flush()

@@ -121,7 +121,8 @@ pub(super) async fn describe(common: &GlobalOptions, name: &str) -> anyhow::Resu
             let (replicas, in_sync) = found
                 .map(|it| (destination(it), it.in_sync.clone()))
                 .unwrap_or_default();
-            let (leader, unknown) = (leader.map(NodeId::get), || "unknown".to_owned());
+            let leader = leader.map(NodeId::get);
+            let unknown = || "unknown".to_owned();
             let splitting = splitting_at
                 .map(|slot| format!(" (splitting at {slot})"))
                 .unwrap_or_default();

@@ -146,7 +146,8 @@ pub(super) async fn put(
         txn = txn.when(Compare::value(&key, Relation::Equal, expected.into_vec()));
     }
     let outcome = fence.commit(common, &table, txn).await?;
-    let (shown, revision) = (key_text(&key), outcome.revision);
+    let shown = key_text(&key);
+    let revision = outcome.revision;
     ensure!(outcome.succeeded, args.unmet_condition());
     let mut document = json!({ "table": table, "revision": revision.0 });
     put_bytes(&mut document, "key", Some(&key));

@@ -141,7 +141,8 @@ fn draw_detail(frame: &mut Frame<'_>, area: Rect, snapshot: &TopSnapshot, view: 
             inner,
         );
     };
-    let (headings, now) = (table.headings(), table.cells(row));
+    let headings = table.headings();
+    let now = table.cells(row);
     let chart = |column: usize| {
         let series = row.series(column);
         let peak = table.format(column, series.iter().flatten().copied().reduce(f64::max));

@@ -239,10 +239,8 @@ fn sort_key(heading: &str) -> String {
 
 fn headline(cluster: &ClusterMetadata) -> (bool, String) {
     let partitions = || cluster.topics.iter().flat_map(|topic| &topic.partitions);
-    let (up, all) = (
-        cluster.brokers.iter().filter(|broker| broker.alive).count(),
-        cluster.brokers.len(),
-    );
+    let up = cluster.brokers.iter().filter(|broker| broker.alive).count();
+    let all = cluster.brokers.len();
     let leaderless = partitions().filter(|it| it.leader_node.is_none()).count();
     let lacking = partitions()
         .filter(|it| it.in_sync.len() < it.replicas.len())

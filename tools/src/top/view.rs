@@ -60,13 +60,11 @@ impl TopView {
             KeyCode::Char('s') => self.sort_by_next_column(&snapshot.tables[self.focus]),
             KeyCode::Char('r') => self.orders[self.focus].is_descending ^= true,
             KeyCode::Enter => {
-                let (rows, selected) = (
-                    self.rows(snapshot, self.focus),
-                    self.cursors[self.focus].selected(),
-                );
+                let rows = self.rows(snapshot, self.focus);
+                let selected = self.cursors[self.focus].selected();
                 let row = rows.get(selected.unwrap_or(0)).or(rows.last());
-                (self.detail, self.detail_scroll) =
-                    (row.map(|row| (self.focus, row.name.clone())), 0);
+                self.detail = row.map(|row| (self.focus, row.name.clone()));
+                self.detail_scroll = 0;
             }
             _ => {}
         }

@@ -254,14 +254,12 @@ fn report(
             "records": step.records(),
         })
     });
-    let (verb, records) = (
-        if args.dry_run {
-            "Would delete"
-        } else {
-            "Deleted"
-        },
-        total(plan),
-    );
+    let verb = if args.dry_run {
+        "Would delete"
+    } else {
+        "Deleted"
+    };
+    let records = total(plan);
     let noun = if records == 1 { "record" } else { "records" };
     common.print(
         &format!("{verb} {} {noun}:\n\n{}", output::count(records), plan_table(plan)),

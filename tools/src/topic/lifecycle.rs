@@ -79,10 +79,8 @@ pub(super) async fn delete(common: &GlobalOptions, args: DeleteTopicsArgs) -> an
 }
 
 async fn matching_topics(admin: &Admin, args: &DeleteTopicsArgs) -> anyhow::Result<Vec<String>> {
-    let (patterns, metadata) = (
-        TopicPatterns::new(&args.names)?,
-        admin.overview(Vec::new()).await?,
-    );
+    let patterns = TopicPatterns::new(&args.names)?;
+    let metadata = admin.overview(Vec::new()).await?;
     ensure_formed(&metadata)?;
     let names: Vec<_> = metadata
         .topics
@@ -117,7 +115,8 @@ async fn change_each(
     done: &str,
     change: impl AsyncFn(&Admin, &str) -> TopicOutcome,
 ) -> anyhow::Result<()> {
-    let (mut documents, mut failed) = (Vec::new(), 0);
+    let mut documents = Vec::new();
+    let mut failed = 0;
     for name in names {
         match change(admin, name).await {
             Ok((text, document)) => {

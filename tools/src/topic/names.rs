@@ -39,7 +39,8 @@ pub(super) fn single(arguments: &[String]) -> Option<&str> {
 /// # Errors
 /// A resulting name is invalid, or there are too many.
 pub(super) fn expand(arguments: &[String]) -> anyhow::Result<Vec<String>> {
-    let (mut names, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut names = Vec::new();
+    let mut seen = BTreeSet::new();
     for argument in arguments {
         for name in expand_braces(argument)? {
             check_topic_name(&name).map_err(|why| {
@@ -61,7 +62,8 @@ pub(super) fn expand(arguments: &[String]) -> anyhow::Result<Vec<String>> {
 }
 
 fn expand_braces(pattern: &str) -> anyhow::Result<Vec<String>> {
-    let (mut names, mut rest) = (vec![String::new()], pattern);
+    let mut names = vec![String::new()];
+    let mut rest = pattern;
     while let Some((before, tail)) = rest.split_once('{')
         && let Some((inside, after)) = tail.split_once('}')
     {

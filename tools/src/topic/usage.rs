@@ -46,7 +46,8 @@ impl TopicUsage {
             .collect()
             .await;
 
-        let (mut usage, mut responsive) = (Self::default(), BTreeSet::new());
+        let mut usage = Self::default();
+        let mut responsive = BTreeSet::new();
         for (node, status) in statuses {
             if status
                 .as_ref()
@@ -75,10 +76,8 @@ impl TopicUsage {
         });
         let counts = stream::iter(uncounted).map(|(topic, partition)| async move {
             let offset = |at| admin.offset(&topic.name, PartitionIndex(partition.partition), at);
-            let (start, end) = (
-                offset(StartAt::Start).await.ok()?,
-                offset(StartAt::End).await.ok()?,
-            );
+            let start = offset(StartAt::Start).await.ok()?;
+            let end = offset(StartAt::End).await.ok()?;
             Some((partition.group, end.get().saturating_sub(start.get())))
         });
         let counts: Vec<_> = counts

@@ -39,8 +39,8 @@ impl Suspect {
     }
 
     fn abort_command(&self) -> String {
-        let (TopicPartition { topic, partition }, producer) =
-            (&self.partition, self.producer.producer_id);
+        let TopicPartition { topic, partition } = &self.partition;
+        let producer = self.producer.producer_id;
         // Only this form passes a topic name that starts with a dash.
         let separator = if topic.starts_with('-') { '=' } else { ' ' };
         format!(
@@ -69,7 +69,8 @@ pub(super) async fn run(
     if let Some(name) = topic.filter(|_| topics.is_empty()) {
         bail!("topic `{name}` does not exist: see `raftline topic list`");
     }
-    let (mut suspects, mut leaderless) = (Vec::new(), Vec::new());
+    let mut suspects = Vec::new();
+    let mut leaderless = Vec::new();
     for (topic, info) in topics
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(move |info| (topic, info)))

@@ -17,7 +17,8 @@ fn read(path: &str) -> String {
 
 #[test]
 fn cli_guide_examples_print_the_documented_output() {
-    let (broker, guide) = (Broker::start(), read("docs/cli.md"));
+    let broker = Broker::start();
+    let guide = read("docs/cli.md");
     let path = format!(
         "{}:{}",
         Path::new(RAFTLINE).parent().unwrap().display(),
@@ -60,24 +61,21 @@ fn cli_guide_examples_print_the_documented_output() {
 
 #[test]
 fn generated_files_are_current_and_use_existing_metrics() {
-    let (metrics, name) = (
-        read("docs/metrics.md"),
-        regex::Regex::new(r"\b((?:raftline|process)_\w+?)(?:_bucket|_sum|_count)?\b").unwrap(),
-    );
+    let metrics = read("docs/metrics.md");
+    let name =
+        regex::Regex::new(r"\b((?:raftline|process)_\w+?)(?:_bucket|_sum|_count)?\b").unwrap();
     for (what, file) in [
         ("alerts", "tools/monitoring/alerts.yml"),
         ("dashboard", "tools/monitoring/dashboard.json"),
         ("runbook", "docs/alerts.md"),
         ("config-reference", "docs/configuration.md"),
     ] {
-        let (made, kept) = (
-            Command::new(RAFTLINE)
-                .args(["generate", what])
-                .output()
-                .unwrap()
-                .stdout,
-            read(file),
-        );
+        let made = Command::new(RAFTLINE)
+            .args(["generate", what])
+            .output()
+            .unwrap()
+            .stdout;
+        let kept = read(file);
         assert!(
             made == kept.as_bytes(),
             "run: raftline generate {what} > {file}"
@@ -123,10 +121,8 @@ impl Background {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let (printed, (sender, lines)) = (
-            BufReader::new(child.stdout.take().unwrap()),
-            mpsc::channel(),
-        );
+        let printed = BufReader::new(child.stdout.take().unwrap());
+        let (sender, lines) = mpsc::channel();
         std::thread::Builder::new()
             .spawn(move || {
                 printed

@@ -160,7 +160,8 @@ fn restarted_static_member_waits_for_the_crashed_ones_session() {
 
 #[tokio::test]
 async fn secured_example_runs() {
-    let (mut broker, folder) = (Broker::start(), tempfile::tempdir().unwrap());
+    let mut broker = Broker::start();
+    let folder = tempfile::tempdir().unwrap();
     let out = folder.path().to_str().unwrap();
     broker.ok(&["cert", "dev", "--out", out], b"");
     broker.kill();
@@ -189,7 +190,8 @@ async fn commit_never_passes_an_unacknowledged_record() {
     let config = GroupConsumerConfig::default()
         .processed(Processed::WhenAcknowledged)
         .unacknowledged_max(4);
-    let (mut consumer, mut records) = (client.group_consumer("g", ["t"], config), Vec::new());
+    let mut consumer = client.group_consumer("g", ["t"], config);
+    let mut records = Vec::new();
     while records.len() < 4 {
         records.extend(consumer.next_batch(100).await.unwrap());
     }
@@ -232,7 +234,8 @@ async fn partition_moves_between_heartbeats_after_the_revoke_wait() {
             drop(tell.send(news));
             std::future::pending()
         });
-    let (mut first, mut records) = (client.group_consumer("g", ["t"], never_ends), Vec::new());
+    let mut first = client.group_consumer("g", ["t"], never_ends);
+    let mut records = Vec::new();
     while records.len() < 4 {
         records.push(first.next().await.unwrap());
     }
@@ -252,10 +255,9 @@ async fn partition_moves_between_heartbeats_after_the_revoke_wait() {
         (news.kind, news.partitions.len()),
         (RebalanceKind::Revoking, 1)
     );
-    records
-        .iter()
-        .filter(|record| record.offset == Offset(0))
-        .for_each(|record| done.acknowledge(record));
+    for record in records.iter().filter(|record| record.offset == Offset(0)) {
+        done.acknowledge(record);
+    }
     let record = timeout(TEST_TIMEOUT, second.next()).await.unwrap().unwrap();
     assert!(
         tokio::time::Instant::now().into_std() >= news.deadline,
@@ -270,10 +272,8 @@ async fn offsets_of_a_deleted_topic_do_not_apply_to_the_recreated_one() {
     let broker = Broker::start();
     let client = filled(&broker, 1, 1).await;
     let config = GroupConsumerConfig::default().auto_commit(AutoCommit::AtRelease);
-    let (mut member, mut alone) = (
-        client.group_consumer("g", ["t"], config),
-        client.consumer(ConsumerConfig::default()),
-    );
+    let mut member = client.group_consumer("g", ["t"], config);
+    let mut alone = client.consumer(ConsumerConfig::default());
     alone.assign("t", PartitionIndex(0), StartAt::Start);
     assert_eq!(member.next().await.unwrap(), alone.next().await.unwrap());
     alone.pause("t", PartitionIndex(0)).unwrap();
@@ -307,10 +307,8 @@ async fn offsets_of_a_deleted_topic_do_not_apply_to_the_recreated_one() {
 #[tokio::test]
 async fn rebalance_hook_sets_positions_and_does_not_block_next_within() {
     let broker = Broker::start();
-    let (client, gate) = (
-        filled(&broker, 1, 5).await,
-        Arc::new(tokio::sync::Mutex::new(())),
-    );
+    let client = filled(&broker, 1, 5).await;
+    let gate = Arc::new(tokio::sync::Mutex::new(()));
     let closed = gate.clone().lock_owned().await;
     let config = GroupConsumerConfig::default()
         .auto_commit(AutoCommit::Never)
@@ -398,7 +396,8 @@ impl ProducerInterceptor for Tally {
 
 impl ConsumerInterceptor for Tally {
     fn on_consume(&self, record: &mut ConsumedRecord) {
-        (record.value, record.offset) = (None, Offset(99));
+        record.value = None;
+        record.offset = Offset(99);
     }
     fn on_commit(&self, offsets: &BTreeMap<TopicPartition, Offset>) {
         self.of("committed").store(
@@ -410,12 +409,14 @@ impl ConsumerInterceptor for Tally {
 
 #[tokio::test]
 async fn interceptors_and_metrics_observe_records_and_commits() {
-    let (broker, tally) = (Broker::start(), Tally::default());
+    let broker = Broker::start();
+    let tally = Tally::default();
     let _recording = metrics::set_default_local_recorder(&tally);
     let client = filled(&broker, 1, 0).await;
     let config = GroupConsumerConfig::default()
         .consumer(ConsumerConfig::default().interceptor(tally.clone()));
-    let (mut consumer, mut sizes) = (client.group_consumer("g", ["t"], config), Vec::new());
+    let mut consumer = client.group_consumer("g", ["t"], config);
+    let mut sizes = Vec::new();
     for level in [-5, 19] {
         let config = ProducerConfig::default()
             .interceptor(tally.clone())

@@ -91,7 +91,8 @@ fn group_directory_reports_the_same_damage_as_the_data_directory() {
         of.join("data/groups")
             .join(dir.file_name().expect("a name"))
     };
-    let (here, there) = (broker.data().join("data"), other.path().join("data"));
+    let here = broker.data().join("data");
+    let there = other.path().join("data");
     for dirs in [
         [dir.clone(), name(other.path()), name(other.path())],
         [here, there.clone(), there],

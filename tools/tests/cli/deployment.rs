@@ -24,7 +24,8 @@ struct Deployment {
 
 impl Deployment {
     fn new(more: &str) -> Self {
-        let (directory, addresses) = (tempfile::tempdir().unwrap(), free_addresses(3).unwrap());
+        let directory = tempfile::tempdir().unwrap();
+        let addresses = free_addresses(3).unwrap();
         let config = format!(
             "cluster = 'c'\nhostname-pattern = 'pod-{{id-1}}'\ndata-dir = 'data-{{id}}'\npeer = ['1={}']\n\
              shards = 1\nrejoin-after-removal = true\n{more}",
@@ -224,7 +225,8 @@ fn brokers_identify_each_other_by_dns_name() {
 
 #[test]
 fn users_are_imported_from_a_directory() {
-    let (broker, directory) = (Broker::start(), tempfile::tempdir().unwrap());
+    let broker = Broker::start();
+    let directory = tempfile::tempdir().unwrap();
     let import = ["user", "import", directory.path().to_str().unwrap()];
     let write = |name, password: &str| {
         std::fs::write(directory.path().join(name), password).unwrap();

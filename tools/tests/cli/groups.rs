@@ -151,7 +151,8 @@ fn group_can_be_reset_and_deleted_only_without_members() {
     let pid = rustix::process::Pid::from_child(&member);
     rustix::process::kill_process(pid, rustix::process::Signal::TERM).expect("it runs");
     assert!(member.wait().expect("ended").success());
-    let (ten, zero) = (Value::from(10), Value::from(0));
+    let ten = Value::from(10);
+    let zero = Value::from(0);
     assert_eq!(
         committed(&broker, "g"),
         [(ten.clone(), zero.clone()), (ten.clone(), zero.clone())]

@@ -54,12 +54,15 @@ fn write_more(cluster: &ThreeBrokers, written: &mut u32) {
 
 #[test]
 fn records_only_in_journals_are_verified_restored_and_served() {
-    let (mut cluster, mut written) = (ThreeBrokers::start(16), 0);
+    let mut cluster = ThreeBrokers::start(16);
+    let mut written = 0;
     // Retry, because a journal is created on first need and a checkpoint may have just emptied it.
     for attempt in 0.. {
         assert!(attempt < 10, "nothing goes through the journals");
         write_more(&cluster, &mut written);
-        (1..=3).for_each(|node| cluster.kill(node));
+        for node in 1..=3 {
+            cluster.kill(node);
+        }
         if [1, 2, 3]
             .map(|node| lose_unsynced(&cluster.data_dir(node)))
             .iter()
@@ -67,7 +70,9 @@ fn records_only_in_journals_are_verified_restored_and_served() {
         {
             break;
         }
-        (1..=3).for_each(|node| cluster.start_one(node, &[]));
+        for node in 1..=3 {
+            cluster.start_one(node, &[]);
+        }
         cluster.until_healthy();
     }
     let dirs = [1, 2, 3].map(|node| cluster.data_dir(node).display().to_string());
@@ -88,7 +93,9 @@ fn records_only_in_journals_are_verified_restored_and_served() {
     let records = logs.map(|log| log.expect("JSON")["records"].as_u64().expect("a count"));
     assert_eq!(records.sum::<u64>(), u64::from(written));
 
-    (1..=3).for_each(|node| cluster.start_one(node, &[]));
+    for node in 1..=3 {
+        cluster.start_one(node, &[]);
+    }
     cluster.until_healthy();
     assert_eq!(cluster.numbers(), (0..written).collect::<Vec<_>>());
     assert!((1..=3).all(|node| !cluster.log(node).contains("replica closed")));
@@ -96,7 +103,8 @@ fn records_only_in_journals_are_verified_restored_and_served() {
 
 #[test]
 fn killed_brokers_restart_with_a_different_shard_count() {
-    let (mut cluster, mut written) = (ThreeBrokers::start_all_with(16, &["--shards", "1"]), 0);
+    let mut cluster = ThreeBrokers::start_all_with(16, &["--shards", "1"]);
+    let mut written = 0;
     // First one broker at a time, while its peers remember how much it had recorded.
     for node in 1..=3 {
         write_more(&cluster, &mut written);
@@ -109,7 +117,9 @@ fn killed_brokers_restart_with_a_different_shard_count() {
     }
     // Then all brokers at once, so that none can make up for another's loss.
     write_more(&cluster, &mut written);
-    (1..=3).for_each(|node| cluster.kill(node));
+    for node in 1..=3 {
+        cluster.kill(node);
+    }
     // Simulate a crash of node 1 before the last step of its resharding.
     let dir = cluster.data_dir(1);
     std::fs::rename(dir.join("shard-2"), dir.join("shard-2.of-3")).expect("renamed");

@@ -131,7 +131,9 @@ fn a_lone_founder_with_an_empty_disk_does_not_start_a_second_cluster() {
     let mut cluster = ThreeBrokers::unstarted();
     let alone = [format!("--grpc={}", cluster.addresses[0])];
     cluster.start_with(1, &alone, &[]);
-    [2, 3].into_iter().for_each(|node| cluster.join(node, 1));
+    for node in [2, 3] {
+        cluster.join(node, 1);
+    }
     until_said("3 vote", || {
         format!(
             "{} vote",
@@ -190,7 +192,8 @@ fn a_token_adopts_one_copy_once() {
     let mut broker = crate::common::Broker::start();
     broker.ok(&["produce", "t"], b"one\n");
     broker.kill();
-    let (data, backup) = (broker.data().join("data"), broker.data().join("backup"));
+    let data = broker.data().join("data");
+    let backup = broker.data().join("backup");
     std::fs::rename(&data, &backup).expect("renamed");
     let restore = || {
         assert!(
@@ -244,10 +247,8 @@ fn a_replica_that_failed_to_open_opens_once_the_cause_is_gone() {
     three.write("t", "1\n");
     three.kill(3);
     // A link to itself cannot be listed, even by root.
-    let (log, aside) = (
-        three.data_dir(3).join("groups/1"),
-        three.data_dir(3).join("aside"),
-    );
+    let log = three.data_dir(3).join("groups/1");
+    let aside = three.data_dir(3).join("aside");
     std::fs::rename(&log, &aside).expect("renamed");
     std::os::unix::fs::symlink("1", &log).expect("linked");
     three.start_one(3, &[]);

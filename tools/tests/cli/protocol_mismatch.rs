@@ -30,7 +30,8 @@ fn closed_after(address: &str, first: &[u8]) {
 #[test]
 fn client_at_the_wrong_port_is_shown_both_ports() {
     let broker = Broker::start_with_log("warn");
-    let (grpc, kafka) = (broker.address.clone(), broker.kafka());
+    let grpc = broker.address.clone();
+    let kafka = broker.kafka();
     for _ in 0..3 {
         closed_after(&grpc, API_VERSIONS);
     }

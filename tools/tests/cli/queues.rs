@@ -136,7 +136,8 @@ async fn each_verdict_has_its_effect() {
     // This reaches the delivery limit.
     again.nack(None).await.unwrap();
 
-    let (began, delay) = (monotonic(), Duration::from_millis(700));
+    let began = monotonic();
+    let delay = Duration::from_millis(700);
     delayed.nack(Some(delay)).await.unwrap();
     let again = next(&mut consumer).await;
     assert!(seen(&again) == (3, 2) && began.elapsed() >= delay);
@@ -149,10 +150,8 @@ async fn each_verdict_has_its_effect() {
 #[tokio::test]
 async fn record_is_not_delivered_before_its_due_time() {
     let (_broker, client) = start(&[("raftline.due.header", DUE_HEADER)]).await;
-    let (mut consumer, producer) = (
-        join(&client, 10).await,
-        client.producer(ProducerConfig::default()),
-    );
+    let mut consumer = join(&client, 10).await;
+    let producer = client.producer(ProducerConfig::default());
     for (value, millis) in [("0", 3_600_000), ("1", 600)] {
         let record = Record::to("t")
             .value(value)
@@ -270,9 +269,11 @@ async fn broken_connection_releases_its_records() {
 async fn consumer_survives_a_transfer_and_a_killed_leader() {
     let mut three = ThreeBrokers::start(2);
     let client = connect(&three.addresses, &[]).await;
-    let (admin, mut consumer) = (client.admin(), join(&client, 20).await);
+    let admin = client.admin();
+    let mut consumer = join(&client, 20).await;
     send(&client, 0..300).await;
-    let (mut delivered, mut confirmed) = (BTreeSet::new(), BTreeSet::new());
+    let mut delivered = BTreeSet::new();
+    let mut confirmed = BTreeSet::new();
     let working = async {
         for step in 0.. {
             let delivery = next(&mut consumer).await;
@@ -351,10 +352,8 @@ async fn fetch_quota_delays_later_fetches() {
         ],
         b"",
     );
-    let (mut consumer, producer) = (
-        join(&client, 1).await,
-        client.producer(ProducerConfig::default()),
-    );
+    let mut consumer = join(&client, 1).await;
+    let producer = client.producer(ProducerConfig::default());
     for _ in 0..8 {
         producer
             .send(Record::to("t").value(vec![0; 10_000]))
@@ -378,7 +377,8 @@ async fn fetch_quota_delays_later_fetches() {
 #[tokio::test]
 async fn group_id_names_one_kind_of_group() {
     let (_broker, client) = start(&[]).await;
-    let (admin, _member) = (client.admin(), join(&client, 1).await);
+    let admin = client.admin();
+    let _member = join(&client, 1).await;
     let offsets = BTreeMap::from([(TopicPartition::new("t", PartitionIndex(0)), Offset(0))]);
     let mismatch = Some(ErrorCode::GroupTypeMismatch);
     assert_eq!(

@@ -313,7 +313,8 @@ fn last_of_three_brokers_is_recovered_and_the_others_rejoin_empty() {
 fn new_cluster_is_restored_from_backups_of_different_ages() {
     let mut three = ThreeBrokers::start(2);
     let id = |three: &ThreeBrokers| three.run(&["cluster", "status"]).1["cluster_id"].clone();
-    let (old_id, folder) = (id(&three), tempfile::tempdir().expect("a folder"));
+    let old_id = id(&three);
+    let folder = tempfile::tempdir().expect("a folder");
     three.write("t", "1\n2\n");
     three.kill(3);
     three.write("t", "3\n");
@@ -404,7 +405,9 @@ fn broker_without_its_votes_is_readmitted_while_another_is_down() {
         three.text(&["partition", "move", "t/1", "--replicas", "1,2,4"])
     });
     three.write("t", "1\n2\n");
-    [4, 1].into_iter().for_each(|node| three.kill(node));
+    for node in [4, 1] {
+        three.kill(node);
+    }
     std::fs::remove_dir_all(three.data_dir(1).join("shard-0")).expect("removed");
     three.start_one(1, &[]);
     until_said("replicas vote in leader elections again", || three.log(1));
@@ -418,13 +421,15 @@ fn cluster_survives_lost_votes_of_different_shards_on_a_majority() {
     let shards = ["--shards", "2"];
     let mut three = ThreeBrokers::start_all_with(4, &shards);
     three.write("t", "1\n2\n3\n4\n");
-    [1, 2].into_iter().for_each(|node| three.kill(node));
+    for node in [1, 2] {
+        three.kill(node);
+    }
     flip(&three, 1, "shard-0/state", |_| Some(20));
     let of_2 = |shard: u32| three.data_dir(2).join(format!("shard-{shard}/state"));
     std::fs::copy(of_2(0), of_2(1)).expect("copied");
-    [1, 2]
-        .into_iter()
-        .for_each(|node| three.start_one(node, &shards));
+    for node in [1, 2] {
+        three.start_one(node, &shards);
+    }
     three.until_healthy();
     three.kill(3);
     assert_eq!(
@@ -441,17 +446,19 @@ fn partition_whose_replicas_all_lost_their_votes_is_recovered_without_loss() {
     let shards = ["--shards", "2"];
     let mut three = ThreeBrokers::start_all_with(1, &shards);
     three.write("t", "1\n2\n");
-    (1..=3).for_each(|node| three.kill(node));
+    for node in 1..=3 {
+        three.kill(node);
+    }
     for node in 1..=3 {
         std::fs::remove_dir_all(three.data_dir(node).join("shard-1")).expect("removed");
         three.start_one(node, &shards);
     }
-    (1..=3).for_each(|node| {
+    for node in 1..=3 {
         drop(until_said(
             "replicas vote in leader elections again",
             || three.log(node),
         ))
-    });
+    }
     three.until_named(&["t/0 has no leader"], &["t/0"]);
     until_said("recovered: 1 of 1", || {
         three.typing(&["partition", "recover", "t/0"], "accept data loss")
@@ -468,7 +475,9 @@ fn voteless_replica_blocks_no_other_and_keeps_waiting_after_a_restart() {
         three.text(&["partition", "move", "t/1", "--replicas", "1,4"])
     });
     three.write("t", "1\n2\n");
-    [4, 1].into_iter().for_each(|node| three.kill(node));
+    for node in [4, 1] {
+        three.kill(node);
+    }
     flip(&three, 1, "shard-0/state", |_| Some(20));
     for _ in 0..2 {
         three.start_one(1, &[]);
@@ -496,7 +505,9 @@ fn voteless_replica_that_waits_for_a_lost_broker_can_be_recovered() {
         three.text(&["partition", "move", "t/0", "--replicas", "1,4"])
     });
     three.write("t", "1\n2\n");
-    [4, 1].into_iter().for_each(|node| three.kill(node));
+    for node in [4, 1] {
+        three.kill(node);
+    }
     flip(&three, 1, "shard-0/state", |_| Some(20));
     three.start_one(1, &[]);
     until_said(
@@ -513,9 +524,13 @@ fn voteless_replica_that_waits_for_a_lost_broker_can_be_recovered() {
 #[test]
 fn replicas_corrupted_at_different_places_repair_each_other() {
     let mut three = ThreeBrokers::start(1);
-    (7_000_000..7_000_012).for_each(|number| three.write("t", &format!("{number}\n")));
+    for number in 7_000_000..7_000_012 {
+        three.write("t", &format!("{number}\n"));
+    }
     until_all_hold(&three, 12);
-    (1..=3).for_each(|node| three.kill(node));
+    for node in 1..=3 {
+        three.kill(node);
+    }
     for node in 1..=3 {
         let record = (7_000_000 + 3 * node).to_string();
         // The first metadata record has the cluster's name, and each broker's record has its address.
@@ -540,10 +555,12 @@ fn corrupt_voteless_log_is_not_offered_for_recovery() {
     until_said(" now", || {
         three.text(&["partition", "move", "t/0", "--replicas", "1,4"])
     });
-    ["first\n", "second\n", "third\n"]
-        .into_iter()
-        .for_each(|line| three.write("t", line));
-    [4, 1].into_iter().for_each(|node| three.kill(node));
+    for line in ["first\n", "second\n", "third\n"] {
+        three.write("t", line);
+    }
+    for node in [4, 1] {
+        three.kill(node);
+    }
     flip(&three, 1, "shard-0/state", |_| Some(20));
     let segment = "groups/1/0000000000000001.segment";
     flip(&three, 1, segment, |bytes| {
@@ -551,10 +568,8 @@ fn corrupt_voteless_log_is_not_offered_for_recovery() {
     });
     let dir = three.data_dir(1);
     let disk = RealDisk::new(&dir).expect("a disk");
-    let (read, floors) = (
-        |floor| WaitingLog::read(&disk, &dir, GroupId(1), floor),
-        floors_of(&disk, &dir, 0),
-    );
+    let read = |floor| WaitingLog::read(&disk, &dir, GroupId(1), floor);
+    let floors = floors_of(&disk, &dir, 0);
     assert!(read(Some(floors[&GroupId(1)])).is_none() && read(None).is_none());
     three.start_one(1, &[]);
     until_said("OFFLINE COPY ON BROKER 1", || {
@@ -630,7 +645,9 @@ fn broker_with_stale_metadata_does_not_allow_replacing_a_needed_disk() {
         three.text(&["topic", "create", "w", "--replication", "3"])
     });
     three.write("w", "acknowledged\n");
-    [1, 2, 4].into_iter().for_each(|node| three.kill(node));
+    for node in [1, 2, 4] {
+        three.kill(node);
+    }
     let logged = three.log(3).len();
     three.start_one(3, &[]);
     until_said("clients may receive outdated topic metadata", || {
@@ -644,7 +661,8 @@ fn broker_with_stale_metadata_does_not_allow_replacing_a_needed_disk() {
         .expect("it is up");
     assert!(known.topics.is_empty(), "{known:?}");
     let ask = || {
-        let (admin, lost) = (admin.clone(), known.brokers[0].clone());
+        let admin = admin.clone();
+        let lost = known.brokers[0].clone();
         runtime.spawn(async move { admin.remove_broker(&lost, Removal::Lost).await })
     };
     let refusal = |asked| {
@@ -669,9 +687,9 @@ fn witness_votes_but_stores_no_records() {
     // One of the two remaining voters loses its votes.
     three.kill(second);
     flip(&three, second, "shard-0/state", |_| Some(20));
-    [first, second]
-        .into_iter()
-        .for_each(|node| three.start_one(node, &[]));
+    for node in [first, second] {
+        three.start_one(node, &[]);
+    }
     three.until_healthy();
     let records_on = |node| {
         let file = three.data_dir(node).join(format!(
@@ -706,9 +724,9 @@ fn only_copy_is_not_truncated_when_its_floor_and_votes_are_lost() {
         "--replication",
         "1",
     ]);
-    ["first\n", "second\n"]
-        .into_iter()
-        .for_each(|line| three.write("one", line));
+    for line in ["first\n", "second\n"] {
+        three.write("one", line);
+    }
     let placed = three.run(&["partition", "list", "--topic", "one"]).1;
     let [node]: [usize; 1] = serde_json::from_value(placed[0]["replicas"].clone()).expect("one");
     three.kill(node);
@@ -781,9 +799,9 @@ fn partition_that_lost_all_replicas_stays_leaderless_until_recovered() {
     until_said("recovered: 1 of 3", || {
         three.typing(&["partition", "recover", "--all"], "accept data loss")
     });
-    [2, 3]
-        .into_iter()
-        .for_each(|node| three.start_one(node, &[]));
+    for node in [2, 3] {
+        three.start_one(node, &[]);
+    }
     until_said("(2)", || {
         format!(
             "({})",
@@ -809,7 +827,9 @@ fn with_a_damaged_last_copy() -> ThreeBrokers {
     three.write("t", "1\n2\n");
     until_all_hold(&three, 2);
     let group = three.run(&["partition", "list", "--topic", "t"]).1[0]["group"].to_string();
-    [2, 3].into_iter().for_each(|node| three.kill(node));
+    for node in [2, 3] {
+        three.kill(node);
+    }
     until_said("Recovered the metadata", || {
         three.typing(&["cluster", "recover"], "accept data loss")
     });

@@ -33,8 +33,12 @@ fn without_founders() -> ThreeBrokers {
 fn joined_brokers_restart_without_the_founders() {
     let mut cluster = without_founders();
     for _ in 0..5 {
-        (4..=6).for_each(|node| cluster.kill(node));
-        (4..=6).for_each(|node| cluster.join(node, 1));
+        for node in 4..=6 {
+            cluster.kill(node);
+        }
+        for node in 4..=6 {
+            cluster.join(node, 1);
+        }
         cluster.until_healthy();
     }
     assert_eq!(cluster.numbers(), [1]);
@@ -50,7 +54,9 @@ fn joined_brokers_restart_at_new_addresses() {
     }
     // Restart the third too, so that it is not a leader that contacts them.
     cluster.kill(6);
-    [6, 4, 5].into_iter().for_each(|node| cluster.join(node, 6));
+    for node in [6, 4, 5] {
+        cluster.join(node, 6);
+    }
     until_said(&cluster.addresses[3], || {
         cluster
             .text(&["cluster", "nodes"])
@@ -68,10 +74,8 @@ fn joined_brokers_restart_at_new_addresses() {
 fn founder_restarts_at_an_address_that_no_peer_has_configured() {
     let mut cluster = ThreeBrokers::start(1);
     cluster.write("t", "1\n");
-    let (before, now) = (
-        cluster.addresses[2].clone(),
-        free_addresses(1).expect("a free port").remove(0),
-    );
+    let before = cluster.addresses[2].clone();
+    let now = free_addresses(1).expect("a free port").remove(0);
     cluster.kill(3);
     cluster.addresses[2].clone_from(&now);
     cluster.start_one(3, &[]);
@@ -85,7 +89,9 @@ fn founder_restarts_at_an_address_that_no_peer_has_configured() {
     cluster.until_healthy();
 
     // Node 1 restarts with its old flags, and needs node 3 for a majority.
-    [1, 2].into_iter().for_each(|node| cluster.kill(node));
+    for node in [1, 2] {
+        cluster.kill(node);
+    }
     cluster.addresses[2] = before;
     cluster.start_one(1, &[]);
     cluster.write("t", "2\n");
@@ -96,9 +102,13 @@ fn founder_restarts_at_an_address_that_no_peer_has_configured() {
 fn founders_that_all_moved_find_each_other_through_their_flags() {
     let mut cluster = ThreeBrokers::start(1);
     cluster.write("t", "1\n");
-    (1..=3).for_each(|node| cluster.kill(node));
+    for node in 1..=3 {
+        cluster.kill(node);
+    }
     cluster.addresses.rotate_left(1);
-    (1..=3).for_each(|node| cluster.start_one(node, &[]));
+    for node in 1..=3 {
+        cluster.start_one(node, &[]);
+    }
     cluster.until_healthy();
     assert_eq!(cluster.numbers(), [1]);
 }
@@ -107,7 +117,9 @@ fn founders_that_all_moved_find_each_other_through_their_flags() {
 fn recovery_survivor_rebuilds_its_metadata_from_a_log_that_starts_with_it_as_sole_voter() {
     let mut cluster = ThreeBrokers::start(1);
     cluster.write("t", "1\n");
-    [1, 2].into_iter().for_each(|node| cluster.kill(node));
+    for node in [1, 2] {
+        cluster.kill(node);
+    }
     until_said("Recovered the metadata", || {
         cluster.typing(&["cluster", "recover"], "accept data loss")
     });
@@ -313,7 +325,9 @@ fn former_leader_without_a_majority_is_not_reported_as_leader() {
             cluster.text(&["partition", "transfer", "t/0", "--to", "3"])
         });
         cluster.write("t", "1\n");
-        [3, 4].into_iter().for_each(|node| cluster.kill(node));
+        for node in [3, 4] {
+            cluster.kill(node);
+        }
         if loses_votes {
             std::fs::remove_file(cluster.data_dir(3).join("shard-0/state")).expect("removed");
         }
@@ -360,7 +374,9 @@ fn recovery_plan_counts_the_logs_of_a_shard_without_votes() {
     let mut cluster = ThreeBrokers::start_all_with(1, &shards);
     cluster.write("t", "1\n2\n");
     cluster.until_healthy();
-    [1, 2].into_iter().for_each(|node| cluster.kill(node));
+    for node in [1, 2] {
+        cluster.kill(node);
+    }
     // Stop it gracefully, so that it records the metadata's commit index.
     let mut last = cluster.brokers[2].take().expect("it runs");
     kill_process(Pid::from_child(&last), Signal::TERM).expect("it runs");
@@ -435,9 +451,9 @@ fn stale_copy_is_not_elected_by_a_replica_that_lost_its_log() {
     cluster.kill(1);
     std::fs::remove_file(cluster.data_dir(1).join("shard-0/floors")).expect("removed");
     std::fs::remove_dir_all(cluster.data_dir(1).join("groups/1")).expect("removed");
-    [2, 1]
-        .into_iter()
-        .for_each(|node| cluster.start_one(node, &[]));
+    for node in [2, 1] {
+        cluster.start_one(node, &[]);
+    }
     until_said("replicas vote in leader elections again", || cluster.log(1));
     let written = cluster.typing(&["--timeout", "3", "produce", "t"], "3");
     assert!(written.contains("no acknowledgement"), "{written}");

@@ -128,10 +128,8 @@ impl SecuredCluster {
         let address =
             std::fs::read_to_string(self.three.data_dir(1).join(format!("{listener}.addr")))
                 .unwrap();
-        let (mut stream, mut said) = (
-            std::net::TcpStream::connect(address.trim()).unwrap(),
-            Vec::new(),
-        );
+        let mut stream = std::net::TcpStream::connect(address.trim()).unwrap();
+        let mut said = Vec::new();
         drop(
             stream
                 .write_all(request)
@@ -157,12 +155,11 @@ struct Load {
 
 impl Load {
     fn start(three: &ThreeBrokers, config: ClientConfig, mut next: u32) -> Self {
-        let (runtime, (progress, acknowledged), ends) = (
-            Runtime::new().unwrap(),
-            watch::channel(next),
-            Arc::new(AtomicBool::new(false)),
-        );
-        let (addresses, is_over) = (three.addresses.clone(), Arc::clone(&ends));
+        let runtime = Runtime::new().unwrap();
+        let (progress, acknowledged) = watch::channel(next);
+        let ends = Arc::new(AtomicBool::new(false));
+        let addresses = three.addresses.clone();
+        let is_over = Arc::clone(&ends);
         let task = runtime.spawn(async move {
             let producer = Client::connect(addresses, config)
                 .await
@@ -189,7 +186,8 @@ impl Load {
     }
 
     fn wait_for_progress(&self) {
-        let (mut acknowledged, before) = (self.acknowledged.clone(), *self.acknowledged.borrow());
+        let mut acknowledged = self.acknowledged.clone();
+        let before = *self.acknowledged.borrow();
         self.runtime.block_on(async {
             tokio::time::timeout(WAIT_MAX, acknowledged.wait_for(|now| *now > before + 20))
                 .await
@@ -327,7 +325,8 @@ fn check_security_commands(cluster: &SecuredCluster) -> String {
             file.path().display()
         )
     };
-    let (ann, bob) = (&*login("ann"), &*login("bob"));
+    let ann = &*login("ann");
+    let bob = &*login("bob");
     let steps = [
         (ADMIN, "cert dev --out @/other", "wrote"),
         ("--timeout 10", "topic list", "needs TLS"),
@@ -473,13 +472,17 @@ fn permissions_survive_join_recovery_and_restore_which_are_audited() {
             & 0o777
     };
     assert_eq!(mode(&cluster), 0o700);
-    (1..=3).for_each(|node| cluster.three.kill(node));
+    for node in 1..=3 {
+        cluster.three.kill(node);
+    }
     std::fs::set_permissions(cluster.three.data_dir(1), PermissionsExt::from_mode(0o755)).unwrap();
     let founders: Vec<_> = (1..)
         .zip(&cluster.three.addresses)
         .map(|(node, at)| format!("--peer={node}={at}"))
         .collect();
-    (1..=3).for_each(|node| cluster.start_enforcing(node, &founders));
+    for node in 1..=3 {
+        cluster.start_enforcing(node, &founders);
+    }
     cluster.until("cluster health -o json", r#""healthy":true"#);
     assert_eq!(mode(&cluster), 0o750);
     for line in [
@@ -512,7 +515,9 @@ fn permissions_survive_join_recovery_and_restore_which_are_audited() {
         0
     );
 
-    (2..=3).for_each(|node| cluster.three.kill(node));
+    for node in 2..=3 {
+        cluster.three.kill(node);
+    }
     cluster.until("cluster recover --to 1", "Recovered the metadata");
     cluster.until("partition recover --all --to 1", "recovered: ");
     cluster.until_audited("unsafe-recovery", "cluster");

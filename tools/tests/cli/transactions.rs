@@ -84,10 +84,8 @@ async fn read(
     isolation: Isolation,
 ) -> Vec<String> {
     let end = end(client, (topic, partition), isolation).await;
-    let (mut consumer, mut values) = (
-        client.consumer(ConsumerConfig::default().isolation(isolation)),
-        Vec::new(),
-    );
+    let mut consumer = client.consumer(ConsumerConfig::default().isolation(isolation));
+    let mut values = Vec::new();
     consumer.assign(topic, PartitionIndex(partition), StartAt::Start);
     while consumer.position(topic, PartitionIndex(partition)) < Some(end) {
         if let Ok(record) = tokio::time::timeout(POLL, consumer.next()).await {

@@ -61,8 +61,10 @@ pub fn reader(
     topic: &Topic,
     records: u32,
 ) -> anyhow::Result<Box<dyn FnMut() -> anyhow::Result<()>>> {
-    let (client, runtime) = (connect(topic)?, topic.runtime.handle().clone());
-    let (name, partitions) = (topic.name.clone(), topic.partitions);
+    let client = connect(topic)?;
+    let runtime = topic.runtime.handle().clone();
+    let name = topic.name.clone();
+    let partitions = topic.partitions;
     Ok(Box::new(move || {
         let _context = runtime.enter();
         let mut consumer = client.consumer(ConsumerConfig::default());

@@ -29,8 +29,10 @@ impl Sink {
     pub const TOPIC: &str = "sink";
 
     pub fn start(partitions: u32) -> anyhow::Result<Self> {
-        let (ports, batches, records, is_closed) =
-            (free_ports()?, 0.into(), 0.into(), false.into());
+        let ports = free_ports()?;
+        let batches = 0.into();
+        let records = 0.into();
+        let is_closed = false.into();
         let sink = Self(Arc::new(Shared {
             ports,
             partitions,
@@ -39,10 +41,8 @@ impl Sink {
             is_closed,
         }));
         for port in ports {
-            let (listener, shared) = (
-                TcpListener::bind((Ipv4Addr::LOCALHOST, port))?,
-                sink.0.clone(),
-            );
+            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
+            let shared = sink.0.clone();
             thread::Builder::new().name("sink".into()).spawn(move || {
                 for stream in listener
                     .incoming()
@@ -82,10 +82,12 @@ impl Drop for Sink {
 impl Shared {
     fn serve(&self, mut stream: &TcpStream) -> anyhow::Result<()> {
         stream.set_nodelay(true)?;
-        let (mut reader, mut buffer) = (BufReader::new(stream), Vec::new());
+        let mut reader = BufReader::new(stream);
+        let mut buffer = Vec::new();
         loop {
             let request = &mut read_frame(&mut reader, &mut buffer)?;
-            let (key, version) = (request.try_get_i16()?, request.try_get_i16()?);
+            let key = request.try_get_i16()?;
+            let version = request.try_get_i16()?;
             let mut answer = take(request, 4)?.to_vec(); // correlation id
             take_string(request)?; // client id
             match key {
@@ -144,9 +146,9 @@ impl Shared {
             let leader = partition % brokers;
             answer.put_i16(0); // no error
             // The leader is the only replica, and is in sync.
-            [partition, leader, 1, leader, 1, leader]
-                .into_iter()
-                .for_each(|field| answer.put_u32(field));
+            for field in [partition, leader, 1, leader, 1, leader] {
+                answer.put_u32(field);
+            }
         }
         Ok(())
     }
@@ -163,9 +165,9 @@ fn api_versions(asked_in: i16, answer: &mut Vec<u8>) {
     answer.put_i32(4);
     // Fetch is never used, but librdkafka sends format 2 batches only to a broker that offers Fetch 4.
     for (key, version) in [(PRODUCE, 3), (FETCH, 4), (METADATA, 1), (API_VERSIONS, 0)] {
-        [key, version, version]
-            .into_iter()
-            .for_each(|field| answer.put_i16(field));
+        for field in [key, version, version] {
+            answer.put_i16(field);
+        }
     }
 }
 

@@ -25,17 +25,16 @@ pub(super) fn start(
             .arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
         command
     };
-    let (ports, controller_ports) = (free_ports::<BROKERS>()?, free_ports::<BROKERS>()?);
+    let ports = free_ports::<BROKERS>()?;
+    let controller_ports = free_ports::<BROKERS>()?;
     let voters: Vec<String> = (1..)
         .zip(controller_ports)
         .map(|(node, port)| format!("{node}@{}", address(port)))
         .collect();
     let config = |node: usize| folder.join(format!("{node}.properties"));
     for node in 1..=BROKERS {
-        let (clients, controller) = (
-            address(ports[node - 1]),
-            address(controller_ports[node - 1]),
-        );
+        let clients = address(ports[node - 1]);
+        let controller = address(controller_ports[node - 1]);
         let own = [
             format!("node.id={node}"),
             format!("log.dirs={}", folder.join(node.to_string()).display()),

@@ -20,7 +20,8 @@ pub(super) fn start(
     install(&[&"nats", &options.nats_version, &installed])?;
     let binary = installed.join("nats-server");
     let version = output_of(Command::new(&binary).arg("--version"))?;
-    let (ports, route_ports) = (free_ports::<BROKERS>()?, free_ports::<BROKERS>()?);
+    let ports = free_ports::<BROKERS>()?;
+    let route_ports = free_ports::<BROKERS>()?;
     let routes = route_ports.map(|port| format!("nats://{}", address(port)));
     let mut processes = Vec::new();
     for node in 1..=BROKERS {

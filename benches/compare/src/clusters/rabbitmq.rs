@@ -15,11 +15,9 @@ pub(super) fn start(folders: &Folders, folder: PathBuf) -> anyhow::Result<Cluste
         "RabbitMQ ${Version}",
         "rabbitmq-server",
     ]))?;
-    let (ports, peer_ports, [mapper_port]) = (
-        free_ports::<BROKERS>()?,
-        free_ports::<BROKERS>()?,
-        free_ports()?,
-    );
+    let ports = free_ports::<BROKERS>()?;
+    let peer_ports = free_ports::<BROKERS>()?;
+    let [mapper_port] = free_ports()?;
     let mapper_environment = [
         ("ERL_EPMD_PORT", mapper_port.to_string()),
         ("ERL_EPMD_ADDRESS", "127.0.0.1".into()),

@@ -21,7 +21,8 @@ pub(super) fn start(
     let binary = folder.join("raftline");
     std::fs::copy(&given, &binary).with_context(|| format!("cannot read {}", given.display()))?;
     let version = output_of(Command::new(&binary).arg("--version"))?;
-    let (ports, native_ports) = (free_ports::<BROKERS>()?, free_ports::<BROKERS>()?);
+    let ports = free_ports::<BROKERS>()?;
+    let native_ports = free_ports::<BROKERS>()?;
     let peers: Vec<String> = (1..)
         .zip(native_ports)
         .map(|(node, port)| format!("--peer={node}={}", address(port)))

@@ -67,7 +67,8 @@ pub(super) fn of_warm_ups(warm_ups: &[WarmUp]) -> Vec<Chart> {
 }
 
 fn rates(row: &Row) -> Vec<(f64, f64)> {
-    let (mut points, mut start) = (Vec::new(), 0.0);
+    let mut points = Vec::new();
+    let mut start = 0.0;
     for turn in &row.turns {
         points.extend(
             turn.rates
@@ -118,10 +119,8 @@ impl Chart {
         let (_, right) = range(points().map(|(x, _)| *x)).unwrap_or((0.0, 1.0));
         let (least, greatest) =
             range(points().map(|(_, y)| *y).filter(|y| *y > 0.0)).unwrap_or((1.0, 1.0));
-        let (bottom, top) = (
-            10_f64.powf(least.log10().floor()),
-            10_f64.powf(greatest.log10().floor() + 1.0),
-        );
+        let bottom = 10_f64.powf(least.log10().floor());
+        let top = 10_f64.powf(greatest.log10().floor() + 1.0);
         let mut svg = String::new();
         {
             let area = SVGBackend::with_string(&mut svg, (760, 320)).into_drawing_area();

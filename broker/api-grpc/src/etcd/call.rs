@@ -68,7 +68,8 @@ impl TableCall {
         request: Request<T>,
         needs: Needs,
     ) -> Result<(Self, T), Status> {
-        let (context, (headers, _, message)) = (context(&request)?, request.into_parts());
+        let context = context(&request)?;
+        let (headers, _, message) = request.into_parts();
         let is_of_etcd = &*context.listener == ETCD;
         let name = match headers.get(TABLE_HEADER).filter(|_| !is_of_etcd) {
             Some(name) => String::from_utf8_lossy(name.as_bytes()).into_owned(),
@@ -117,7 +118,8 @@ impl TableCall {
 
     /// Executes an operation. Writes count against the client's produce quota, and responses against its fetch quota.
     pub async fn ask(&self, operation: Operation) -> Result<Outcome, TableError> {
-        let (admission, context) = (&self.broker.admission, &self.context);
+        let admission = &self.broker.admission;
+        let context = &self.context;
         let has_quotas = self.broker.view.has_quotas();
         if has_quotas && raftline_tables::tables::is_write(&operation) {
             admission
@@ -174,7 +176,8 @@ impl TableCall {
         range_end: &[u8],
         from: i64,
     ) -> Result<WatchEvents, Status> {
-        let (key, range_end) = (key.to_vec().into(), range_end.to_vec().into());
+        let key = key.to_vec().into();
+        let range_end = range_end.to_vec().into();
         self.poll(WatchPoll {
             key,
             range_end,
@@ -220,7 +223,8 @@ impl TableCall {
     }
 
     async fn table_lost(&self) -> Status {
-        let (mut changes, mut give_up_at) = (self.broker.view.changes(), None);
+        let mut changes = self.broker.view.changes();
+        let mut give_up_at = None;
         while self
             .broker
             .tables

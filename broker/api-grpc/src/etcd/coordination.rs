@@ -203,7 +203,8 @@ struct Waiter<'a> {
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
         if let Some(place) = self.place.take() {
-            let (tables, group) = (Arc::clone(&self.call.broker.tables), self.call.group);
+            let tables = Arc::clone(&self.call.broker.tables);
+            let group = self.call.group;
             // If this fails, the key remains until its lease ends.
             tokio::spawn(
                 async move { tables.ask(group, Operation::Txn(leave(&place)), None).await },
@@ -218,7 +219,9 @@ async fn observe(
     name: Bytes,
     responses: Responses<LeaderResponse>,
 ) -> Result<(), Status> {
-    let (range, mut revision, mut reported) = (queue(&name, SortOrder::Ascend), 0, None);
+    let range = queue(&name, SortOrder::Ascend);
+    let mut revision = 0;
+    let mut reported = None;
     loop {
         let leader = match first_in_queue(&call, &name, revision).await {
             Err(status) if status.code() == Code::OutOfRange && revision != 0 => {

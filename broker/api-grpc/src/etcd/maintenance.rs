@@ -81,8 +81,10 @@ impl Maintenance for EtcdService {
         request: Request<StatusRequest>,
     ) -> Result<Response<StatusResponse>, Status> {
         let (call, _) = TableCall::open(&self.0, request, DESCRIBE).await?;
-        let (usage, leader) = (call.usage(false).await?, self.0.tables.leader(call.group));
-        let (header, bytes) = (call.header(usage.revision), usage.bytes.cast_signed());
+        let usage = call.usage(false).await?;
+        let leader = self.0.tables.leader(call.group);
+        let header = call.header(usage.revision);
+        let bytes = usage.bytes.cast_signed();
         Ok(Response::new(StatusResponse {
             version: API_VERSION.to_owned(),
             db_size: bytes,

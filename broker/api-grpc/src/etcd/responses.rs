@@ -21,7 +21,8 @@ impl<T: Send + 'static> Responses<T> {
     where
         F: Future<Output = Result<(), Status>> + Send + 'static,
     {
-        let (call, (sender, receiver)) = (Arc::new(call), mpsc::channel(STREAM_RESPONSES_QUEUED));
+        let call = Arc::new(call);
+        let (sender, receiver) = mpsc::channel(STREAM_RESPONSES_QUEUED);
         let work = work(Arc::clone(&call), Self(sender.clone()));
         tokio::spawn(async move {
             let ended = tokio::select! {

@@ -227,7 +227,9 @@ impl WatchSession {
         let Some(watcher) = self.watchers.get(&id) else {
             return;
         };
-        let (call, serial, poll) = (Arc::clone(&self.call), watcher.serial, watcher.poll());
+        let call = Arc::clone(&self.call);
+        let serial = watcher.serial;
+        let poll = watcher.poll();
         self.polls
             .push(Box::pin(async move { (id, serial, call.poll(poll).await) }));
     }
@@ -307,7 +309,8 @@ impl Watcher {
             prev_kv,
             ..
         } = &self.request;
-        let (key, range_end) = (key.clone(), range_end.clone());
+        let key = key.clone();
+        let range_end = range_end.clone();
         WatchPoll {
             key,
             range_end,

@@ -426,7 +426,8 @@ pub(crate) async fn fetch_offsets(
 }
 
 fn unstable_offset(group: &str, TopicPartition { topic, partition }: &TopicPartition) -> Error {
-    let (group, topic) = (errors::display_name(group), errors::display_name(topic));
+    let group = errors::display_name(group);
+    let topic = errors::display_name(topic);
     let text = format!(
         "an open transaction may still change the offset of group `{group}` in {topic}/{partition}: try again \
          after that transaction has ended or timed out"

@@ -101,7 +101,8 @@ impl ProduceReader {
     /// Starts the task that admits and submits the batch of the request in flight with this `tag`.
     pub(super) fn spawn_admission(&mut self, tag: u64, batch: TransactionalAppend) {
         let (earlier, guard) = self.admissions.enter(batch.append.group);
-        let (broker, refused) = (Arc::clone(&self.broker), self.refused.clone());
+        let broker = Arc::clone(&self.broker);
+        let refused = self.refused.clone();
         let requests = Arc::clone(&self.in_flight_requests);
         tokio::spawn(async move {
             if let Some(earlier) = earlier {

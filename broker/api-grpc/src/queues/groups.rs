@@ -84,10 +84,8 @@ pub(super) async fn describe(
     group: &str,
 ) -> Result<pb::DescribeShareGroupReply, Error> {
     let description = broker.shares.describe(group).await.map_err(share_error)?;
-    let (statuses, now) = (
-        broker.shares.statuses(&description).await,
-        broker.clock.now().wall,
-    );
+    let statuses = broker.shares.statuses(&description).await;
+    let now = broker.clock.now().wall;
     let is_shown = |topic: &str| broker.admission.may_see_topic(context, topic);
     let members = description.members.into_iter().map(|described| {
         let member = described.member.unwrap_or_default();

@@ -83,7 +83,8 @@ async fn run(
         session: &session,
     };
     drop(consumer.admit(&mut context).await?);
-    let (mut fetch, mut waiting) = (None::<BoxFuture<'_, pb::Fetched>>, FuturesUnordered::new());
+    let mut fetch = None::<BoxFuture<'_, pb::Fetched>>;
+    let mut waiting = FuturesUnordered::new();
     let send = async |reply| {
         drop(
             replies
@@ -207,7 +208,8 @@ impl<'a> Consumer<'a> {
             admission
                 .throttle(admission.charge(&context, QuotaKind::Fetch, 0))
                 .await;
-            let (mut readable, mut results) = (Vec::with_capacity(partitions.len()), Vec::new());
+            let mut readable = Vec::with_capacity(partitions.len());
+            let mut results = Vec::new();
             for topic in partitions.chunk_by(|one, next| one.topic() == next.topic()) {
                 match self.check_read(&context, topic[0].topic()) {
                     Ok(()) => readable.extend_from_slice(topic),
@@ -260,12 +262,13 @@ impl<'a> Consumer<'a> {
                 format!("a request may acknowledge at most {ACKNOWLEDGED_OFFSETS_MAX} offsets");
             return Err(Status::invalid_argument(why));
         }
-        let (mut failures, mut pending) = (Vec::new(), Vec::new());
+        let mut failures = Vec::new();
+        let mut pending = Vec::new();
         for acknowledgement in acknowledgements {
             let partition =
                 decode_partition(&acknowledgement.partition.clone().unwrap_or_default())?;
-            let (verdict, mut offsets) =
-                (decode_verdict(&acknowledgement)?, acknowledgement.offsets);
+            let verdict = decode_verdict(&acknowledgement)?;
+            let mut offsets = acknowledgement.offsets;
             offsets.sort_unstable();
             offsets.dedup();
             if let Err(error) = self.check_read(context, partition.topic()) {

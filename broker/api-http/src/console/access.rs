@@ -52,7 +52,8 @@ pub(super) async fn set_user(Action(viewer, query): Action, body: Body<NewPasswo
         return Err(invalid("the password must not be empty"));
     }
     let hash = move || {
-        let (password, iterations) = (Secret::new(password), *SCRAM_ITERATIONS.start());
+        let password = Secret::new(password);
+        let iterations = *SCRAM_ITERATIONS.start();
         let changes = ScramMechanism::ALL.iter().map(|&mechanism| {
             let salt = random_bytes::<24>();
             let salted = scram::salted_password(mechanism, &password, &salt, iterations);

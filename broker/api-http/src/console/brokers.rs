@@ -86,7 +86,8 @@ pub(super) async fn alter(
 
 /// Lists the reassignments in progress, with the log sizes of the leader and of the slowest new replica.
 pub(super) async fn moves(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let (broker, image) = (&viewer.broker, viewer.broker.view.image());
+    let broker = &viewer.broker;
+    let image = viewer.broker.view.image();
     let (total, shown) = query.window(partitions(&image).filter(|(.., record)| record.is_moving()));
     let nodes: BTreeSet<NodeId> = shown
         .iter()
@@ -142,7 +143,9 @@ pub(super) async fn preview_drain(viewer: &Viewer, query: &ViewQuery) -> ViewRes
 /// Starts moves off a broker for up to `DRAIN_STEP_TIME`. The caller repeats the request while moves remain.
 pub(super) async fn drain(Action(viewer, query): Action) -> Done {
     let DrainPlan { moves, blocked } = plan_drain(&viewer, find_broker(&viewer, &query)?);
-    let (clock, total, mut started) = (viewer.broker.clock, moves.len(), 0);
+    let clock = viewer.broker.clock;
+    let total = moves.len();
+    let mut started = 0;
     let until = clock.after(DRAIN_STEP_TIME);
     for PlannedMove {
         topic,
@@ -167,10 +170,8 @@ pub(super) async fn drain(Action(viewer, query): Action) -> Done {
 /// Chooses a broker for each replica as `raftline cluster drain` does: first the rack with the fewest replicas of the
 /// partition, then the broker with the fewest replicas overall.
 fn plan_drain(viewer: &Viewer, drained: NodeId) -> DrainPlan {
-    let (image, outlook) = (
-        viewer.broker.view.image(),
-        viewer.broker.liveness.snapshot(),
-    );
+    let image = viewer.broker.view.image();
+    let outlook = viewer.broker.liveness.snapshot();
     let is_eligible = |node: &NodeId| outlook.is_up(*node) && !is_cordoned(&image, *node);
     let mut held: BTreeMap<NodeId, usize> = image
         .brokers

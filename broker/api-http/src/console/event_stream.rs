@@ -53,10 +53,8 @@ pub(super) fn document(json: String) -> Response {
 }
 
 fn acquire_stream_slot(viewer: &Viewer) -> Option<Arc<Arc<str>>> {
-    let (mut streams, place) = (
-        viewer.console.streams.lock(),
-        Arc::new(Arc::clone(&viewer.context.principal)),
-    );
+    let mut streams = viewer.console.streams.lock();
+    let place = Arc::new(Arc::clone(&viewer.context.principal));
     streams.retain(|stream| stream.strong_count() > 0);
     let own = streams
         .iter()
@@ -118,7 +116,8 @@ async fn refresh(
     viewer: &Viewer,
     query: &mut ViewQuery,
 ) -> Result<String, HttpError> {
-    let (broker, mut context) = (&viewer.broker, Arc::clone(&viewer.context));
+    let broker = &viewer.broker;
+    let mut context = Arc::clone(&viewer.context);
     let _admitted = broker.admission.admit_after_throttle(&mut context).await.map_err(|_| {
         unavailable(
             "this page stopped updating, because the application that embeds this broker denied its refresh \

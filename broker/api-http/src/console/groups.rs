@@ -74,7 +74,8 @@ pub(super) async fn group(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         Resource::group(&query.name),
     )?;
     let (state, described) = members(viewer, &query.name).await?;
-    let (mut progress, mut members) = (committed(viewer, &query.name).await?, Vec::new());
+    let mut progress = committed(viewer, &query.name).await?;
+    let mut members = Vec::new();
     for ([id, client, host], mut assignment) in described {
         assignment.retain(|topic, _| {
             viewer
@@ -88,9 +89,9 @@ pub(super) async fn group(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             .collect();
         members
             .push(json!({ "id": id, "client": client, "host": host, "partitions": owned.len() }));
-        owned
-            .into_iter()
-            .for_each(|partition| progress.entry(partition).or_default().member = Some(id.clone()));
+        for partition in owned {
+            progress.entry(partition).or_default().member = Some(id.clone());
+        }
     }
     find_ends(
         viewer,
@@ -120,7 +121,8 @@ pub(super) async fn readers(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let mut visible: Vec<_> = all.groups.values().map(|(listed, _)| listed).collect();
     visible.retain(|it| viewer.may(Operation::Describe, Resource::group(&it.group)));
     visible.sort_by_key(|it| it.members == 0);
-    let (mut rows, mut is_whole) = (Vec::new(), all.missing == 0 && visible.len() <= READERS_MAX);
+    let mut rows = Vec::new();
+    let mut is_whole = all.missing == 0 && visible.len() <= READERS_MAX;
     for listed in visible.into_iter().take(READERS_MAX) {
         let Ok(mut progress) = committed(viewer, &listed.group).await else {
             is_whole = false;
@@ -197,13 +199,11 @@ async fn all_groups(
         broker, console, ..
     }: &Viewer,
 ) -> Arc<AllGroups> {
-    let (now, list) = (
-        broker.clock.monotonic(),
-        ListGroups {
-            states: Vec::new(),
-            types: Vec::new(),
-        },
-    );
+    let now = broker.clock.monotonic();
+    let list = ListGroups {
+        states: Vec::new(),
+        types: Vec::new(),
+    };
     console
         .groups
         .get(

@@ -29,10 +29,8 @@ pub(super) struct NewOffsets {
 /// Lists, for each partition of a topic, the offset at the requested position and the high watermark. The row of a
 /// partition whose leader does not answer is null.
 pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let (topic, from) = (
-        viewer.topic(Operation::Describe, &query.name)?,
-        position(query)?,
-    );
+    let topic = viewer.topic(Operation::Describe, &query.name)?;
+    let from = position(query)?;
     let found = resolve(
         viewer,
         topic
@@ -61,7 +59,8 @@ pub(super) async fn preview_reset(viewer: &Viewer, query: &ViewQuery) -> ViewRes
         .into_iter()
         .map(|name| viewer.topic(Operation::Describe, name));
     let topics = topics.collect::<Result<Vec<_>, _>>()?;
-    let (mut places, mut rows) = (Vec::new(), Vec::new());
+    let mut places = Vec::new();
+    let mut rows = Vec::new();
     for topic in &topics {
         for (partition, record) in (0..).zip(&topic.partitions) {
             if query
@@ -108,7 +107,8 @@ pub(super) async fn preview_reset(viewer: &Viewer, query: &ViewQuery) -> ViewRes
 /// Commits offsets for a group that has no members.
 pub(super) async fn commit(Action(viewer, query): Action, body: Body<NewOffsets>) -> Done {
     viewer.require(Operation::Read, Resource::group(&query.name))?;
-    let (wanted, mut offsets) = (body?.0.offsets, Vec::new());
+    let wanted = body?.0.offsets;
+    let mut offsets = Vec::new();
     if !(1..=REQUEST_PARTITIONS_MAX).contains(&wanted.len()) {
         let text = format!(
             "nothing was reset: one reset must cover 1 to {REQUEST_PARTITIONS_MAX} partitions"
@@ -167,10 +167,8 @@ pub(super) fn by_leader<'a>(
     viewer: &Viewer,
     records: impl IntoIterator<Item = &'a PartitionRecord>,
 ) -> BTreeMap<NodeId, Vec<usize>> {
-    let (outlook, mut led) = (
-        viewer.broker.liveness.snapshot(),
-        BTreeMap::<_, Vec<_>>::new(),
-    );
+    let outlook = viewer.broker.liveness.snapshot();
+    let mut led = BTreeMap::<_, Vec<_>>::new();
     for (nth, record) in records.into_iter().enumerate() {
         if let (Some(leader), _) = viewer.broker.liveness.leader_and_in_sync(&outlook, record) {
             led.entry(leader).or_default().push(nth);
@@ -185,10 +183,8 @@ async fn resolve(
     query: &ViewQuery,
 ) -> Result<Vec<Option<Range<u64>>>, HttpError> {
     let only_committed = super::records::only_committed(query)?;
-    let (mut found, led) = (
-        vec![None; places.len()],
-        by_leader(viewer, places.iter().map(|it| it.0)),
-    );
+    let mut found = vec![None; places.len()];
+    let led = by_leader(viewer, places.iter().map(|it| it.0));
     for (leader, indexes) in led {
         let places = indexes
             .iter()
@@ -204,10 +200,9 @@ async fn resolve(
             .inquire::<Vec<_>>(leader, inquiry)
             .await
         {
-            indexes
-                .into_iter()
-                .zip(answers)
-                .for_each(|(nth, offsets)| found[nth] = offsets);
+            for (nth, offsets) in indexes.into_iter().zip(answers) {
+                found[nth] = offsets;
+            }
         }
     }
     Ok(found)

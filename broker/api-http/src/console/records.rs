@@ -71,7 +71,9 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
         .filter(|(index, _)| query.partition.is_none_or(|it| it == *index))
         .collect();
     let only_committed = only_committed(query)?;
-    let (mut rows, mut remarks, mut is_at_end) = (Vec::new(), Vec::new(), true);
+    let mut rows = Vec::new();
+    let mut remarks = Vec::new();
+    let mut is_at_end = true;
     if chosen.len() > BROWSED_PARTITIONS_MAX {
         chosen.truncate(BROWSED_PARTITIONS_MAX);
         remarks.push(format!(
@@ -82,11 +84,9 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
     let records_max = ROWS_MAX
         .checked_div(chosen.len())
         .ok_or_else(|| not_found("the topic has no such partition"))?;
-    let (beginning, mut cursor, bytes_left) = (
-        beginning(query, records_max)?,
-        read_cursor(&query.cursor)?,
-        PAGE_BYTES_MAX / chosen.len(),
-    );
+    let beginning = beginning(query, records_max)?;
+    let mut cursor = read_cursor(&query.cursor)?;
+    let bytes_left = PAGE_BYTES_MAX / chosen.len();
     if !cursor.is_empty()
         && chosen
             .iter()
@@ -104,10 +104,8 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
              set From to Oldest (from=start in the HTTP API)."
         ));
     }
-    let (outlook, mut by_leader) = (
-        viewer.broker.liveness.snapshot(),
-        BTreeMap::<_, VecDeque<_>>::new(),
-    );
+    let outlook = viewer.broker.liveness.snapshot();
+    let mut by_leader = BTreeMap::<_, VecDeque<_>>::new();
     for (partition, record) in chosen {
         let from = cursor.get(&record.group.0).copied().unwrap_or(beginning);
         if matches!(from, BrowseFrom::Last(0)) {
@@ -167,10 +165,8 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
 /// Scans the offset ranges in the parameter `ranges` forwards, and reports how far each scan got. The browser chooses
 /// the ranges, which lets it read backwards and merge any number of partitions by time.
 pub(super) async fn messages(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let (topic, only_committed) = (
-        viewer.topic(Operation::Read, &query.name)?,
-        only_committed(query)?,
-    );
+    let topic = viewer.topic(Operation::Read, &query.name)?;
+    let only_committed = only_committed(query)?;
     let ranges = query.ranges.split(',').map(|range| {
         let numbers: Vec<u64> = range
             .split(':')
@@ -198,10 +194,8 @@ pub(super) async fn messages(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
              topic",
         ));
     }
-    let (outlook, mut by_leader) = (
-        viewer.broker.liveness.snapshot(),
-        BTreeMap::<_, VecDeque<_>>::new(),
-    );
+    let outlook = viewer.broker.liveness.snapshot();
+    let mut by_leader = BTreeMap::<_, VecDeque<_>>::new();
     for (&partition, range) in &ranges {
         let record = topic
             .partitions
@@ -227,7 +221,8 @@ pub(super) async fn messages(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
                 found: Vec::new(),
             });
     }
-    let (mut rows, mut scans) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut scans = Vec::new();
     for (partition, outcome) in scan_all(viewer, by_leader).await {
         scans.push(match outcome {
             Ok(scan) => {
@@ -348,7 +343,8 @@ async fn scan_first(
                 .to_owned(),
         );
     }
-    let (mut batches, mut outcomes) = (batches.into_iter(), ScanOutcomes::new());
+    let mut batches = batches.into_iter();
+    let mut outcomes = ScanOutcomes::new();
     for (scan, excerpt) in scans.drain(..excerpts.len()).zip(excerpts) {
         let partition = scan.partition;
         let outcome = match excerpt {
@@ -421,8 +417,10 @@ impl PartitionScan {
     }
 
     fn take(&mut self, batches: &[Bytes]) -> Result<(), BatchError> {
-        let (filter, mut unpacked) = (memchr::memmem::Finder::new(&self.filter), 0);
-        let (search, mut lowered) = (memchr::memmem::Finder::new(&self.search), Vec::new());
+        let filter = memchr::memmem::Finder::new(&self.filter);
+        let mut unpacked = 0;
+        let search = memchr::memmem::Finder::new(&self.search);
+        let mut lowered = Vec::new();
         let mut contains = |bytes: Option<&[u8]>| {
             lowered.clear();
             lowered.extend_from_slice(bytes.unwrap_or_default());
@@ -452,15 +450,15 @@ impl PartitionScan {
                     || { record.headers }
                         .any(|header| contains(Some(header.name)) || contains(header.value));
                 if is_found && filter.find(record.key.unwrap_or_default()).is_some() {
-                    let (size, small) = (record.value.map(<[u8]>::len), |bytes| {
-                        encoded(bytes, VALUE_BYTES_MAX / 64)
-                    });
+                    let size = record.value.map(<[u8]>::len);
+                    let small = |bytes| encoded(bytes, VALUE_BYTES_MAX / 64);
                     let headers: Vec<_> = record
                         .headers
                         .take(HEADERS_MAX)
                         .map(|header| [small(Some(header.name)), small(header.value)])
                         .collect();
-                    let (key, value) = (small(record.key), encoded(record.value, VALUE_BYTES_MAX));
+                    let key = small(record.key);
+                    let value = encoded(record.value, VALUE_BYTES_MAX);
                     let shown = headers
                         .iter()
                         .flatten()
@@ -469,7 +467,8 @@ impl PartitionScan {
                         .map(String::len)
                         .sum();
                     self.bytes_left = self.bytes_left.saturating_sub(shown);
-                    let (offset, time) = (record.offset.0, record.timestamp.0);
+                    let offset = record.offset.0;
+                    let time = record.timestamp.0;
                     let row = RecordRow {
                         partition: self.partition,
                         offset,

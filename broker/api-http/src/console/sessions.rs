@@ -101,15 +101,13 @@ impl Viewer {
     }
 
     fn set_cookie(&self, value: &str, lifetime: Duration) -> Response {
-        let (name, seconds, secure) = (
-            cookie_name(&self.broker),
-            lifetime.as_secs(),
-            if self.identity.has_tls {
-                "; Secure"
-            } else {
-                ""
-            },
-        );
+        let name = cookie_name(&self.broker);
+        let seconds = lifetime.as_secs();
+        let secure = if self.identity.has_tls {
+            "; Secure"
+        } else {
+            ""
+        };
         let cookie = format!(
             "{name}={value}; Path=/console; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}"
         );
@@ -150,10 +148,8 @@ pub(super) async fn log_in(Extension(viewer): Extension<Viewer>) -> Result<Respo
              console without logging in"
         })
     };
-    let (mut login, clock) = (
-        viewer.login.clone().ok_or_else(lacking)?,
-        viewer.broker.clock,
-    );
+    let mut login = viewer.login.clone().ok_or_else(lacking)?;
+    let clock = viewer.broker.clock;
     let ends = *login
         .expires
         .insert(clock.no_later_than(login.expires, SESSION_LIFETIME));

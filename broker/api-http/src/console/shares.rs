@@ -24,12 +24,10 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 
 /// Returns a group's members, and its progress in the visible topics.
 pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let (
-        Viewer {
-            broker, context, ..
-        },
-        group,
-    ) = (viewer, Resource::group(&query.name));
+    let Viewer {
+        broker, context, ..
+    } = viewer;
+    let group = Resource::group(&query.name);
     viewer.require(Operation::Describe, group)?;
     let description = Box::pin(broker.shares.describe(&query.name))
         .await
@@ -45,7 +43,8 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             let topics: Vec<_> = it.topics.iter().filter(|topic| is_visible(topic)).collect();
             json!({ "id": id, "client": it.client_id, "host": it.client_host, "topics": topics })
         });
-    let ((total, shown), now) = (query.window(&statuses), broker.clock.now().wall);
+    let (total, shown) = query.window(&statuses);
+    let now = broker.clock.now().wall;
     let rows = shown.into_iter().map(|it| json!({
         "topic": it.topic, "partition": it.partition.index, "start": it.start_offset(), "backlog": it.backlog(),
         "in_flight": it.head.acquired, "delayed": it.head.delayed, "pending_dead_letters": it.head.archiving,
@@ -64,7 +63,8 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 /// Returns the share groups that have progress in a topic, with their backlog as the lag. Returns `None` if a
 /// coordinator does not answer, or if there are too many groups to examine.
 pub(super) async fn readers(viewer: &Viewer, topic: TopicId) -> Option<Vec<Value>> {
-    let (shares, mut rows) = (&viewer.broker.shares, Vec::new());
+    let shares = &viewer.broker.shares;
+    let mut rows = Vec::new();
     let mut all = Box::pin(shares.list()).await.ok()?;
     all.retain(|it| viewer.may(Operation::Describe, Resource::group(&it.group)));
     if all.len() > READERS_MAX {

@@ -23,12 +23,10 @@ use std::collections::BTreeMap;
 
 /// Lists the visible tables. The sizes are null if a table does not answer in time.
 pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let (
-        Viewer {
-            broker, context, ..
-        },
-        image,
-    ) = (viewer, viewer.broker.view.image());
+    let Viewer {
+        broker, context, ..
+    } = viewer;
+    let image = viewer.broker.view.image();
     let mut all: Vec<_> = image
         .topics
         .iter()
@@ -38,7 +36,8 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         it.name.contains(&query.filter) && broker.admission.may_see_topic(context, &it.name)
     });
     all.sort_unstable_by_key(|(it, _)| &it.name);
-    let ((total, shown), mut rows) = (query.window(all), Vec::new());
+    let (total, shown) = query.window(all);
+    let mut rows = Vec::new();
     for (topic, kind) in shown {
         let usage = usage(viewer, topic, kind).await;
         rows.push(json!({
@@ -62,7 +61,8 @@ pub(super) async fn keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 
 pub(super) async fn leases(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     viewer.topic(Operation::Read, &query.name)?;
-    let ((total, shown), mut rows) = (query.window(lease_ids(viewer, query).await?), Vec::new());
+    let (total, shown) = query.window(lease_ids(viewer, query).await?);
+    let mut rows = Vec::new();
     for id in shown {
         let request = TableOperation::TimeToLive(LeaseTimeToLiveRequest { id, keys: true });
         let Outcome::TimeToLive(it) = ask(viewer, query, request).await? else {
@@ -84,10 +84,8 @@ pub(super) async fn locks(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         keys_only: true,
         ..with_prefix(&query.filter)
     };
-    let (found, mut locks) = (
-        range(viewer, query, request).await?,
-        BTreeMap::<_, Vec<_>>::new(),
-    );
+    let found = range(viewer, query, request).await?;
+    let mut locks = BTreeMap::<_, Vec<_>>::new();
     // A range without values omits each key's lease, so the end of the key is compared with the live leases.
     let live: BTreeMap<_, _> = lease_ids(viewer, query)
         .await?
@@ -131,7 +129,8 @@ async fn usage(
     topic: &TopicImage,
     kind: TableKind,
 ) -> Option<(u64, u64)> {
-    let (mut keys, mut bytes) = (0, 0);
+    let mut keys = 0;
+    let mut bytes = 0;
     for partition in &topic.partitions {
         let deadline = broker.clock.after(INQUIRY_WAIT);
         let part = if kind.is_redis() {
@@ -149,7 +148,8 @@ async fn usage(
             };
             (it.keys, it.bytes)
         };
-        (keys, bytes) = (keys + part.0, bytes + part.1);
+        keys = keys + part.0;
+        bytes = bytes + part.1;
     }
     Some((keys, bytes))
 }
@@ -185,14 +185,12 @@ async fn redis_keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             .skip(usize::from(!b"*?[]\\".contains(&byte)))
     });
     let pattern: Vec<u8> = escaped.chain([b'*']).collect();
-    let (cursor, count) = (
-        if query.cursor.is_empty() {
-            "0"
-        } else {
-            &query.cursor
-        },
-        ROWS_MAX.to_string(),
-    );
+    let cursor = if query.cursor.is_empty() {
+        "0"
+    } else {
+        &query.cursor
+    };
+    let count = ROWS_MAX.to_string();
     let scan: Vec<&[u8]> = vec![
         b"SCAN",
         cursor.as_bytes(),
@@ -219,10 +217,8 @@ async fn redis_keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             }
         })
         .collect();
-    let (last, mut reads) = (
-        (TABLE_VALUE_BYTES_MAX - 1).to_string(),
-        Vec::<Vec<&[u8]>>::new(),
-    );
+    let last = (TABLE_VALUE_BYTES_MAX - 1).to_string();
+    let mut reads = Vec::<Vec<&[u8]>>::new();
     for &key in &keys {
         reads.extend([
             vec![&b"TYPE"[..], key],
@@ -254,8 +250,9 @@ async fn run(
     query: &ViewQuery,
     reads: &[Vec<&[u8]>],
 ) -> Result<Vec<RedisReply>, HttpError> {
-    let (tables, mut pipeline, mut replies) =
-        (&viewer.broker.tables, Pipeline::default(), Vec::new());
+    let tables = &viewer.broker.tables;
+    let mut pipeline = Pipeline::default();
+    let mut replies = Vec::new();
     let mut table = tables
         .redis_table(&query.name, None)
         .map_err(|_| not_found("the table no longer exists"))?;
@@ -274,7 +271,8 @@ async fn run(
 }
 
 fn with_prefix(prefix: &str) -> RangeRequest {
-    let (mut key, mut end) = (prefix.as_bytes().to_vec(), prefix.as_bytes().to_vec());
+    let mut key = prefix.as_bytes().to_vec();
+    let mut end = prefix.as_bytes().to_vec();
     match end.last_mut() {
         // UTF-8 has no byte 0xff, so this cannot overflow.
         Some(last) => *last += 1,

@@ -43,7 +43,8 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let Viewer {
         broker, context, ..
     } = viewer;
-    let (usage, image) = (usage(viewer).await, broker.view.image());
+    let usage = usage(viewer).await;
+    let image = broker.view.image();
     let sees_sizes = viewer.may(Operation::Describe, Resource::CLUSTER);
     let records = |topic: &TopicImage| usage.get(&topic.name).map(|it| it.records);
     let measured = |topic: &TopicImage| usage.get(&topic.name).filter(|_| sees_sizes);
@@ -75,7 +76,9 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         all.reverse();
     }
     all.sort_by_key(|topic| topic.name.starts_with("__"));
-    let ((total, shown), mut rows, mut seen) = (query.window(all), Vec::new(), 0);
+    let (total, shown) = query.window(all);
+    let mut rows = Vec::new();
+    let mut seen = 0;
     for topic in shown {
         let counts = broker
             .inspection
@@ -93,10 +96,8 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 
 /// Summarises one topic, with the actions that the viewer may take on it.
 pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let (topic, usage) = (
-        viewer.topic(Operation::Describe, &query.name)?,
-        usage(viewer).await,
-    );
+    let topic = viewer.topic(Operation::Describe, &query.name)?;
+    let usage = usage(viewer).await;
     let usage = usage.get(&topic.name);
     let measured = usage.filter(|_| viewer.may(Operation::Describe, Resource::CLUSTER));
     let may = |operation| viewer.may(operation, Resource::topic(&topic.name));
@@ -136,7 +137,8 @@ pub(super) async fn add_partitions(
     body: Body<PartitionTotal>,
 ) -> Done {
     viewer.topic(Operation::Alter, &query.name)?;
-    let (name, total) = (query.name, body?.0.total);
+    let name = query.name;
+    let total = body?.0.total;
     viewer
         .execute(ControllerCommand::AddPartitions {
             name,

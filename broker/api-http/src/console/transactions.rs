@@ -32,12 +32,10 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 }
 
 pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let (
-        Viewer {
-            broker, context, ..
-        },
-        id,
-    ) = (viewer, Resource::transactional_id(&query.name));
+    let Viewer {
+        broker, context, ..
+    } = viewer;
+    let id = Resource::transactional_id(&query.name);
     viewer.require(Operation::Describe, id)?;
     let found = broker
         .transactions

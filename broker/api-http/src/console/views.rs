@@ -43,10 +43,8 @@ pub(super) async fn overview(viewer: &Viewer, _: &ViewQuery) -> ViewResult {
 /// Lists a topic's partitions. Users that may describe the cluster see the state that each replica reports. Other users
 /// see only the offsets that ListOffsets would return.
 pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let (broker, topic) = (
-        &viewer.broker,
-        viewer.topic(Operation::Describe, &query.name)?,
-    );
+    let broker = &viewer.broker;
+    let topic = viewer.topic(Operation::Describe, &query.name)?;
     let (total, shown) = query.window(topic.partitions.iter().enumerate());
     let nodes: BTreeSet<NodeId> = shown
         .iter()
@@ -63,10 +61,8 @@ pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> ViewResult
             broker.inspection.inquire_all(nodes, &inquiry),
         )
         .await;
-    let (outlook, sees_logs) = (
-        broker.liveness.snapshot(),
-        viewer.may(Operation::Describe, Resource::CLUSTER),
-    );
+    let outlook = broker.liveness.snapshot();
+    let sees_logs = viewer.may(Operation::Describe, Resource::CLUSTER);
     let rows = shown.iter().enumerate().map(|(nth, &(partition, record))| {
         let log = |node: NodeId| told.get(&node)?.as_ref().ok()?.get(nth)?.as_ref();
         let (leader, in_sync) = broker.liveness.leader_and_in_sync(&outlook, record);
@@ -148,7 +144,8 @@ pub(super) async fn subjects(
 }
 
 pub(super) async fn subject(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let (known, name) = (&viewer.broker.view.image().schemas, &query.name);
+    let known = &viewer.broker.view.image().schemas;
+    let name = &query.name;
     viewer.broker.admission.require(
         &viewer.context,
         Operation::Describe,
@@ -188,7 +185,8 @@ pub(super) async fn schema(
 }
 
 pub(super) async fn users(Viewer { broker, .. }: &Viewer, query: &ViewQuery) -> ViewResult {
-    let (image, mut users) = (broker.view.image(), BTreeMap::<&str, Vec<&str>>::new());
+    let image = broker.view.image();
+    let mut users = BTreeMap::<&str, Vec<&str>>::new();
     for (user, mechanism) in image
         .access
         .credentials

@@ -41,15 +41,15 @@ pub(super) struct RecordDeletion {
 }
 
 pub(super) async fn produce(Action(viewer, query): Action, body: Body<NewRecord>) -> Done {
-    let (
-        Viewer {
-            broker, context, ..
-        },
-        topic,
-    ) = (&viewer, viewer.topic(Operation::Write, &query.name)?);
-    let (JsonBody(record), writable) = (body?, Writable::of(&topic).map_err(invalid)?);
+    let Viewer {
+        broker, context, ..
+    } = &viewer;
+    let topic = viewer.topic(Operation::Write, &query.name)?;
+    let JsonBody(record) = body?;
+    let writable = Writable::of(&topic).map_err(invalid)?;
     let partition = find_partition(&topic, record.partition)?;
-    let (key, value) = (decode(record.key.as_ref())?, decode(record.value.as_ref())?);
+    let key = decode(record.key.as_ref())?;
+    let value = decode(record.value.as_ref())?;
     let values = record
         .headers
         .iter()
@@ -123,10 +123,8 @@ pub(super) async fn delete_records(
     Action(viewer, query): Action,
     body: Body<RecordDeletion>,
 ) -> Done {
-    let (topic, id) = (
-        viewer.topic(Operation::Delete, &query.name)?,
-        query.topic_id()?,
-    );
+    let topic = viewer.topic(Operation::Delete, &query.name)?;
+    let id = query.topic_id()?;
     let wanted = body?.0.up_to;
     Writable::of(&topic).map_err(invalid)?;
     if id.is_some_and(|id| id != topic.id) {
@@ -226,7 +224,8 @@ pub(super) fn other_version(leader: NodeId) -> String {
 }
 
 fn find_partition(topic: &TopicImage, index: usize) -> Result<&PartitionRecord, HttpError> {
-    let (name, count) = (&topic.name, topic.partitions.len());
+    let name = &topic.name;
+    let count = topic.partitions.len();
     topic.partitions.get(index).ok_or_else(|| {
         not_found(format!(
             "topic `{name}` has no partition {index}: it has {count}, numbered from 0"

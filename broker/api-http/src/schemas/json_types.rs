@@ -150,7 +150,9 @@ impl SchemaResponse {
             id,
             schema,
         } = registered;
-        let (subject, version, id) = (Some(subject.clone()), Some(*version), Some(id.0));
+        let subject = Some(subject.clone());
+        let version = Some(*version);
+        let id = Some(id.0);
         let guid = Some(Guid::from(&**schema).to_string());
         Self {
             subject,
@@ -183,8 +185,11 @@ pub(super) struct ListParams {
 
 impl Default for ListParams {
     fn default() -> Self {
-        let (subject_prefix, context_prefix) = (String::new(), String::new());
-        let (deleted, deleted_only, latest_only) = (false, false, false);
+        let subject_prefix = String::new();
+        let context_prefix = String::new();
+        let deleted = false;
+        let deleted_only = false;
+        let latest_only = false;
         Self {
             deleted,
             deleted_only,

@@ -203,7 +203,8 @@ pub(super) async fn with_metadata(
             .map(|(_, value)| value.clone())
             .collect()
     };
-    let (keys, values): (Vec<String>, Vec<String>) = (all("key"), all("value"));
+    let keys: Vec<String> = all("key");
+    let values: Vec<String> = all("value");
     let properties: Vec<(String, String)> = keys.into_iter().zip(values).collect();
     let subject = normal_name(&subject);
     let found = broker
@@ -344,7 +345,8 @@ pub(super) async fn delete_version(
     PathParams((subject, version)): PathParams<(String, String)>,
     QueryParams(options): QueryParams<VersionOptions>,
 ) -> JsonResult<Option<u32>> {
-    let (subject, which) = (normal_name(&subject), parse_version(&version)?);
+    let subject = normal_name(&subject);
+    let which = parse_version(&version)?;
     let deleted = broker
         .schemas
         .delete(subject, Some(which), options.deletion(), context.deadline)

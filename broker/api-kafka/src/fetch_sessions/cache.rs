@@ -49,7 +49,8 @@ impl Cache {
         self.by_use.remove(&(slot.mark_used, id));
         self.displaceable.remove(&(slot.bytes, id));
         self.bytes = self.bytes - slot.bytes + bytes;
-        (slot.mark_used, slot.bytes) = (now, bytes);
+        slot.mark_used = now;
+        slot.bytes = bytes;
         self.by_use.insert((now, id));
         if is_old(slot.session.created, now) {
             self.displaceable.insert((bytes, id));
@@ -69,7 +70,8 @@ impl Cache {
         session: Session,
         mut draw: impl FnMut() -> i32,
     ) -> Option<i32> {
-        let (bytes, connection) = (session.bytes(), session.connection());
+        let bytes = session.bytes();
+        let connection = session.connection();
         if session.is_empty() || session.is_too_large() {
             return None;
         }

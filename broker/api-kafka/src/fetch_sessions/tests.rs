@@ -35,7 +35,8 @@ fn request(
     partitions: &[i32],
     forgotten: &[i32],
 ) -> FetchRequest {
-    let (name, id) = (StrBytes::from_static_str("t"), Uuid::nil());
+    let name = StrBytes::from_static_str("t");
+    let id = Uuid::nil();
     let partitions: Vec<_> = partitions.iter().copied().map(partition).collect();
     let forgotten = ForgottenTopic {
         name: name.clone(),

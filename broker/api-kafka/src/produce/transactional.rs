@@ -43,7 +43,8 @@ pub(super) async fn admit(
     id: &str,
     waiting: Vec<&mut PendingPartition>,
 ) {
-    let (mut producer, mut batches) = (None, Vec::new());
+    let mut producer = None;
+    let mut batches = Vec::new();
     for slot in waiting {
         let PendingPartition::Unverified(batch) = slot else {
             continue;

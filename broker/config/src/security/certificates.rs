@@ -58,7 +58,8 @@ impl Certificates {
         cluster: &str,
         node: NodeId,
     ) -> Result<Self, FileError> {
-        let (peers, peer_name) = (config.peers, config.peer_name.clone());
+        let peers = config.peers;
+        let peer_name = config.peer_name.clone();
         let loaded = ArcSwap::from_pointee(LoadedFiles::read(
             &files,
             peers,

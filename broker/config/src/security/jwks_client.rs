@@ -344,10 +344,8 @@ mod tests {
             .unwrap()
             .with_no_client_auth()
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
-        let (issuer, listener) = (
-            TlsAcceptor::from(Arc::new(issuer)),
-            TcpListener::bind("127.0.0.1:0").await.unwrap(),
-        );
+        let issuer = TlsAcceptor::from(Arc::new(issuer));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let proxy = proxy(
             &format!("http://ann:p%40ss@{}/", listener.local_addr().unwrap()),
             "",

@@ -86,10 +86,8 @@ impl PeerConnector {
     ) -> Result<Channel, tonic::transport::Error> {
         let connector = self.clone();
         let dial = tower::service_fn(move |uri: Uri| {
-            let (connector, address) = (
-                connector.clone(),
-                uri.authority().map(ToString::to_string).unwrap_or_default(),
-            );
+            let connector = connector.clone();
+            let address = uri.authority().map(ToString::to_string).unwrap_or_default();
             async move {
                 connector
                     .connect(&address, node, PeerProtocol::Grpc)
@@ -109,7 +107,8 @@ fn client_config(
     let credentials = certificates.loaded.load().to_peers.clone();
     let PeerCredentials { own, trusted } =
         credentials.expect("peer-tls is not taken without tls-ca");
-    let (cluster, name) = (certificates.cluster.clone(), certificates.peer_name.clone());
+    let cluster = certificates.cluster.clone();
+    let name = certificates.peer_name.clone();
     let verifier = NodeVerifier {
         trusted,
         cluster,

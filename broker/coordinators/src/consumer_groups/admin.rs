@@ -44,9 +44,11 @@ impl LeaderContext<'_> {
     pub(super) fn list(&mut self, list: &ListGroups, request: RequestId) {
         let mut listings: BTreeMap<String, GroupListing> = BTreeMap::new();
         for id in self.store.offsets.keys() {
-            let (protocol_type, state, group_type) =
-                (String::new(), "Empty".to_owned(), GroupType::Classic);
-            let (group, members) = (id.clone(), 0);
+            let protocol_type = String::new();
+            let state = "Empty".to_owned();
+            let group_type = GroupType::Classic;
+            let group = id.clone();
+            let members = 0;
             listings.insert(
                 id.clone(),
                 GroupListing {

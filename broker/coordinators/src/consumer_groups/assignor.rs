@@ -127,7 +127,8 @@ impl<'a> AssignmentBuilder<'a> {
             let (Ok(count), members) = (usize::try_from(count), subscribers.len()) else {
                 continue;
             };
-            let (each, more) = (count / members, count % members);
+            let each = count / members;
+            let more = count % members;
             let mut partitions = 0_i32..;
             for (place, number) in subscribers.into_iter().enumerate() {
                 let share = each + usize::from(place < more);
@@ -294,10 +295,8 @@ mod tests {
 
     #[test]
     fn range_assigns_contiguous_partitions_per_topic() {
-        let (members, topics) = (
-            members(&["a", "b"], &["t", "u"]),
-            topics(&[("t", 3), ("u", 3)]),
-        );
+        let members = members(&["a", "b"], &["t", "u"]);
+        let topics = topics(&[("t", 3), ("u", 3)]);
         let target = assign(
             Assignor::Range,
             &members,
@@ -310,10 +309,8 @@ mod tests {
 
     #[test]
     fn uniform_balances_across_topics() {
-        let (members, topics) = (
-            members(&["a", "b"], &["t", "u"]),
-            topics(&[("t", 3), ("u", 3)]),
-        );
+        let members = members(&["a", "b"], &["t", "u"]);
+        let topics = topics(&[("t", 3), ("u", 3)]);
         let target = assign(
             Assignor::Uniform,
             &members,

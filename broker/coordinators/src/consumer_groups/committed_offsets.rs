@@ -44,9 +44,9 @@ impl CommittedOffsets {
     /// Inserts many offsets of one topic. This is fastest if the topic is new and the offsets are sorted by partition.
     pub fn insert_all(&mut self, topic: String, offsets: Vec<(i32, OffsetValue)>) {
         if self.topics.contains_key(&topic) {
-            offsets
-                .into_iter()
-                .for_each(|(partition, value)| self.insert(&topic, partition, value));
+            for (partition, value) in offsets {
+                self.insert(&topic, partition, value);
+            }
         } else {
             let partitions: BTreeMap<i32, OffsetValue> = offsets.into_iter().collect();
             self.len += partitions.len();

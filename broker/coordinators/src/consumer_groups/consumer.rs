@@ -62,11 +62,9 @@ struct Session {
 impl ConsumerGroup {
     /// Creates a group with no members and no records.
     pub fn new(id: String) -> Self {
-        let (state, sessions, following) = (
-            ConsumerState::default(),
-            BTreeMap::new(),
-            TopicTracker::default(),
-        );
+        let state = ConsumerState::default();
+        let sessions = BTreeMap::new();
+        let following = TopicTracker::default();
         Self {
             id,
             state,
@@ -224,7 +222,8 @@ impl ConsumerGroup {
     }
 
     fn member_tombstones(&self, member_id: &str) -> [GroupRecord; 3] {
-        let (group, member_id) = (self.id.clone(), member_id.to_owned());
+        let group = self.id.clone();
+        let member_id = member_id.to_owned();
         [
             GroupRecord::ConsumerCurrent {
                 group: group.clone(),

@@ -77,7 +77,8 @@ impl LeaderState {
             }
         }
         let cleanup_at = now.monotonic + config.offsets_check_interval;
-        let (log, markers) = (PendingLog::new(store), RecentMarkers::new(now.monotonic));
+        let log = PendingLog::new(store);
+        let markers = RecentMarkers::new(now.monotonic);
         Self {
             groups,
             log,

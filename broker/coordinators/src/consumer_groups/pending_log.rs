@@ -173,7 +173,8 @@ impl PendingLog {
         if self.applied == self.appended {
             return false;
         }
-        (self.applied, self.is_uncertain) = (self.applied + 1, false);
+        self.applied = self.applied + 1;
+        self.is_uncertain = false;
         if let GroupRecord::Offset {
             group,
             topic,

@@ -87,7 +87,8 @@ impl PendingOffsets {
     ) -> impl Iterator<Item = Pending<'a>> + use<'a> {
         // Building the key allocates, which plain commits should not pay for.
         let range = (!self.offsets.is_empty()).then(|| {
-            let (group, topic) = (String::from(group), String::from(topic));
+            let group = String::from(group);
+            let topic = String::from(topic);
             self.offsets.range(
                 PendingKey {
                     group,

@@ -190,7 +190,8 @@ impl Groups {
         while reader.remaining() > 0 {
             match reader.u8().map_err(failed)? {
                 OFFSETS => {
-                    let (group, topic) = (text(&mut reader)?, text(&mut reader)?);
+                    let group = text(&mut reader)?;
+                    let topic = text(&mut reader)?;
                     let count = reader.count(usize::MAX, OFFSET_BYTES).map_err(failed)?;
                     let mut offsets = Vec::with_capacity(count);
                     for _ in 0..count {
@@ -206,7 +207,8 @@ impl Groups {
                     }
                 }
                 RECORD => {
-                    let (key, value) = (bytes(&mut reader)?, bytes(&mut reader)?);
+                    let key = bytes(&mut reader)?;
+                    let value = bytes(&mut reader)?;
                     records += 1;
                     self.load_encoded(key, Some(value))?;
                 }

@@ -74,13 +74,11 @@ impl LeaderContext<'_> {
             .of_partition(group, &at)
             .map(|(_, value)| value.order)
             .max();
-        let (
-            Producer {
-                id: producer,
-                epoch,
-            },
-            serial,
-        ) = (transaction.producer, transaction.serial);
+        let Producer {
+            id: producer,
+            epoch,
+        } = transaction.producer;
+        let serial = transaction.serial;
         GroupRecord::PendingOffset {
             key: PendingKey {
                 group: group.into(),
@@ -100,11 +98,9 @@ impl LeaderContext<'_> {
     /// Applies or drops the pending offsets of the transaction that a marker ends. An operator's marker drops all of
     /// the producer's.
     pub(super) fn end_transaction(&mut self, write: &MarkerWrite, request: RequestId) {
-        let (producer, serial, planned) = (
-            write.producer.id,
-            write.marker.serial,
-            &self.turn.log.transactional,
-        );
+        let producer = write.producer.id;
+        let serial = write.marker.serial;
+        let planned = &self.turn.log.transactional;
         let has_ended =
             |value: &PendingValue| serial == Serial::NONE || !value.serial.is_after(serial);
         let mut records = Vec::new();

@@ -185,11 +185,9 @@ impl ShareCoordinator {
         let Some(leader) = self.leader.take() else {
             return;
         };
-        leader
-            .undo
-            .into_iter()
-            .rev()
-            .for_each(|record| drop(self.store.apply(record)));
+        for record in leader.undo.into_iter().rev() {
+            drop(self.store.apply(record));
+        }
         let fail = |(_, request, _)| Output::Respond {
             request,
             answer: failure.clone(),

@@ -244,7 +244,8 @@ impl Context<'_> {
     /// Records that the group reads all partitions of a topic. A partition that was created after the group subscribed
     /// starts at its first record, because `latest` would skip whatever was produced before the next heartbeat.
     fn record_assignment(&mut self, topic: &AssignedTopic, was_subscribed: bool) {
-        let (id, partitions) = (topic.id(), topic.partitions);
+        let id = topic.id();
+        let partitions = topic.partitions;
         let known = self.store.assigned_partitions(self.group, id);
         if known >= Some(partitions) {
             return;

@@ -110,7 +110,8 @@ impl Pages {
 
 /// Encodes records as runs. Locks are not stored, so an acquired record is available to the next leader.
 fn encode(records: &[(u64, Slot)]) -> Bytes {
-    let (mut runs, mut next): (Vec<Run>, _) = (Vec::new(), 0);
+    let mut runs: Vec<Run> = Vec::new();
+    let mut next = 0;
     for (offset, Slot { deliveries, status }) in records {
         let (due, cause) = match *status {
             Status::Available | Status::Acquired { .. } => (None, None),
@@ -141,7 +142,8 @@ fn encode(records: &[(u64, Slot)]) -> Bytes {
 
 /// Decodes a page into its records. Returns `None` if it is malformed.
 pub(super) fn decode(content: &[u8]) -> Option<Vec<(u64, Slot)>> {
-    let (mut records, mut next) = (Vec::new(), 0_u64);
+    let mut records = Vec::new();
+    let mut next = 0_u64;
     for Run {
         gap,
         count,
@@ -158,13 +160,11 @@ pub(super) fn decode(content: &[u8]) -> Option<Vec<(u64, Slot)>> {
             (None, Some(due)) => Status::Delayed(Timestamp(due)),
             (None, None) => Status::Available,
         };
-        let (first, slot) = (
-            next.checked_add(gap)?,
-            Slot {
-                deliveries: deliveries.try_into().ok()?,
-                status,
-            },
-        );
+        let first = next.checked_add(gap)?;
+        let slot = Slot {
+            deliveries: deliveries.try_into().ok()?,
+            status,
+        };
         next = first
             .checked_add(count.into())
             .filter(|_| records.len() + count as usize <= PAGE_RECORDS_MAX)?;

@@ -68,7 +68,8 @@ impl Context<'_> {
             pages,
         }: Write,
     ) -> Result<(), Failure> {
-        let ((topic, index), head) = (key(partition), head.unwrap_or_default());
+        let (topic, index) = key(partition);
+        let head = head.unwrap_or_default();
         match self
             .store
             .head(self.group, topic, index)

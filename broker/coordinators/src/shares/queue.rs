@@ -137,8 +137,9 @@ impl Queue {
             return Some(Task::DeadLetters(letters));
         }
         if self.started == self.committed && self.has_changes() {
-            (self.started.0, self.started_at, self.needs_write) =
-                (self.started.0 + 1, now.monotonic, false);
+            self.started.0 = self.started.0 + 1;
+            self.started_at = now.monotonic;
+            self.needs_write = false;
             let pages = self.records.take_changes();
             return Some(Task::Write(Write {
                 partition: Some(self.partition),
@@ -246,9 +247,8 @@ impl Queue {
     /// Returns the summary of the current state.
     #[must_use]
     pub fn head(&self) -> Head {
-        let (records, count) = (&self.records, |count| {
-            u32::try_from(count).unwrap_or(u32::MAX)
-        });
+        let records = &self.records;
+        let count = |count| u32::try_from(count).unwrap_or(u32::MAX);
         Head {
             owner: self.owner,
             sequence: self.started.0,
@@ -271,7 +271,8 @@ impl Queue {
 
     const fn advance_end(&mut self, end: u64) {
         if end > self.end {
-            (self.end, self.needs_write) = (end, true);
+            self.end = end;
+            self.needs_write = true;
         }
     }
 
@@ -286,7 +287,8 @@ impl Queue {
         {
             self.records.set(offset, None);
         }
-        (self.end, self.needs_write) = (self.end.max(start).min(end), true);
+        self.end = self.end.max(start).min(end);
+        self.needs_write = true;
     }
 
     /// Selects records whose state `Archiving` has committed, so that no later leader delivers them again.

@@ -226,7 +226,8 @@ impl ShareRecord {
 
 fn decode_key(key: &[u8]) -> Read<(String, Item)> {
     let reader = &mut Reader::new(key);
-    let (kind, group) = (int16(reader)?, text(reader)?);
+    let kind = int16(reader)?;
+    let group = text(reader)?;
     let item = match kind {
         GROUP => Item::Group,
         MEMBER => Item::Member(text(reader)?),

@@ -46,13 +46,14 @@ pub(super) struct Unfinished {
 impl Unfinished {
     /// Restores the records from their pages. Returns `None` if a page is malformed.
     pub fn load(stored: &[StoredPage]) -> Option<Self> {
-        let (mut records, mut layout) = (Self::default(), Vec::new());
+        let mut records = Self::default();
+        let mut layout = Vec::new();
         for page in stored {
             let slots = pages::decode(&page.content)?;
             layout.push((page.id, slots.first()?.0, slots.len()));
-            slots
-                .into_iter()
-                .for_each(|(offset, slot)| records.set(offset, Some(slot)));
+            for (offset, slot) in slots {
+                records.set(offset, Some(slot));
+            }
         }
         Some(Self {
             pages: Pages::of(&layout),

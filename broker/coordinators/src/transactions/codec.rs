@@ -85,9 +85,9 @@ impl Transaction {
         for topic in topics() {
             put_compact_text(&mut writer, &topic[0].topic);
             put_compact_count(&mut writer, topic.len());
-            topic
-                .iter()
-                .for_each(|participant| put_int32(&mut writer, participant.partition));
+            for participant in topic.iter() {
+                put_int32(&mut writer, participant.partition);
+            }
             put_tagged_fields(&mut writer, &[]);
         }
         put_int64(&mut writer, self.updated.get());
@@ -106,9 +106,9 @@ impl Transaction {
                 .map_or(0, |previous| previous.epoch.cast_signed()),
         );
         own.u8(self.is_forced.into());
-        self.participants
-            .iter()
-            .for_each(|participant| put_int64(&mut own, participant.group.0.cast_signed()));
+        for participant in self.participants.iter() {
+            put_int64(&mut own, participant.group.0.cast_signed());
+        }
         let fields = [
             self.previous
                 .map(|previous| field(PREVIOUS_ID_TAG, &previous.id.0.to_be_bytes())),
@@ -135,17 +135,18 @@ impl Transaction {
             id: producer_id(reader)?,
             epoch: int16(reader)?.cast_unsigned(),
         };
-        let (timeout, found) = (Duration::from_millis(millis(reader)?.into()), reader.u8()?);
+        let timeout = Duration::from_millis(millis(reader)?.into());
+        let found = reader.u8()?;
         let state = *TransactionState::ALL
             .get(usize::from(found))
             .ok_or(RecordError::Tag { found })?;
         let topics = compact_list(reader, PARTICIPANTS_MAX, 3, topic)?;
-        let (updated, started) = (
-            Timestamp(int64(reader)?),
-            Some(int64(reader)?).filter(|at| *at != -1),
-        );
-        let (mut previous_id, mut next_id, mut raises_epoch, mut own) =
-            (None, None, false, &[][..]);
+        let updated = Timestamp(int64(reader)?);
+        let started = Some(int64(reader)?).filter(|at| *at != -1);
+        let mut previous_id = None;
+        let mut next_id = None;
+        let mut raises_epoch = false;
+        let mut own = &[][..];
         tagged_fields(reader, |tag, field| {
             match tag {
                 PREVIOUS_ID_TAG => previous_id = Some(producer_id(field)?),
@@ -158,10 +159,8 @@ impl Transaction {
         })?;
         reader.finish()?;
         let own = &mut Reader::new(own);
-        let (serial, epoch) = (
-            Serial(int32(own)?.cast_unsigned()),
-            int16(own)?.cast_unsigned(),
-        );
+        let serial = Serial(int32(own)?.cast_unsigned());
+        let epoch = int16(own)?.cast_unsigned();
         let is_forced = own.u8()? != 0;
         let partitions = topics
             .iter()

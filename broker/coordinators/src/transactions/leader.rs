@@ -348,7 +348,8 @@ impl Coordinator<'_> {
 
     /// Decides an operation. Returns true if it must wait for the id's markers.
     fn decide(&mut self, id: &str, held: Held) -> bool {
-        let (current, request) = (self.planned(id), held.request);
+        let current = self.planned(id);
+        let request = held.request;
         let inputs = Inputs {
             config: self.config,
             now: self.now.wall,

@@ -74,7 +74,9 @@ impl Coordinator {
             &mut raftline_machines::machine::Outputs<ShareCoordinator>,
         ),
     ) -> Option<ShareAnswer> {
-        let (now, mut outputs, mut answer) = (self.now(), Vec::new(), None);
+        let now = self.now();
+        let mut outputs = Vec::new();
+        let mut answer = None;
         call(&mut self.machine, now, &mut outputs);
         while !outputs.is_empty() {
             match outputs.remove(0) {
@@ -194,7 +196,9 @@ impl World {
 
     /// Performs the queue's tasks until only a read at the end of the log, or a failing dead letter, remains.
     fn settle(&mut self) {
-        let (now, mut parked, mut is_stuck) = (self.coordinator.now(), None, false);
+        let now = self.coordinator.now();
+        let mut parked = None;
+        let mut is_stuck = false;
         while let Some(task) = self.queue.next_task(now, 1 << 20) {
             match task {
                 Task::Write(write) => {
@@ -215,10 +219,10 @@ impl World {
                 }
             }
         }
-        parked.iter().for_each(|read| {
+        for read in parked.iter() {
             self.queue
                 .read_finished(read, ReadResult::Batches(Vec::new()))
-        });
+        }
         if is_stuck {
             self.queue.dead_letters_written(&[]);
         }
@@ -383,7 +387,8 @@ fn only_the_holder_can_acknowledge_and_a_request_applies_whole() {
 fn a_deposed_leader_cannot_commit() {
     let mut world = World::new(2, &[]);
     world.fetch(1, 2);
-    let (mut deposed, now) = (world.fail_over(), world.coordinator.now());
+    let mut deposed = world.fail_over();
+    let now = world.coordinator.now();
     deposed
         .acknowledge(
             now,
@@ -619,15 +624,15 @@ fn writes_stay_small_and_pages_few_among_many_delayed_records() {
     let mut world = World::new(20_000, &[("share.partition.max.record.locks", "20000")]);
     // Multiplying by a prime shuffles the due times.
     let due = |offset: u64| 2000 + offset * 7919 % 20_000;
-    world
-        .log
-        .iter_mut()
-        .for_each(|(offset, time)| *time = Some(due(*offset).cast_signed()));
+    for (offset, time) in world.log.iter_mut() {
+        *time = Some(due(*offset).cast_signed());
+    }
     assert_eq!(world.fetch(1, 1), []);
     while world.queue.head().end < 20_000 {
         world.fetch(1, 1);
     }
-    (world.coordinator.millis, world.largest_write) = (1999, 0);
+    world.coordinator.millis = 1999;
+    world.largest_write = 0;
     world.wait(1);
     assert_eq!(world.fetch(1, 10), [(0, 1)]);
     assert!(world.largest_write < 4000, "{}", world.largest_write);

@@ -110,9 +110,9 @@ impl World {
     /// Completes all markers that have been sent, and returns them.
     fn deliver(&mut self) -> Vec<MarkerWrite> {
         let markers = std::mem::take(&mut self.markers);
-        markers.iter().for_each(|(id, _)| {
+        for (id, _) in markers.iter() {
             self.act(|machine, now, outputs| machine.call_completed(now, *id, outputs))
-        });
+        }
         markers.into_iter().map(|(_, write)| write).collect()
     }
 
@@ -140,7 +140,8 @@ impl World {
 
     fn send(&mut self, operation: Operation) -> u64 {
         self.requests += 1;
-        let (number, spare) = (self.requests, Some(ProducerId(100 + self.requests)));
+        let number = self.requests;
+        let spare = Some(ProducerId(100 + self.requests));
         let request = TransactionRequest::One {
             id: "id".into(),
             operation,
@@ -258,7 +259,9 @@ fn a_new_coordinator_finishes_the_transaction_from_every_state() {
         let ending = world.send(end_v2(producer, COMMIT));
         let all: [fn(&mut World); 3] =
             [World::commit, |world| drop(world.deliver()), World::commit];
-        all[..steps].iter().for_each(|step| step(&mut world));
+        for step in all[..steps].iter() {
+            step(&mut world);
+        }
         world.fail_over();
         assert_eq!(
             world.error(ending),

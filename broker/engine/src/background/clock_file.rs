@@ -36,7 +36,8 @@ impl ClockVerdict {
     /// Parses the file's one line: the boot id, the clock offset or `?`, and a marker word if the clock is distrusted.
     fn decode(text: &str, machine_start: &str) -> Option<Self> {
         let mut words = checked_line::decode(text)?.split_whitespace();
-        let (start, right) = (words.next()?, words.next()?);
+        let start = words.next()?;
+        let right = words.next()?;
         let right = if right == "?" {
             None
         } else {
@@ -133,7 +134,8 @@ impl ClockFile {
             return self;
         }
         self.noted = now;
-        let (file, text) = (self.file.clone(), now.encode(&self.boot_id));
+        let file = self.file.clone();
+        let text = now.encode(&self.boot_id);
         let written = tokio::task::spawn_blocking(move || replace(&file, &text)).await;
         if let Ok(Err(error)) = written {
             tracing::debug!(file = %self.file.display(), %error, "failed to save the clock's state. After \

@@ -88,7 +88,8 @@ mod tests {
     #[test]
     fn probes_overwrite_one_byte_of_one_file() {
         let dir = tempfile::tempdir().expect("a folder");
-        let (path, mut file) = (dir.path().join(NAME), None);
+        let path = dir.path().join(NAME);
+        let mut file = None;
         for _ in 0..3 {
             probe(&path, &mut file).expect("the disk works");
         }

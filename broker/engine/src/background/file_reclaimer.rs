@@ -48,7 +48,8 @@ impl FileReclaimer {
     }
 
     fn run(&self, receiver: &mpsc::Receiver<Trash<RealDisk>>) {
-        let (mut queue, mut next_step) = (TrashQueue::default(), Monotonic::ZERO);
+        let mut queue = TrashQueue::default();
+        let mut next_step = Monotonic::ZERO;
         let appended = || self.view.counts.appended_bytes.get();
         loop {
             let received = if queue.is_empty() {
@@ -251,7 +252,8 @@ mod tests {
     /// that holds the first component of its path.
     fn trash(name: &str) -> (tempfile::TempDir, RealDisk, TrashQueue, PathBuf) {
         let dir = tempfile::tempdir().unwrap();
-        let (disk, file) = (RealDisk::new(dir.path()).unwrap(), dir.path().join(name));
+        let disk = RealDisk::new(dir.path()).unwrap();
+        let file = dir.path().join(name);
         disk.create_dir_all(file.parent().unwrap()).unwrap();
         disk.create_dir_all(&dir.path().join("7")).unwrap();
         disk.create(&file)
@@ -275,7 +277,8 @@ mod tests {
 
     /// Frees everything, and returns the file's successive lengths.
     fn lengths(disk: &RealDisk, mut queue: TrashQueue, file: &Path) -> Vec<u64> {
-        let (mut now, mut lengths) = (Monotonic::ZERO, Vec::new());
+        let mut now = Monotonic::ZERO;
+        let mut lengths = Vec::new();
         while !queue.is_empty() {
             lengths.extend(fs::metadata(file).map(|facts| facts.len()));
             queue.step(disk, now).unwrap();
@@ -314,7 +317,8 @@ mod tests {
     #[test]
     fn freeing_does_not_pause_while_space_is_low_or_writers_are_ahead() {
         let (_dir, disk, mut queue, _) = trash("7.1.deleted");
-        let (now, took) = (Monotonic::ZERO, Duration::from_millis(1));
+        let now = Monotonic::ZERO;
+        let took = Duration::from_millis(1);
         assert_eq!(queue.pause(now, took, 0, 0), Duration::ZERO);
         assert_eq!(
             queue.pause(now + limits::FREE_WAIT_MAX, took, 0, u64::MAX),

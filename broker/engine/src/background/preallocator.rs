@@ -151,9 +151,9 @@ impl<D: Disk> Preallocator<D> {
     /// Waits for the threads to exit, which they do once every other [`Allocations`] is dropped.
     pub fn stop(self) {
         drop(self.allocations);
-        self.threads
-            .into_iter()
-            .for_each(|thread| drop(thread.join()));
+        for thread in self.threads {
+            drop(thread.join());
+        }
     }
 }
 
@@ -264,7 +264,8 @@ impl SpaceWatch {
     /// Records a reading, and returns the new state if a threshold was crossed.
     pub fn observe(&mut self, free_bytes: u64) -> Option<DiskSpace> {
         let reserve_bytes = self.reserve_bytes;
-        let (half, gap) = (reserve_bytes / 2, reserve_bytes / 8);
+        let half = reserve_bytes / 2;
+        let gap = reserve_bytes / 8;
         let level = match self.level {
             Level::Low | Level::Half if free_bytes >= reserve_bytes.saturating_add(gap) => {
                 Level::Enough

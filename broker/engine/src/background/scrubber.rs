@@ -46,18 +46,16 @@ impl Scrubber {
             .stack_size(limits::SMALL_STACK_BYTES);
         let thread = builder.spawn(move || {
             let _guard = AbortOnPanic;
-            let (mut until_step, mut until_listing) =
-                (limits::SCRUB_INTERVAL, limits::LISTING_INTERVAL);
+            let mut until_step = limits::SCRUB_INTERVAL;
+            let mut until_listing = limits::LISTING_INTERVAL;
             let mut pass = Pass::first();
             loop {
                 let wait = until_step.min(until_listing);
                 if stopped.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
                     return;
                 }
-                (until_step, until_listing) = (
-                    until_step.saturating_sub(wait),
-                    until_listing.saturating_sub(wait),
-                );
+                until_step = until_step.saturating_sub(wait);
+                until_listing = until_listing.saturating_sub(wait);
                 if until_listing.is_zero() {
                     let listing = SegmentListing::of(&disk, &groups_dir);
                     let groups = u32::try_from(listing.groups()).unwrap_or(u32::MAX);

@@ -51,10 +51,9 @@ impl DistributionSnapshot {
     pub fn merge(&mut self, other: &Self) {
         self.seconds += other.seconds;
         self.count += other.count;
-        self.buckets
-            .iter_mut()
-            .zip(&other.buckets)
-            .for_each(|((_, count), (_, more))| *count += more);
+        for ((_, count), (_, more)) in self.buckets.iter_mut().zip(&other.buckets) {
+            *count += more;
+        }
         self.exemplars.extend(&other.exemplars);
     }
 }

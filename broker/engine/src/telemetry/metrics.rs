@@ -86,9 +86,9 @@ impl EngineMetrics {
         self.behind.write().retain(|group, nodes| {
             let is_led = led(*group);
             if is_led {
-                nodes
-                    .iter()
-                    .for_each(|(node, entries)| *lacking.entry(*node).or_default() += entries);
+                for (node, entries) in nodes.iter() {
+                    *lacking.entry(*node).or_default() += entries;
+                }
             }
             is_led
         });

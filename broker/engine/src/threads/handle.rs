@@ -203,7 +203,8 @@ impl Shards {
         if !self.park(shard, request, &event, sink) {
             return Ok(());
         }
-        let (class, (_, bytes)) = (Class::Producer, weigh(&event));
+        let class = Class::Producer;
+        let (_, bytes) = weigh(&event);
         let mut unsent = UnsentRequest {
             sinks: &self.sinks,
             shard,
@@ -496,7 +497,8 @@ mod tests {
             backlog_max: 1,
             ..InboxBounds::default()
         });
-        let (shards, permits) = (Shards::new(vec![sender]), Arc::new(()));
+        let shards = Shards::new(vec![sender]);
+        let permits = Arc::new(());
         let (replies, _unread) = mpsc::unbounded_channel();
         let ask = || {
             let sink = ReplySink::Holding(

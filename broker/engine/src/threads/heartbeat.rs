@@ -265,7 +265,8 @@ impl<S: PeerSender> HeartbeatThread<S> {
             if self.heartbeat.deadline() <= now.monotonic {
                 let metadata_closed = self.view.failure(GroupId::COORDINATOR).is_some();
                 let shards = self.busy.shards(self.shards.have_work());
-                let (synced, probe) = (self.busy.synced.get(), self.busy.probe.get());
+                let synced = self.busy.synced.get();
+                let probe = self.busy.probe.get();
                 let recorded = self.recorded.sum();
                 let vitals = Vitals {
                     shards: &shards,
@@ -406,7 +407,8 @@ mod tests {
         assert!(!busy.is_disk_known(Monotonic(0)));
         busy.begin_sync(1, Monotonic(0));
         busy.begin_turn(1, Monotonic(7));
-        let (turn, sync) = (Some(Monotonic(7)), Some(Monotonic(0)));
+        let turn = Some(Monotonic(7));
+        let sync = Some(Monotonic(0));
         assert_eq!(
             see()[1],
             ShardVitals {

@@ -248,7 +248,9 @@ impl<T: Send + 'static, N: Send + 'static> Receiver<T, N> {
         if self.shared.has_completions.swap(false, Ordering::AcqRel) {
             completions.append(&mut self.shared.completions.lock());
         }
-        let (mut count, mut backlog, mut bytes) = (0, 0, 0);
+        let mut count = 0;
+        let mut backlog = 0;
+        let mut bytes = 0;
         if let Ok(mut slots) = self.poller.take(count_max as u64) {
             for slot in &mut slots {
                 if let Some((value, value_bytes, class)) = slot.lock().take() {
@@ -398,7 +400,8 @@ mod tests {
     fn take<T: Send + 'static, N: Send + 'static>(
         receiver: &mut Receiver<T, N>,
     ) -> (Vec<T>, Vec<N>) {
-        let (mut values, mut completions) = (Vec::new(), Vec::new());
+        let mut values = Vec::new();
+        let mut completions = Vec::new();
         receiver.take(usize::MAX, &mut values, &mut completions);
         (values, completions)
     }
@@ -434,7 +437,8 @@ mod tests {
             })
             .collect();
         let mut next = vec![0; usize::try_from(PRODUCERS).unwrap()];
-        let (mut completions, mut values) = (Vec::new(), Vec::new());
+        let mut completions = Vec::new();
+        let mut values = Vec::new();
         while next.iter().sum::<u64>() < PRODUCERS * EACH {
             receiver.take(17, &mut values, &mut completions);
             if values.is_empty() {
@@ -447,9 +451,9 @@ mod tests {
                 *expected += 1;
             }
         }
-        threads
-            .into_iter()
-            .for_each(|thread| thread.join().unwrap());
+        for thread in threads {
+            thread.join().unwrap();
+        }
         receiver.take(17, &mut values, &mut completions);
         assert!(values.is_empty());
         assert_eq!(completions.len() as u64, PRODUCERS * EACH / 1000);
@@ -463,7 +467,8 @@ mod tests {
         let (sender, mut receiver) = inbox::<u64, ()>(SMALL);
         let consumer = thread::Builder::new()
             .spawn(move || {
-                let (mut values, mut completions) = (Vec::new(), Vec::new());
+                let mut values = Vec::new();
+                let mut completions = Vec::new();
                 while values.last() != Some(&(PUSHES - 1)) {
                     receiver.take(64, &mut values, &mut completions);
                     receiver.park(if values.len() as u64 == PUSHES {
@@ -514,9 +519,9 @@ mod tests {
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
         let mut is_in = |number: usize| waiting[number].as_mut().poll(&mut context).is_ready();
         assert_eq!([0, 1].map(&mut is_in), [false, false]);
-        [Class::Client, Class::Peer]
-            .into_iter()
-            .for_each(|class| sender.push(0, 0, class).unwrap());
+        for class in [Class::Client, Class::Peer] {
+            sender.push(0, 0, class).unwrap();
+        }
         assert_eq!(take(&mut receiver).0, [0; 6]);
         assert_eq!([1, 0, 1].map(&mut is_in), [false, true, true]);
         assert_eq!(take(&mut receiver).0, [1, 2]);
@@ -572,7 +577,8 @@ mod tests {
             let sender = sender.clone();
             runtime.spawn(async move { sender.push_when_room(number, 10, Class::Peer).await });
         }
-        let (mut values, mut completions) = (Vec::new(), Vec::new());
+        let mut values = Vec::new();
+        let mut completions = Vec::new();
         while (values.len() as u64) < WAITERS {
             receiver.take(5, &mut values, &mut completions);
             if (values.len() as u64) < WAITERS {

@@ -86,11 +86,9 @@ struct DeferredWakes {
 
 impl Drop for DeferredWakes {
     fn drop(&mut self) {
-        DEFERRED_WAKES
-            .replace(self.outer.take())
-            .iter()
-            .flatten()
-            .for_each(|seat| seat.wake());
+        for seat in DEFERRED_WAKES.replace(self.outer.take()).iter().flatten() {
+            seat.wake();
+        }
     }
 }
 
@@ -102,12 +100,14 @@ mod tests {
     #[test]
     fn reader_wakes_each_shard_only_at_the_end_of_its_poll() {
         let seats = [(); 3].map(|()| Arc::new(InboxLock::default()));
-        seats
-            .iter()
-            .for_each(|seat| seat.release(std::thread::current()));
+        for seat in seats.iter() {
+            seat.release(std::thread::current());
+        }
         let called = || seats.each_ref().map(|seat| !seat.is_vacant());
         let mut reader = Box::pin(with_batched_wakes(async {
-            [0, 1, 0].iter().for_each(|shard| seats[*shard].wake_soon());
+            for shard in [0, 1, 0].iter() {
+                seats[*shard].wake_soon();
+            }
             assert_eq!(called(), [false; 3]);
             std::future::pending::<()>().await;
         }));

@@ -89,7 +89,8 @@ impl<S: PeerSender> ShardThread<S> {
         let name = format!("shard-{}", config.shard);
         Builder::new().name(name).spawn(move || {
             let _guard = AbortOnPanic;
-            let (number, shards) = (u64::from(config.shard), u64::from(config.shards));
+            let number = u64::from(config.shard);
+            let shards = u64::from(config.shards);
             let found = executor.groups_found()?;
             let mut shard = Shard::new(config);
             let own = found.into_iter().filter(|group| group.0 % shards == number);
@@ -147,10 +148,8 @@ impl<S: PeerSender> ShardThread<S> {
         // Read the clock after the inbox. In the other order, a pause could let a request use a lease that expired
         // before it arrived.
         let now = self.clock.now();
-        let (shard, busy) = (
-            self.environment.links.shard,
-            Arc::clone(&self.environment.links.busy),
-        );
+        let shard = self.environment.links.shard;
+        let busy = Arc::clone(&self.environment.links.busy);
         busy.begin_turn(shard, now.monotonic);
         self.turn(now);
         busy.end_turn(shard);
@@ -330,10 +329,8 @@ impl<S: PeerSender> Turns for ShardThread<S> {
             self.timed_turn();
         }
         if let Some(round) = self.environment.own_round.take() {
-            let (shard, shards) = (
-                self.environment.links.shard,
-                Arc::clone(&self.environment.own_inbox),
-            );
+            let shard = self.environment.links.shard;
+            let shards = Arc::clone(&self.environment.own_inbox);
             let sync = move || {
                 let result = round.run();
                 shards.notify_without_wake(shard, Completion::Synced { round, result });

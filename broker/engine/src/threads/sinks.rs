@@ -247,7 +247,8 @@ mod tests {
 
     #[tokio::test]
     async fn buffered_reply_of_a_hung_turn_is_replaced_by_an_error() {
-        let (sinks, mut replies) = (Sinks::new(1), TurnReplies::default());
+        let sinks = Sinks::new(1);
+        let mut replies = TurnReplies::default();
         let (sender, receiver) = oneshot::channel();
         assert!(sinks.park(0, FIRST, ReplySink::One(sender), Kind::Produce));
         replies.push(FIRST, OutReply::Shard(Reply::Transferring(7)));

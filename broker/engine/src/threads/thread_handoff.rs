@@ -153,7 +153,8 @@ mod tests {
         type BlockingJob = BlockingJob;
 
         fn turns(&mut self) -> NextStep<BlockingJob> {
-            let (mut values, mut ended) = (Vec::new(), Vec::new());
+            let mut values = Vec::new();
+            let mut ended = Vec::new();
             self.inbox.take(3, &mut values, &mut ended);
             (self.turn)(values, ended.len())
         }
@@ -167,7 +168,8 @@ mod tests {
         script: impl FnOnce(Sender<u64, ()>) -> F,
     ) -> (Sender<u64, ()>, thread::JoinHandle<()>) {
         let (sender, inbox) = inbox::inbox(InboxBounds::default());
-        let (seat, turn) = (inbox.consumer_lock(), script(sender.clone()));
+        let seat = inbox.consumer_lock();
+        let turn = script(sender.clone());
         let threads =
             Builder::new().spawn(move || drop(run(Scripted { inbox, turn }, &seat).unwrap()));
         (sender, threads.unwrap())
@@ -175,7 +177,8 @@ mod tests {
 
     /// Returns a job that blocks until it is released.
     fn hanging(sender: &Sender<u64, ()>) -> (Option<BlockingJob>, mpsc::Sender<()>) {
-        let ((release, released), sender) = (mpsc::channel(), sender.clone());
+        let (release, released) = mpsc::channel();
+        let sender = sender.clone();
         let errand = move || {
             released.recv().unwrap();
             sender.notify_without_wake(());
@@ -188,16 +191,20 @@ mod tests {
         const VALUES: u64 = 20_000;
         let (took, taken) = mpsc::channel();
         let (sender, threads) = start(|sender| {
-            let (mut next, mut is_out, mut is_owed) = (0, false, false);
+            let mut next = 0;
+            let mut is_out = false;
+            let mut is_owed = false;
             move |values: Vec<u64>, ended: usize| {
                 is_out &= ended == 0;
                 for value in values {
                     assert_eq!(value, next);
-                    (next, is_owed) = (next + 1, is_owed || value % 3 == 0);
+                    next = next + 1;
+                    is_owed = is_owed || value % 3 == 0;
                     took.send(()).unwrap();
                 }
                 if !is_out && is_owed {
-                    (is_out, is_owed) = (true, false);
+                    is_out = true;
+                    is_owed = false;
                     let sender = sender.clone();
                     return NextStep::BlockingJob(
                         Box::new(move || sender.notify_without_wake(())) as BlockingJob,
@@ -247,7 +254,8 @@ mod tests {
     fn deadlines_are_met_while_a_job_hangs_after_a_long_idle_period() {
         let (_sender, threads) = start(|sender| {
             let (mut errand, release) = hanging(&sender);
-            let (mut first, mut turns_of_first) = (None, 0);
+            let mut first = None;
+            let mut turns_of_first = 0;
             move |_: Vec<u64>, ended: usize| {
                 let is_first =
                     *first.get_or_insert(thread::current().id()) == thread::current().id();

@@ -60,21 +60,18 @@ impl Tracer {
         now: Monotonic,
     ) {
         for batch in &self.0 {
-            answers
-                .iter()
-                .chain(submissions.iter().map(|it| &it.event))
-                .for_each(|event| batch.observe_event(event, now));
+            for event in answers.iter().chain(submissions.iter().map(|it| &it.event)) {
+                batch.observe_event(event, now);
+            }
         }
         for Submission { event, trace } in submissions {
             if let (Some(trace), Event::Produce { produce, payload }) = (trace.take(), event)
                 && self.0.len() < FOLLOWED_MAX
             {
                 trace.advance(QUEUE, TURN, now);
-                let (request, group, give_up_at) = (
-                    produce.request,
-                    produce.group,
-                    produce.deadline + STRAGGLER_WAIT,
-                );
+                let request = produce.request;
+                let group = produce.group;
+                let give_up_at = produce.deadline + STRAGGLER_WAIT;
                 self.0.push(FollowedBatch {
                     trace,
                     request,
@@ -90,9 +87,9 @@ impl Tracer {
     /// Observes the effects (writes, messages and replies) that the shard has decided on, before they are performed.
     pub(crate) fn decided(&mut self, effects: &[Effect<Payload>], now: Monotonic) {
         for batch in &mut self.0 {
-            effects
-                .iter()
-                .for_each(|effect| batch.observe_effect(effect, now));
+            for effect in effects.iter() {
+                batch.observe_effect(effect, now);
+            }
         }
     }
 

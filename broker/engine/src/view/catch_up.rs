@@ -72,7 +72,8 @@ mod tests {
     #[test]
     fn broker_has_caught_up_once_it_matches_the_current_controller() {
         let view = NodeView::default();
-        let (own, peer) = (NodeId(1), NodeId(2));
+        let own = NodeId(1);
+        let peer = NodeId(2);
         let knows = |applied, term| {
             let image = MetadataImage {
                 applied: Index(applied),

@@ -274,7 +274,8 @@ mod tests {
 
     #[test]
     fn each_change_is_announced_once_to_every_peer() {
-        let (view, mut told) = (view(), Announced::default());
+        let view = view();
+        let mut told = Announced::default();
         let mut news = |full| {
             let (all, sent) = broadcast(&mut told, &view, full);
             (all, sent.news)
@@ -321,7 +322,8 @@ mod tests {
 
     #[test]
     fn reconnected_peer_learns_of_unreachable_leaders() {
-        let (view, mut told) = (view(), Announced::default());
+        let view = view();
+        let mut told = Announced::default();
         let news = |leader| LeaderAnnouncement {
             term: Term(9),
             leader: Some(NodeId(leader)),
@@ -358,7 +360,8 @@ mod tests {
 
     #[test]
     fn closed_replicas_are_announced_in_full_on_each_change() {
-        let (view, mut told) = (view(), Announced::default());
+        let view = view();
+        let mut told = Announced::default();
         assert_eq!(
             broadcast(&mut told, &view, false).1.closed,
             [(2, vec![]), (3, vec![])],
@@ -375,7 +378,8 @@ mod tests {
 
     #[test]
     fn applied_index_is_announced_when_it_changes() {
-        let (view, mut told) = (view(), Announced::default());
+        let view = view();
+        let mut told = Announced::default();
         assert_eq!(
             broadcast(&mut told, &view, false).1.applied,
             [(2, 0), (3, 0)]

@@ -193,10 +193,9 @@ impl WindowControl {
     }
 
     fn wake_first(&self) {
-        self.waiting
-            .values()
-            .take(1)
-            .for_each(|bell| bell.notify_one());
+        for bell in self.waiting.values().take(1) {
+            bell.notify_one();
+        }
     }
 
     fn try_take(&mut self, bytes: u64) -> bool {

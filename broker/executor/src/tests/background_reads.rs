@@ -152,7 +152,9 @@ fn background_searches_match_direct_searches() {
             (end / 4, end / 2),
             (end * 3 / 4, end),
         ] {
-            let (request, from, up_to) = (RequestId(1), Offset(from), Offset(up_to));
+            let request = RequestId(1);
+            let from = Offset(from);
+            let up_to = Offset(up_to);
             machine.effects.push(Effect::FindOffset {
                 request,
                 group: GROUP,

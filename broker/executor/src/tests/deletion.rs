@@ -81,10 +81,8 @@ fn unfreed_trash_blocks_nothing_and_is_freed_after_a_restart() {
 fn recreated_replica_starts_empty() {
     for elsewhere in [false, true] {
         let mut machine = Machine::new();
-        (
-            machine.world.opens_elsewhere,
-            machine.world.removes_elsewhere,
-        ) = (elsewhere, elsewhere);
+        machine.world.opens_elsewhere = elsewhere;
+        machine.world.removes_elsewhere = elsewhere;
         let open = |machine: &mut Machine| {
             machine.effects.push(world::open_effect(GROUP));
             machine.turn();

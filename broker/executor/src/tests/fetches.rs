@@ -34,7 +34,8 @@ fn fetch(machine: &mut Machine, request: u64, bytes_min: u64) -> Vec<Event<Paylo
 }
 
 fn finish_read(machine: &mut Machine) -> Vec<Event<Payload>> {
-    let (done, mut answers) = (machine.world.reads.remove(0).run(), Vec::new());
+    let done = machine.world.reads.remove(0).run();
+    let mut answers = Vec::new();
     machine
         .executor
         .read_done(done, &mut machine.world, &mut answers);
@@ -64,9 +65,9 @@ fn answered(machine: &mut Machine) -> Vec<(u64, u64)> {
 fn large_reads_run_in_the_background_with_bounded_concurrency() {
     let mut machine = filled();
     let requests = 0..3 * limits::BACKGROUND_READS_MAX as u64;
-    requests
-        .clone()
-        .for_each(|request| drop(fetch(&mut machine, request, 1)));
+    for request in requests.clone() {
+        drop(fetch(&mut machine, request, 1));
+    }
     machine.append(1, &[1]);
     machine.turn();
     assert!(matches!(
@@ -149,8 +150,11 @@ fn read_of_a_deleted_replica_returns_an_error_without_a_storage_failure() {
 
 #[test]
 fn reads_started_before_an_election_return_no_high_watermark() {
-    let (mut machine, before) = (filled(), 2 * limits::BACKGROUND_READS_MAX);
-    (0..before).for_each(|request| drop(fetch(&mut machine, request as u64, 1)));
+    let mut machine = filled();
+    let before = 2 * limits::BACKGROUND_READS_MAX;
+    for request in 0..before {
+        drop(fetch(&mut machine, request as u64, 1));
+    }
     machine.effects.push(Effect::LeaderChanged {
         group: GROUP,
         term: Term(3),

@@ -12,9 +12,9 @@ fn two_logs(may_journal: bool) -> (Machine, u64) {
     let mut machine = Machine::new();
     machine.executor = machine.executor.with_laps_of(8192, limits::LAP_AGE);
     machine.world.may_journal = may_journal;
-    [GROUP, OTHER]
-        .into_iter()
-        .for_each(|group| drop(machine.open(group)));
+    for group in [GROUP, OTHER] {
+        drop(machine.open(group));
+    }
     let hard_state = HardState {
         term: Term(1),
         ..HardState::default()
@@ -24,9 +24,9 @@ fn two_logs(may_journal: bool) -> (Machine, u64) {
         .extend([GROUP, OTHER].map(|group| Effect::SaveHardState { group, hard_state }));
     let mut journaled = 0;
     for index in 1..=2 {
-        [GROUP, OTHER]
-            .into_iter()
-            .for_each(|group| machine.append_to_at(group, index, 1));
+        for group in [GROUP, OTHER] {
+            machine.append_to_at(group, index, 1);
+        }
         machine.turn();
         journaled = machine.world.rounds[0].journaled();
         machine.finish_sync();
@@ -50,7 +50,8 @@ fn settle(machine: &mut Machine) {
 }
 
 fn records_left(machine: &Machine) -> usize {
-    let (data, shard) = (Path::new("/data"), Path::new("/data/shard-0"));
+    let data = Path::new("/data");
+    let shard = Path::new("/data/shard-0");
     raftline_storage::journal::replay(&machine.disk.durable(), data, shard, Incarnation(1))
         .unwrap()
         .records

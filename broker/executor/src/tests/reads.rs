@@ -215,7 +215,8 @@ fn fetch_overtaken_by_retention_is_out_of_range_with_the_new_start() {
     let OutReply::Shard(Reply::Fetched(Err(error))) = reply else {
         panic!("{reply:?}")
     };
-    let (asked, high_watermark) = (Offset(0), Offset(600));
+    let asked = Offset(0);
+    let high_watermark = Offset(600);
     assert_eq!(
         error,
         FetchError::OffsetOutOfRange {

@@ -36,7 +36,9 @@ impl Directory {
             let mut machine = Machine::on_shard(disk.clone(), shard);
             machine.executor = machine.executor.with_laps_of(8192, limits::LAP_AGE);
             machine.world.may_journal = true;
-            groups_of(shard, shards).for_each(|group| drop(machine.open(group)));
+            for group in groups_of(shard, shards) {
+                drop(machine.open(group));
+            }
             let state = &mut machine.executor.state;
             for group in groups_of(shard, shards) {
                 state.note_commit(group, Index(1));
@@ -52,7 +54,9 @@ impl Directory {
                 state.advance_deletions(Index(9));
             }
             for index in 1..=2 {
-                groups_of(shard, shards).for_each(|group| machine.append_to_at(group, index, 1));
+                for group in groups_of(shard, shards) {
+                    machine.append_to_at(group, index, 1);
+                }
                 machine.turn();
                 assert_eq!(machine.world.rounds[0].journaled() > 0, index == 2);
                 machine.finish_sync();
@@ -164,7 +168,8 @@ fn start_on(
 fn crash_at_any_step_of_resharding_loses_nothing() {
     for (before, wanted) in [(1, 3), (3, 2)] {
         let first = Directory::of(before);
-        let (live, recorded) = (first.states(), first.recorded());
+        let live = first.states();
+        let recorded = first.recorded();
         let durable = first.on(first.disk.durable()).states();
         assert_ne!(live, durable, "the last floors are in the page cache alone");
         for (seed, step) in (0..).zip(first.steps(wanted)) {
@@ -306,7 +311,9 @@ fn readmission_after_resharding_raises_the_recorded_count() {
         groups: BTreeMap::new(),
         followed: Index(9),
     };
-    (0..3).for_each(|shard| directory.lose_votes(shard, 5, readmitted()));
+    for shard in 0..3 {
+        directory.lose_votes(shard, 5, readmitted());
+    }
     directory.start(1).unwrap();
     let heard = directory.recorded() + 1_000_000;
     directory.lose_votes(0, 7, readmitted());

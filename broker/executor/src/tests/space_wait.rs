@@ -79,7 +79,8 @@ fn writes_never_allocate_space_under_any_load() {
         });
         machine.turn();
         machine.turn();
-        let (mut sent, mut appended) = (Vec::new(), Vec::new());
+        let mut sent = Vec::new();
+        let mut appended = Vec::new();
         for turn in 0..40 {
             let count = random.random_range(0..6);
             let records: Vec<u32> = (0..count).map(|_| random.random_range(1..500)).collect();

@@ -218,7 +218,8 @@ impl Machine {
             let batch = batch_of(*records);
             let body = EntryBody::Data(batch::validate(&batch).unwrap());
             let entry = EntryInfo::new(group, EntryId::new(Term(term), index), offset, body);
-            (index, offset) = (index.next(), entry.header.next_offset());
+            index = index.next();
+            offset = entry.header.next_offset();
             self.effects.push(Effect::Append {
                 entry,
                 payload: Some(Payload::Batch(batch)),
@@ -300,7 +301,9 @@ impl Machine {
             ..
         }) = self.world.sent.pop()
         {
-            entries.iter().for_each(|part| all.extend_from_slice(part));
+            for part in entries.iter() {
+                all.extend_from_slice(part);
+            }
         }
         (outcome, up_to.0, all.freeze())
     }
@@ -366,7 +369,9 @@ pub fn replicate_effect(
 }
 
 pub fn read_effect(from: u64, up_to: u64, bytes_min: u64, bytes_max: u64) -> Effect<Payload> {
-    let (request, deadline, from) = (RequestId(1), Monotonic::ZERO, Offset(from));
+    let request = RequestId(1);
+    let deadline = Monotonic::ZERO;
+    let from = Offset(from);
     let fetch = FetchRequest {
         request,
         group: GROUP,
@@ -378,7 +383,8 @@ pub fn read_effect(from: u64, up_to: u64, bytes_min: u64, bytes_max: u64) -> Eff
         known_term: None,
         isolation: Isolation::ReadUncommitted,
     };
-    let (up_to, aborted) = (Offset(up_to), Box::default());
+    let up_to = Offset(up_to);
+    let aborted = Box::default();
     Effect::Read(LogRead {
         fetch,
         up_to,

@@ -88,7 +88,8 @@ impl ShareResponse {
     /// If the records exceed 2 GiB, the largest possible frame.
     #[must_use]
     pub fn encode(self, api: Api, version: i16, correlation_id: i32) -> Vec<Bytes> {
-        let (is_fetch, mut records) = (api == Api::ShareFetch, Vec::new());
+        let is_fetch = api == Api::ShareFetch;
+        let mut records = Vec::new();
         let mut output = FrameWriter::frame(Encoding::Flexible, BYTES_HINT);
         output.i32(correlation_id);
         output.no_tags();

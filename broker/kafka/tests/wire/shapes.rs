@@ -89,7 +89,8 @@ proptest! {
             let mut sampler = Sampler::new(&mut rng, api, version);
             sampler.null_at = Some(at);
             sampler.structure(shape);
-            let (body, was_written) = (sampler.output.freeze(), sampler.null_at.is_none());
+            let body = sampler.output.freeze();
+            let was_written = sampler.null_at.is_none();
             let screened = cost(api, version, &body);
             prop_assert_eq!(screened.is_err(), was_written, "{} {}: {:?}", api, version, screened);
             if was_written {

@@ -107,10 +107,8 @@ impl<M: Machine> Runtime<M> {
             .as_mut()
             .and_then(|it| it.calls.take_due(now.monotonic))
         {
-            let (retry_at, pause) = (
-                now.monotonic + CALL_TIMEOUT,
-                (due.pause * 2).min(CALL_PAUSE_MAX),
-            );
+            let retry_at = now.monotonic + CALL_TIMEOUT;
+            let pause = (due.pause * 2).min(CALL_PAUSE_MAX);
             self.attempt(
                 PendingCall {
                     retry_at,

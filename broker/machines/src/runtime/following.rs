@@ -138,7 +138,8 @@ impl<M: Machine> Runtime<M> {
             )));
             self.clear(now, actions);
         }
-        (self.feed.term, self.feed.start) = (state.term, state.start);
+        self.feed.term = state.term;
+        self.feed.start = state.start;
         let is_elected = state.is_leader && self.elected == Some(state.term);
         if is_elected && !state.is_committed {
             // A new leader appends an entry of its own, which commits within a round trip.
@@ -207,7 +208,8 @@ impl<M: Machine> Runtime<M> {
     /// Skips the offsets below `offset`, whose records were removed.
     fn skip_to(&mut self, offset: Offset) {
         if offset > self.feed.position {
-            (self.feed.position, self.feed.is_exact) = (offset, false);
+            self.feed.position = offset;
+            self.feed.is_exact = false;
             self.machine.note_gap();
         }
     }

@@ -23,7 +23,8 @@ pub(super) struct Leadership<M: Machine> {
 
 impl<M: Machine> Runtime<M> {
     pub(super) fn lead(&mut self, now: Now, term: Term, actions: &mut Actions<M>) {
-        let (records, restored) = (core::mem::take(&mut self.feed.records), self.feed.restored);
+        let records = core::mem::take(&mut self.feed.records);
+        let restored = self.feed.restored;
         let took = now.monotonic.since(self.elected_at);
         actions.push(Action::Report(RuntimeEvent::Leads {
             records,
@@ -154,9 +155,9 @@ impl<M: Machine> Runtime<M> {
         match batch {
             Appended::Records(records) => {
                 leadership.snapshots.count_records(records.len());
-                records
-                    .iter()
-                    .for_each(|record| self.machine.apply(now, record, &mut outputs));
+                for record in records.iter() {
+                    self.machine.apply(now, record, &mut outputs);
+                }
                 self.machine.state_changed(&mut outputs);
             }
             Appended::Rewritten => {}

@@ -201,7 +201,8 @@ impl<M: Machine> Runtime<M> {
         freshness: Freshness,
         actions: &mut Actions<M>,
     ) {
-        let (contact, is_local) = (self.reads.contact, freshness == Freshness::ReplicaLocal);
+        let contact = self.reads.contact;
+        let is_local = freshness == Freshness::ReplicaLocal;
         if !self.feed.is_exact {
             actions.push(refuse::<M>(id));
         } else if is_local && contact != Contact::Never {
@@ -289,9 +290,9 @@ impl<M: Machine> Runtime<M> {
                 self.reads.note_contact();
                 // A read can append records too: a leader deletes the expired keys that it meets.
                 self.with_machine(now, actions, |machine, outputs| {
-                    reads
-                        .into_iter()
-                        .for_each(|(id, request)| machine.handle(now, id, request, outputs));
+                    for (id, request) in reads {
+                        machine.handle(now, id, request, outputs);
+                    }
                 });
             } else {
                 self.reads.lose_contact();

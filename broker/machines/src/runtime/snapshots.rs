@@ -53,7 +53,8 @@ impl<P> Snapshots<P> {
     /// Sets the counters that schedule the next snapshot: the last snapshot stands for `size` records, and `since`
     /// records follow it in the log.
     pub fn set_baseline(&mut self, size: u64, since: u64) {
-        (self.size, self.since) = (size, since);
+        self.size = size;
+        self.since = since;
     }
 
     /// Counts newly committed records.
@@ -86,7 +87,8 @@ impl<P> Snapshots<P> {
             size: 0,
             since: 0,
         });
-        let (number, is_last) = (under_way.parts, next.is_none());
+        let number = under_way.parts;
+        let is_last = next.is_none();
         under_way.parts += 1;
         under_way.size += records;
         under_way.cursor = next;
@@ -115,6 +117,7 @@ impl<P> Snapshots<P> {
     /// Abandons the snapshot after the log rejected one of its parts. The next attempt starts after the usual number of
     /// new records between snapshots.
     pub fn refused(&mut self) {
-        (self.since, self.in_progress) = (0, None);
+        self.since = 0;
+        self.in_progress = None;
     }
 }

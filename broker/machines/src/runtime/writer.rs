@@ -46,7 +46,8 @@ struct PendingAppend<R> {
 
 impl<R: PartialEq> Writer<R> {
     pub fn new(append_timeout: Duration, rewrites: Vec<Vec<KeyValue>>) -> Self {
-        let (queued, rewrites) = (VecDeque::new(), rewrites.into());
+        let queued = VecDeque::new();
+        let rewrites = rewrites.into();
         Self {
             in_flight: None,
             queued,
@@ -171,7 +172,9 @@ impl<R: PartialEq> Writer<R> {
                 batch.iter().cloned().map(Into::into).collect(),
             ));
         }
-        let (mut records, mut encoded, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut encoded = Vec::new();
+        let mut bytes = 0;
         while let Some(next) = self.queued.front() {
             let before = encoded.len();
             encoded.extend(

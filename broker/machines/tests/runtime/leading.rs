@@ -7,7 +7,9 @@ const REJECTED: Reply = Reply::Refused(Abort::Rejected);
 #[test]
 fn records_queued_during_an_append_form_the_next_batch() {
     let mut world = World::leading(&[]);
-    (1..=3).for_each(|request| world.ask(request));
+    for request in 1..=3 {
+        world.ask(request);
+    }
     assert_eq!(world.take(), [append(&[1])]);
     world.appended(Ok(()));
     assert_eq!(
@@ -25,7 +27,9 @@ fn records_queued_during_an_append_form_the_next_batch() {
 #[test]
 fn a_deposed_leader_waits_for_the_append_in_flight_and_keeps_its_state() {
     let mut world = World::leading(&[A]);
-    (1..=2).for_each(|request| world.ask(request));
+    for request in 1..=2 {
+        world.ask(request);
+    }
     world.elect(None);
     world.ask(3);
     assert_eq!(world.take(), [append(&[1]), Respond(3, Reply::NotLeader)]);
@@ -46,7 +50,9 @@ fn a_deposed_leader_waits_for_the_append_in_flight_and_keeps_its_state() {
 #[test]
 fn rejected_append_also_drops_the_queued_records() {
     let mut world = World::leading(&[]);
-    (1..=2).for_each(|request| world.ask(request));
+    for request in 1..=2 {
+        world.ask(request);
+    }
     world.take();
     world.appended(Err(ProduceError::Busy));
     let told = world.take();
@@ -77,7 +83,9 @@ fn rejected_append_also_drops_the_queued_records() {
 #[test]
 fn timed_out_append_is_rolled_back_and_a_late_commit_is_read_from_the_log() {
     let mut world = World::leading(&[]);
-    (1..=2).for_each(|request| world.ask(request));
+    for request in 1..=2 {
+        world.ask(request);
+    }
     world.take();
     world.pass(PATIENCE, 0);
     let told = world.take();
@@ -156,7 +164,8 @@ fn expiry_pauses_while_the_clock_is_untrusted() {
     world.pass(second, 8 * 86_400_000);
     world.pass(second, 0);
     world.pass(CLOCK_JUMP_PAUSE, 0);
-    let (held, allowed) = (Expiry::Paused, Expiry::Allowed);
+    let held = Expiry::Paused;
+    let allowed = Expiry::Allowed;
     assert_eq!(
         world.runtime.machine().looks,
         [allowed, held, held, allowed],
@@ -227,7 +236,9 @@ fn no_snapshot_is_written_until_legacy_records_are_rewritten() {
 fn read_waits_for_a_confirmation_requested_after_it_arrived() {
     let mut world = World::leading(&[]);
     let confirm = || Ask(LogRequest::Confirm(TERM));
-    (1..=3).for_each(|_| world.ask_with(READ, Freshness::Linearizable));
+    for _ in 1..=3 {
+        world.ask_with(READ, Freshness::Linearizable);
+    }
     assert_eq!(world.take(), [confirm()]);
     world.confirm(Some(0));
     assert_eq!(

@@ -322,7 +322,8 @@ impl World {
 
     /// Answers the open read with records that start at the offset `from`.
     fn records(&mut self, from: u64, records: &[(&[u8], &[u8])]) {
-        let (timestamp, headers) = (Timestamp(0), Headers::default());
+        let timestamp = Timestamp(0);
+        let headers = Headers::default();
         let records: Vec<_> = (from..)
             .zip(records)
             .map(|(at, (key, value))| Record {

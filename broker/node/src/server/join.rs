@@ -72,7 +72,9 @@ async fn find_former_cluster(
         .iter()
         .filter(|(node, _)| **node != config.node)
     {
-        let (address, peers, node) = (address.clone(), peers.clone(), config.node);
+        let address = address.clone();
+        let peers = peers.clone();
+        let node = config.node;
         let members = async move {
             peers
                 .connect(&address)
@@ -193,9 +195,9 @@ impl Registrant<'_> {
                         if leader.is_some()
                             && let Ok(members) = broker.describe_members(identity.node()).await
                         {
-                            members.brokers.iter().for_each(|broker| {
+                            for broker in members.brokers.iter() {
                                 peers.add_peer(broker.node, &broker.grpc_address)
-                            });
+                            }
                         }
                         if leader.is_some() {
                             break;
@@ -276,10 +278,9 @@ async fn fetch_members(
                         brokers = members.brokers.len(),
                         "joining the cluster"
                     );
-                    members
-                        .brokers
-                        .iter()
-                        .for_each(|broker| peers.add_peer(broker.node, &broker.grpc_address));
+                    for broker in members.brokers.iter() {
+                        peers.add_peer(broker.node, &broker.grpc_address);
+                    }
                     return Ok(members);
                 }
                 Err(status) if status.code() == Code::Unimplemented => {
@@ -321,7 +322,8 @@ fn describe(status: &tonic::Status) -> String {
 
 /// Fails if this node id is already registered in the cluster with a different data directory.
 fn check_node_id_is_free(identity: &Identity, brokers: &[BrokerRecord]) -> Result<(), ServeError> {
-    let (node, disk) = (identity.node(), identity.incarnation());
+    let node = identity.node();
+    let disk = identity.incarnation();
     match brokers
         .iter()
         .find(|broker| broker.node == node && broker.incarnation != disk)

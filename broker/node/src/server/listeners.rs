@@ -72,7 +72,8 @@ pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
     let is_guarded = |listener: ListenerSecurity| {
         listener.authenticates() || (listener.needs_tls() && binds_strangers)
     };
-    let (mut local, mut exposed) = (Vec::new(), Vec::new());
+    let mut local = Vec::new();
+    let mut exposed = Vec::new();
     for (key, address, _) in [("grpc", &config.grpc, security.grpc)]
         .into_iter()
         .chain(kafka)
@@ -149,14 +150,10 @@ pub(super) async fn listen(config: &Config) -> Result<Listeners, ServeError> {
         .advertise_grpc
         .clone()
         .unwrap_or_else(|| advertised(config, bound));
-    let (kafka, http) = (
-        listen_for_kafka(config).await?,
-        listen_for_http(config).await?,
-    );
-    let (etcd, redis) = (
-        listen_for_etcd(config).await?,
-        listen_for_redis(config).await?,
-    );
+    let kafka = listen_for_kafka(config).await?;
+    let http = listen_for_http(config).await?;
+    let etcd = listen_for_etcd(config).await?;
+    let redis = listen_for_redis(config).await?;
     Ok(Listeners {
         grpc,
         bound,

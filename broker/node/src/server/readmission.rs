@@ -45,7 +45,8 @@ pub(super) async fn replace_states(
     peers: &Peers,
     disk: &RealDisk,
 ) -> Result<(), ServeError> {
-    let (generations, data_dir) = (identity.shards(), &config.data_dir);
+    let generations = identity.shards();
+    let data_dir = &config.data_dir;
     let shards = u32::try_from(generations.len()).unwrap_or(u32::MAX);
     let may_ask = !peers.states().is_empty() && identity.feature_level() >= RECOVERY_LEVEL;
     for (shard, generation) in (0..).zip(generations) {
@@ -120,8 +121,10 @@ pub(super) async fn readmit_the_rest(
             answers = &mut asking => answers,
             () = show_waiting_logs(&pending, shards, view, disk, &config.data_dir) => asking.await,
         };
-        let (node, asked) = (config.node, pending.clone());
-        let (logs, data_dir) = (disk.clone(), config.data_dir.clone());
+        let node = config.node;
+        let asked = pending.clone();
+        let logs = disk.clone();
+        let data_dir = config.data_dir.clone();
         let reading = tokio::task::spawn_blocking(move || {
             let readmission = Readmission {
                 node,
@@ -179,11 +182,9 @@ async fn show_waiting_logs(
             if view.waiting_logs.read().contains_key(&group) {
                 continue;
             }
-            let (disk, data_dir, floor) = (
-                disk.clone(),
-                data_dir.to_owned(),
-                floors.get(&group).copied(),
-            );
+            let disk = disk.clone();
+            let data_dir = data_dir.to_owned();
+            let floor = floors.get(&group).copied();
             if let Ok(log) = tokio::task::spawn_blocking(move || {
                 WaitingLog::read(&disk, &data_dir, group, floor)
             })
@@ -328,7 +329,8 @@ async fn survey(
         let terms = read_terms(address.clone(), peers.clone(), image.applied);
         asked.spawn(async move { Some((node, timeout(ANSWER_WAIT, terms).await.ok()??)) });
     }
-    let (mut survey, mut has_leader) = (Survey::default(), false);
+    let mut survey = Survey::default();
+    let mut has_leader = false;
     for (node, terms) in asked.join_all().await.into_iter().flatten() {
         has_leader |= node == leader;
         survey.add(node, terms);

@@ -118,7 +118,9 @@ pub(super) fn start(
     broker: &Arc<Broker>,
     listeners: Listeners,
 ) -> ServerTasks {
-    let (view, node, stop) = (engine.view(), identity.node(), &broker.stop);
+    let view = engine.view();
+    let node = identity.node();
+    let stop = &broker.stop;
     let told = listeners.advertised_addresses();
     let signposts = Arc::new(ListenerHints::new(clock, told.grpc, &told.kafka, told.http));
     let incoming = Incoming::new(

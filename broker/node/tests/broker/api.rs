@@ -72,7 +72,8 @@ async fn records_are_fetched_in_order_and_survive_a_restart() {
     create(&mut broker.client, "t", 1, &[]).await;
     let mut producing = ProduceStream::open(&mut broker.client).await;
     for number in 0..200_u64 {
-        let (first, second) = (format!("{number}a"), format!("{number}b"));
+        let first = format!("{number}a");
+        let second = format!("{number}b");
         producing
             .send(
                 number,
@@ -127,11 +128,13 @@ async fn subscription_replies_shrink_as_subscriptions_multiply() {
     let mut broker = start_single_broker(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[]).await;
     let client = &mut broker.client;
-    let (mut producing, value) = (ProduceStream::open(client).await, "x".repeat(100_000));
+    let mut producing = ProduceStream::open(client).await;
+    let value = "x".repeat(100_000);
     for _ in 0..8 {
         producing.produce("t", 0, batch(0, &[&value])).await;
     }
-    let (mut held, mut batches) = (Vec::new(), Vec::new());
+    let mut held = Vec::new();
+    let mut batches = Vec::new();
     for others in [0, 126] {
         for _ in 0..others {
             let mut idle = client

@@ -79,7 +79,8 @@ async fn three_brokers_form_a_cluster_and_each_serves_admin_requests() {
     assert_eq!(cluster_ids.len(), 1);
 
     let led = leaders(&mut clients[0], "topic-1").await;
-    let (leader, other) = (led[0] as usize, led[1] as usize);
+    let leader = led[0] as usize;
+    let other = led[1] as usize;
     let mut producing = ProduceStream::open(&mut clients[leader - 1]).await;
     producing.send(1, "topic-1", 0, batch(0, &["a", "b"])).await;
     match producing.reply().await.result.unwrap() {
@@ -217,7 +218,8 @@ async fn records(cluster: &Cluster, topic: &str) -> Vec<(u64, String, bool)> {
         .clone();
     let leader = leaders(&mut any, topic).await[0] as usize;
     let mut client = cluster.client(leader);
-    let (mut found, mut from) = (Vec::new(), From::Start(true));
+    let mut found = Vec::new();
+    let mut from = From::Start(true);
     loop {
         let request = FetchRequest {
             topic: topic.to_owned(),

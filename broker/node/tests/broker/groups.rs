@@ -218,7 +218,8 @@ async fn empty_group_accepts_admin_commits_and_deletion() {
     assert_eq!(commit(&mut client, None, 0, 3).await, None);
     // Offsets of partitions that do not exist are not stored.
     let two = |(topic, partition): (&str, u32)| {
-        let (topic, metadata) = (topic.to_owned(), String::new());
+        let topic = topic.to_owned();
+        let metadata = String::new();
         CommittedOffset {
             topic,
             partition,

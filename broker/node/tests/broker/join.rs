@@ -131,10 +131,8 @@ async fn single_broker_grows_to_three() {
     let first = start_single_broker(&directory.path().join("n1"), &[]).await;
     let more = [2, 3].map(|node| joining(directory.path(), node, ANY, "dev", &[&first.address]));
     let [second, third] = more;
-    let (second, third) = (
-        RunningBroker::start(second).await,
-        RunningBroker::start(third).await,
-    );
+    let second = RunningBroker::start(second).await;
+    let third = RunningBroker::start(third).await;
     create(&mut third.client.clone(), "t", 3, &[]).await;
     let found = second
         .client
@@ -236,10 +234,8 @@ async fn returning_broker_learns_of_brokers_that_joined_while_it_was_down() {
         .await
         .expect("it has a copy of the metadata");
     second.stop().await.unwrap();
-    let (third, fourth) = (
-        RunningBroker::start(config(3)).await,
-        RunningBroker::start(config(4)).await,
-    );
+    let third = RunningBroker::start(config(3)).await;
+    let fourth = RunningBroker::start(config(4)).await;
     create(&mut fourth.client.clone(), "t", 1, &[]).await;
     let decide = async {
         loop {

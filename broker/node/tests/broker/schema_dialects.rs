@@ -129,10 +129,8 @@ async fn imported_schemas_are_not_validated_and_stay_usable() {
         ),
     ];
     for (id, (language, invalid, corrected)) in (100..).step_by(10).zip(cases) {
-        let (mode, versions) = (
-            format!("/mode/{language}"),
-            format!("/subjects/{language}/versions"),
-        );
+        let mode = format!("/mode/{language}");
+        let versions = format!("/subjects/{language}/versions");
         let schema = json!({ "schemaType": language, "schema": invalid });
         assert_eq!(
             http.send(&versions, &schema).await.code(),

@@ -249,7 +249,8 @@ async fn subject_compatibility_and_mode_are_enforced() {
     let directory = tempfile::tempdir().unwrap();
     let broker = start_single_broker(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
-    let (one, two) = (avro(&record(&["a"], &[])), avro(&record(&["a", "b"], &[])));
+    let one = avro(&record(&["a"], &[]));
+    let two = avro(&record(&["a", "b"], &[]));
     assert_eq!(
         door.get("/config").await.json(),
         json!({ "compatibilityLevel": "BACKWARD" })
@@ -267,7 +268,8 @@ async fn subject_compatibility_and_mode_are_enforced() {
     );
     door.send("/subjects/a/versions", &one).await;
     let check = |path: &'static str| {
-        let (door, two) = (door.clone(), two.clone());
+        let door = door.clone();
+        let two = two.clone();
         async move { door.send(path, &two).await.json() }
     };
     assert_eq!(
@@ -513,7 +515,8 @@ async fn references_work_in_every_schema_language() {
         ),
     ];
     for (nth, (user, order, name)) in cases.into_iter().enumerate() {
-        let (users, orders) = (format!("users-{nth}"), format!("orders-{nth}"));
+        let users = format!("users-{nth}");
+        let orders = format!("orders-{nth}");
         assert_eq!(
             door.send(format!("/subjects/{orders}/versions"), &order)
                 .await
@@ -1059,9 +1062,11 @@ async fn registrations_wait_for_the_next_controller() {
         .unwrap();
     let stopped = CancellationToken::new();
     let registering = (0..6).map(|client| {
-        let (door, stopped) = (door.clone(), stopped.clone());
+        let door = door.clone();
+        let stopped = stopped.clone();
         tokio::spawn(async move {
-            let (mut nth, mut refused) = (0, Vec::new());
+            let mut nth = 0;
+            let mut refused = Vec::new();
             // Make at least five registrations, so that some reach the new controller.
             while !stopped.is_cancelled() || nth < 5 {
                 nth += 1;

@@ -46,9 +46,9 @@ fn hello() -> PeerFrame {
 
 fn encoded(frames: impl IntoIterator<Item = PeerFrame>) -> Vec<u8> {
     let mut outgoing = SendBuffer::default();
-    frames
-        .into_iter()
-        .for_each(|frame| outgoing.push_frame(frame));
+    for frame in frames {
+        outgoing.push_frame(frame);
+    }
     outgoing.parts.into_iter().flatten().collect()
 }
 
@@ -93,7 +93,8 @@ async fn frames_are_reassembled_from_pieces_of_any_size() {
 
 #[test]
 fn large_entries_are_sent_without_a_copy() {
-    let (mut frame, mut outgoing) = (batch(4096), SendBuffer::default());
+    let mut frame = batch(4096);
+    let mut outgoing = SendBuffer::default();
     let place = entries_of(&mut messages_of(&mut frame)[0])
         .unwrap()
         .as_ptr();
@@ -136,7 +137,9 @@ async fn silence_counts_only_while_the_reader_waits() {
     let (mut writing, reading) = duplex(64);
     let mut reader = FrameReader::new(reading);
     let watch = reader.keep_alive_timer(ConnectionClass::Control);
-    (0..10).for_each(|_| watch.count_tick().expect("nobody reads"));
+    for _ in 0..10 {
+        watch.count_tick().expect("nobody reads");
+    }
     let mut reading = std::pin::pin!(reader.frame());
     for _ in 0..10 {
         writing.write_all(&[0; SIZE_BYTES]).await.unwrap();

@@ -62,10 +62,9 @@ fn object(attributes: &mut Map<String, Value>, defined: &mut HashSet<String>) ->
             .map(str::to_owned),
     );
     for part in ["items", "values"] {
-        attributes
-            .get_mut(part)
-            .into_iter()
-            .for_each(|part| canonicalize(part, defined));
+        for part in attributes.get_mut(part) {
+            canonicalize(part, defined);
+        }
     }
     let fields = attributes
         .get_mut("fields")
@@ -82,10 +81,9 @@ fn object(attributes: &mut Map<String, Value>, defined: &mut HashSet<String>) ->
                 .filter(|order| order != "ascending")
                 .map(|order| ("order".to_owned(), order.into())),
         );
-        field
-            .get_mut("type")
-            .into_iter()
-            .for_each(|of| canonicalize(of, defined));
+        for of in field.get_mut("type") {
+            canonicalize(of, defined);
+        }
         let is_float = field
             .get("type")
             .is_some_and(|of| of == "float" || of == "double");

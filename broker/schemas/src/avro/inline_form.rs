@@ -14,7 +14,8 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 /// # Errors
 /// Fails if the schema or a reference is not valid JSON.
 pub fn inline_references(text: &str, references: &[Reference<'_>]) -> Result<String, SchemaError> {
-    let (mut known, mut names) = (BTreeMap::new(), HashSet::new());
+    let mut known = BTreeMap::new();
+    let mut names = HashSet::new();
     let mut read = |text: &str| {
         let mut schema = normal(&json_text::read(text)?, "");
         canonicalize(&mut schema, &mut names);
@@ -46,7 +47,9 @@ fn collect(schema: &Value, known: &mut BTreeMap<String, Value>) {
             if let Some(name) = defined(attributes) {
                 known.insert(name.to_owned(), schema.clone());
             }
-            parts(attributes).for_each(|part| collect(part, known));
+            for part in parts(attributes) {
+                collect(part, known);
+            }
         }
         _ => {}
     }

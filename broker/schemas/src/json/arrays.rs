@@ -14,7 +14,8 @@ pub(super) fn compare(
     now: Arrays<'_>,
     comparison: &mut JsonComparison<'_, '_>,
 ) -> ComparisonResult {
-    let ((was, old), (is, new)) = (before, now);
+    let (was, old) = before;
+    let (is, new) = now;
     comparison.work(old.first.len() + new.first.len())?;
     let mut found = match (old.items, new.items) {
         (Some(old), Some(new)) => comparison.below("items", |comparison| {

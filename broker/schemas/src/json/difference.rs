@@ -82,7 +82,8 @@ impl Rules for JsonDifference<'_> {
         (before, now): Self::Pair,
         comparison: &mut Comparison<'_, Self>,
     ) -> ComparisonResult {
-        let (old, new) = (self.node(before), self.node(now));
+        let old = self.node(before);
+        let new = self.node(now);
         for pair in alternatives((before, &old.shape), (now, &new.shape)) {
             if comparison.is_compatible(pair)? {
                 return Ok(Vec::new());
@@ -350,7 +351,8 @@ fn combined(
     (now, new, now_parts): Combined<'_>,
     comparison: &mut JsonComparison<'_, '_>,
 ) -> ComparisonResult {
-    let (was_one, is_one) = (parts.len() == 1, now_parts.len() == 1);
+    let was_one = parts.len() == 1;
+    let is_one = now_parts.len() == 1;
     let is_extended = new == Criterion::Any
         || (was_one && (is_one || new == Criterion::One))
         || (is_one && old == Criterion::All);
@@ -408,7 +410,8 @@ fn maximum_matching(
     for first in 0..fits.len() {
         // The old subschema from which the search reached each new one.
         let mut come_from: Vec<Option<usize>> = vec![None; count];
-        let (mut looking, mut free) = (vec![first], None);
+        let mut looking = vec![first];
+        let mut free = None;
         while let Some(part) = looking.pop() {
             comparison.work(1)?;
             for to in &fits[part] {

@@ -15,7 +15,8 @@ pub(super) fn compare(
     now: Objects<'_>,
     comparison: &mut JsonComparison<'_, '_>,
 ) -> ComparisonResult {
-    let (old, new) = (before.1, now.1);
+    let old = before.1;
+    let new = now.1;
     comparison.work(old.properties.len() + new.properties.len() + old.required.len())?;
     let mut found = Vec::new();
     for (name, property) in &new.properties {
@@ -199,7 +200,8 @@ fn dependencies(
     now: Objects<'_>,
     comparison: &mut JsonComparison<'_, '_>,
 ) -> ComparisonResult {
-    let ((was, old), (is, new)) = (before, now);
+    let (was, old) = before;
+    let (is, new) = now;
     let mut found = Vec::new();
     for (name, needs) in &new.dependent_names {
         let code = match old.dependent_names.get(name) {

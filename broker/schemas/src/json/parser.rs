@@ -347,7 +347,8 @@ impl<'r> JsonReader<'r> {
 }
 
 fn numbers(members: &Members, is_integer: bool) -> NumberRules {
-    let (max, min) = (number(members, "maximum"), number(members, "minimum"));
+    let max = number(members, "maximum");
+    let min = number(members, "minimum");
     // In draft 4, the exclusive keywords are booleans that modify `maximum` and `minimum`.
     let strict = |keyword: &str, bound: Option<f64>| match members.get(keyword) {
         Some(Value::Bool(true)) => bound,

@@ -27,7 +27,8 @@ pub(super) fn repair(schema: &mut Value, draft: Draft) -> bool {
 
 /// Percent-encodes the characters that a URI cannot contain, such as the brackets in `#/$defs/Page[Item]`.
 pub(super) fn encoded_uri(uri: &str) -> String {
-    let (bytes, fragment) = (uri.as_bytes(), uri.find('#').unwrap_or(uri.len()));
+    let bytes = uri.as_bytes();
+    let fragment = uri.find('#').unwrap_or(uri.len());
     let mut encoded = String::with_capacity(uri.len());
     for (at, byte) in bytes.iter().enumerate() {
         let is_allowed = match byte {
@@ -179,11 +180,15 @@ impl Repairer {
                 return Verdict::Fault;
             }
             ("allOf" | "anyOf" | "oneOf" | "items" | "prefixItems", Value::Array(schemas)) => {
-                schemas.iter_mut().for_each(|schema| self.schema(schema));
+                for schema in schemas.iter_mut() {
+                    self.schema(schema);
+                }
                 return Verdict::drop_unless(!schemas.is_empty());
             }
             ("properties" | "patternProperties" | "dependentSchemas", Value::Object(schemas)) => {
-                schemas.values_mut().for_each(|schema| self.schema(schema));
+                for schema in schemas.values_mut() {
+                    self.schema(schema);
+                }
             }
             ("dependencies" | "dependentRequired", Value::Object(dependencies)) => dependencies
                 .retain(|_, dependency| {
@@ -238,9 +243,9 @@ impl Repairer {
                 if let Some(reference) = members.get_mut("$ref") {
                     self.uri(reference);
                 }
-                members
-                    .values_mut()
-                    .for_each(|member| self.references_in(member));
+                for member in members.values_mut() {
+                    self.references_in(member);
+                }
             }
             _ => {}
         }

@@ -29,7 +29,8 @@ macro_rules! unread {
 }
 
 pub(super) fn check_file(file: &FileDescriptorProto, sent_as: SentAs) -> Result<(), SchemaError> {
-    let (package, itself) = (NameSize::default().within(file.package())?, [file]);
+    let package = NameSize::default().within(file.package())?;
+    let itself = [file];
     let mut options: Vec<&UninterpretedOption> =
         unread!(itself).chain(unread!(file.service)).collect();
     for service in &file.service {

@@ -74,7 +74,8 @@ fn merge_ranges<T>(
     keyed.sort_by_key(|(start, _)| *start);
     ranges.extend(keyed.into_iter().map(|(_, range)| range));
     ranges.dedup_by(|next, previous| {
-        let ((start, next_end), (_, end)) = (bounds(next), bounds(previous));
+        let (start, next_end) = bounds(next);
+        let (_, end) = bounds(previous);
         let is_adjacent = *start <= end.map(|end| end.saturating_add(gap));
         if is_adjacent {
             *end = (*end).max(*next_end);

@@ -26,7 +26,8 @@ impl Description {
     pub(super) fn new(source: &SourceFile, resolved: &FileDescriptor) -> Result<Self, DecodeError> {
         let mut file = source.file.clone();
         copy_resolved_names(&mut file, resolved)?;
-        let (mut pool, mut assignments) = (None, Vec::new());
+        let mut pool = None;
+        let mut assignments = Vec::new();
         walk(&mut file, &mut |element, name| {
             let Some(written) = take_options(element) else {
                 return;

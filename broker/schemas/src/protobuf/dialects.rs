@@ -38,7 +38,8 @@ pub(super) fn rewrite(source: &str) -> Rewritten<'_> {
         is_proto3: false,
     };
     rewriter.statements();
-    let (mut text, mut position) = (String::with_capacity(source.len()), 0);
+    let mut text = String::with_capacity(source.len());
+    let mut position = 0;
     for (token, replacement) in tokens.iter().zip(&rewriter.output) {
         let start = token.as_ptr().addr() - source.as_ptr().addr();
         // Comments become spaces: the library rejects `/*` inside a comment, and copies comments into option values.
@@ -71,7 +72,8 @@ impl<'s> Rewriter<'_, 's> {
 
     fn statements(&mut self) {
         // The keyword of each open block.
-        let (mut blocks, mut at) = (Vec::new(), 0);
+        let mut blocks = Vec::new();
+        let mut at = 0;
         while at < self.tokens.len() {
             if self.token(at) == "}" {
                 blocks.pop();
@@ -111,7 +113,8 @@ impl<'s> Rewriter<'_, 's> {
     /// Returns the index of the `;` or `{` token that ends a statement, and rewrites the options in that statement.
     fn statement_end(&mut self, start: usize) -> usize {
         let is_option = self.token(start) == "option";
-        let (mut at, mut is_in_brackets) = (start, false);
+        let mut at = start;
+        let mut is_in_brackets = false;
         while at < self.tokens.len() {
             match self.token(at) {
                 "=" if is_option || is_in_brackets => at = self.option_value(at),

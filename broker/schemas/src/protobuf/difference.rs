@@ -14,7 +14,8 @@ pub(crate) fn incompatibilities(
     reader: &ProtobufSchema,
     writer: &ProtobufSchema,
 ) -> Result<Vec<Incompatibility>, TooComplex> {
-    let (old, new) = (&writer.graph, &reader.graph);
+    let old = &writer.graph;
+    let new = &reader.graph;
     let mut found = compare(&ProtobufDifference { old, new }, (old.root(), new.root()))?;
     if old.package != new.package {
         let about = format!(
@@ -48,7 +49,8 @@ impl Rules for ProtobufDifference<'_> {
         (old, new): Self::Pair,
         comparison: &mut Comparison<'_, Self>,
     ) -> ComparisonResult {
-        let (old, new) = (self.old.get(old), self.new.get(new));
+        let old = self.old.get(old);
+        let new = self.new.get(new);
         comparison.work(old.fields.len() + new.fields.len())?;
         let mut found = exclusions(old, new, comparison);
         let gone = removed_oneofs(old, new);
@@ -153,7 +155,8 @@ impl ProtobufDifference<'_> {
                 Ok(Vec::new())
             }
             (FieldType::Message(old), FieldType::Message(new)) => {
-                let (before, now) = (self.old.get(*old), self.new.get(*new));
+                let before = self.old.get(*old);
+                let now = self.new.get(*new);
                 if before.name != now.name {
                     let about = format!(
                         "the writer's type is `{}`, but the reader's is `{}`",
@@ -178,7 +181,8 @@ impl ProtobufDifference<'_> {
                 Ok(found)
             }
             (FieldType::Map(old_key, old), FieldType::Map(new_key, new)) => {
-                let (old_key, new_key) = (FieldType::Scalar(*old_key), FieldType::Scalar(*new_key));
+                let old_key = FieldType::Scalar(*old_key);
+                let new_key = FieldType::Scalar(*new_key);
                 let mut found = self.types((None, &old_key), (None, &new_key), comparison)?;
                 found.extend(self.types((None, old), (None, new), comparison)?);
                 Ok(found)

@@ -149,7 +149,9 @@ impl<'r> Linker<'r> {
         if !std::mem::replace(&mut self.has_built_in_files, true) {
             self.importing.push(file.name().to_owned());
             // A file that clashes with a reference is left out.
-            built_in::names().for_each(|name| drop(self.import(&name)));
+            for name in built_in::names() {
+                drop(self.import(&name));
+            }
             self.importing.pop();
         }
         file.dependency

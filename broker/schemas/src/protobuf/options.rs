@@ -31,7 +31,8 @@ impl ElementOptions {
             .get_message_by_name(options.descriptor().full_name())
             .unwrap_or_else(|| options.descriptor());
         let decoded = DynamicMessage::decode(of.clone(), options.encode_to_vec().as_slice());
-        let (mut defined, mut undefined) = (decoded.unwrap_or(options), Vec::new());
+        let mut defined = decoded.unwrap_or(options);
+        let mut undefined = Vec::new();
         for option in written.filter_map(|option| option.transcode_to::<UninterpretedOption>().ok())
         {
             let value = written_value(&option);

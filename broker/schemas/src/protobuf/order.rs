@@ -36,11 +36,14 @@ fn arrange<'s>(tokens: &[&'s str], text: &mut Vec<&'s str>) {
 }
 
 fn statements<'t, 's>(tokens: &'t [&'s str]) -> Vec<Statement<'t, 's>> {
-    let (mut found, mut rest) = (Vec::new(), tokens);
+    let mut found = Vec::new();
+    let mut rest = tokens;
     while let Some(first) = rest.first() {
         // Braces in an option enclose its value, not a block.
         let has_block = *first != "option";
-        let (mut depth, mut body, mut end) = (0_usize, None, rest.len());
+        let mut depth = 0_usize;
+        let mut body = None;
+        let mut end = rest.len();
         for (at, token) in rest.iter().enumerate() {
             match *token {
                 "{" if depth == 0 && has_block => {

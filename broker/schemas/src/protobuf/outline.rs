@@ -7,9 +7,8 @@ use serde_json::{Value, json};
 /// each full name to the message's fields by number, and `enums` does the same for enum values.
 #[must_use]
 pub fn outline(file: &FileDescriptor) -> Value {
-    let (pool, name) = (file.parent_pool(), |message: MessageDescriptor| {
-        message.full_name().to_owned()
-    });
+    let pool = file.parent_pool();
+    let name = |message: MessageDescriptor| message.full_name().to_owned();
     let messages = pool.all_messages().map(|message| {
         let fields: Value = message
             .fields()

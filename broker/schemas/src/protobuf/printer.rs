@@ -69,13 +69,15 @@ pub(super) fn text(file: &FileDescriptorProto, edition: Option<&str>) -> String 
     }
     text.options(assignments!(file));
     text.extensions(&file.extension, &[]);
-    file.message_type
-        .iter()
-        .for_each(|message| text.message(message));
-    file.enum_type.iter().for_each(|one| text.enumeration(one));
-    file.service
-        .iter()
-        .for_each(|service| text.service(service));
+    for message in file.message_type.iter() {
+        text.message(message);
+    }
+    for one in file.enum_type.iter() {
+        text.enumeration(one);
+    }
+    for service in file.service.iter() {
+        text.service(service);
+    }
     text.written
 }
 
@@ -105,7 +107,9 @@ impl Text {
     }
 
     fn options<'o>(&mut self, assignments: impl Iterator<Item = &'o str>) {
-        assignments.for_each(|assignment| self.line(&format!("option {assignment};")));
+        for assignment in assignments {
+            self.line(&format!("option {assignment};"));
+        }
     }
 
     fn file_options(&mut self, options: &FileOptions) {
@@ -189,9 +193,9 @@ impl Text {
             if !members.is_empty() {
                 self.block(&format!("oneof {}", declared.name()), |text| {
                     text.options(assignments!(declared));
-                    members
-                        .into_iter()
-                        .for_each(|field| text.field(field, &message.nested_type));
+                    for field in members {
+                        text.field(field, &message.nested_type);
+                    }
                 });
             }
         }
@@ -209,10 +213,9 @@ impl Text {
                 self.message(inner);
             }
         }
-        message
-            .enum_type
-            .iter()
-            .for_each(|one| self.enumeration(one));
+        for one in message.enum_type.iter() {
+            self.enumeration(one);
+        }
     }
 
     fn field(&mut self, field: &FieldDescriptorProto, nested: &[DescriptorProto]) {
@@ -247,7 +250,9 @@ impl Text {
             self.block(&head, |text| text.members(group));
             return;
         }
-        let (name, number, options) = (field.name(), field.number(), field_options(field));
+        let name = field.name();
+        let number = field.number();
+        let options = field_options(field);
         self.line(&format!("{label}{of} {name} = {number}{options};"));
     }
 

@@ -88,10 +88,9 @@ impl Relaxer {
             maps(message);
             if self.validation == Validation::Lenient {
                 message.reserved_range.clear();
-                message
-                    .field
-                    .iter_mut()
-                    .for_each(|field| field.default_value = None);
+                for field in message.field.iter_mut() {
+                    field.default_value = None;
+                }
             }
         }
         for of in enums
@@ -107,7 +106,8 @@ impl Relaxer {
     /// Makes the descriptor library accept fields whose names differ only in case or underscores, as names derived from
     /// database columns may.
     fn field_names(&mut self, message: &mut DescriptorProto) {
-        let (mut folded_names, mut json_names) = (HashSet::new(), HashSet::new());
+        let mut folded_names = HashSet::new();
+        let mut json_names = HashSet::new();
         for field in &mut message.field {
             self.needs_proto2 |=
                 !folded_names.insert(field.name().replace('_', "").to_ascii_lowercase());

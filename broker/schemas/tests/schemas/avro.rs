@@ -202,10 +202,8 @@ fn referenced_types_are_resolved_by_name() {
     let user = r#"{"type":"record","name":"User","namespace":"app","fields":[{"name":"id","type":"long"}]}"#;
     let order = r#"{"type":"record","name":"Order","fields":[{"name":"by","type":"app.User"}]}"#;
     let before = user.replace("long", "int");
-    let (now, before) = (
-        parse(order, &[user]).unwrap(),
-        parse(order, &[&before]).unwrap(),
-    );
+    let now = parse(order, &[user]).unwrap();
+    let before = parse(order, &[&before]).unwrap();
     assert_eq!(misfits(&now, &before), []);
     let found = misfits(&before, &now);
     assert_eq!(found[0].path, "/fields/0/type/fields/0/type", "{found:?}");
@@ -487,14 +485,16 @@ fn shapes() -> impl Strategy<Value = Shape> {
 proptest! {
     #[test]
     fn random_schemas_are_compatible_with_themselves_and_relaxed_readers(shape in shapes(), more in shapes()) {
-        let (text, own) = (shape.text(""), schema(&shape.text("")));
+        let text = shape.text("");
+        let own = schema(&shape.text(""));
         let form = parse(&text, &[]).unwrap().normal_form().to_owned();
         prop_assert_eq!(&parse(&form, &[]).unwrap().normal_form().to_owned(), &form);
         prop_assert_eq!(misfits(&schema(&form), &own), []);
         prop_assert_eq!(misfits(&own, &own), []);
         // A reader may have fewer fields, or also accept null.
         let fields = |count: usize| Shape::Record([&shape, &more][..count].iter().copied().cloned().collect());
-        let (one, two) = (schema(&fields(1).text("")), schema(&fields(2).text("")));
+        let one = schema(&fields(1).text(""));
+        let two = schema(&fields(2).text(""));
         prop_assert_eq!(misfits(&one, &two), []);
         let missing = misfits(&two, &one);
         prop_assert_eq!(missing.len(), 1);

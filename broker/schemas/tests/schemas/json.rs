@@ -413,10 +413,8 @@ fn references_are_supplied_and_never_fetched() {
                 }],
             )
         };
-        let (old, new) = (
-            order_of(&user("integer")).unwrap(),
-            order_of(&user("string")).unwrap(),
-        );
+        let old = order_of(&user("integer")).unwrap();
+        let new = order_of(&user("string")).unwrap();
         assert_eq!(
             new.incompatibilities(&old).unwrap()[0].path,
             "/properties/by/properties/id",
@@ -493,10 +491,8 @@ fn stored_text_keeps_the_member_order() {
 
 #[test]
 fn normal_form_ignores_the_member_order() {
-    let (one, other) = (
-        schema(r#"{"type":"string","title":"a"}"#),
-        schema(r#" { "title" : "a", "type" : "string" } "#),
-    );
+    let one = schema(r#"{"type":"string","title":"a"}"#);
+    let other = schema(r#" { "title" : "a", "type" : "string" } "#);
     assert_eq!(one.normal_form(), other.normal_form());
     assert_ne!(
         one.normal_form(),
@@ -565,7 +561,8 @@ proptest! {
     ) {
         prop_assume!(!new.to_string().contains("oneOf") && !old.to_string().contains("not"));
         if schema(&new.to_string()).incompatibilities(&schema(&old.to_string())).unwrap().is_empty() {
-            let (old_check, new_check) = (jsonschema::validator_for(&old).unwrap(), jsonschema::validator_for(&new).unwrap());
+            let old_check = jsonschema::validator_for(&old).unwrap();
+            let new_check = jsonschema::validator_for(&new).unwrap();
             for value in values {
                 prop_assert!(!old_check.is_valid(&value) || new_check.is_valid(&value), "{} is compatible with {}, but rejects {}", new, old, value);
             }

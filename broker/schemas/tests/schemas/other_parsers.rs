@@ -15,11 +15,10 @@ use raftline_schemas::{
 
 fn check_case(language: Language, line: &str) -> Result<(), String> {
     let columns: Vec<&str> = line.split('\t').collect();
-    let (verdict, text) = (columns[0], columns[1]);
-    let (strict, lenient) = (
-        parse(language, text, &[]),
-        parse_with(language, text, &[], Validation::Lenient),
-    );
+    let verdict = columns[0];
+    let text = columns[1];
+    let strict = parse(language, text, &[]);
+    let lenient = parse_with(language, text, &[], Validation::Lenient);
     if (strict.is_ok(), lenient.is_ok()) != (verdict == "accept", verdict != "reject") {
         return Err(format!(
             "strict: {:?}, lenient: {:?}",
@@ -143,11 +142,9 @@ fn different_files_have_different_canonical_forms() {
 
 #[test]
 fn public_imports_are_followed_through_several_files() {
-    let (a, b, c) = (
-        proto3("import public 'b.proto';"),
-        proto3("import public 'c.proto';"),
-        proto3("message C {}"),
-    );
+    let a = proto3("import public 'b.proto';");
+    let b = proto3("import public 'c.proto';");
+    let c = proto3("message C {}");
     let references = [("c.proto", &c), ("b.proto", &b), ("a.proto", &a)]
         .map(|(name, text)| Reference { name, text });
     parse(

@@ -212,10 +212,8 @@ fn packages_and_imported_messages_are_compared() {
             }],
         )
     };
-    let (old, new) = (
-        order_of(&user("int32")).unwrap(),
-        order_of(&user("string")).unwrap(),
-    );
+    let old = order_of(&user("int32")).unwrap();
+    let new = order_of(&user("string")).unwrap();
     let codes: Vec<&str> = new
         .incompatibilities(&old)
         .unwrap()

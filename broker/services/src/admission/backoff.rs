@@ -76,7 +76,8 @@ mod tests {
 
     #[tokio::test]
     async fn failures_increase_the_delay_and_a_success_does_not_reset_it() {
-        let (queues, began) = (LoginQueues::default(), Instant::now());
+        let queues = LoginQueues::default();
+        let began = Instant::now();
         let mut delays = Vec::new();
         for last in 1..=6 {
             let address = format!("fd00::{last}").parse().ok();

@@ -72,7 +72,8 @@ impl Admission {
         has_tls: bool,
         activity: &Arc<ClientActivity>,
     ) -> ClientListing {
-        let (key, since) = (Arc::as_ptr(activity).addr(), self.clock.monotonic());
+        let key = Arc::as_ptr(activity).addr();
+        let since = self.clock.monotonic();
         let listed = ListedConnection {
             client: client.clone(),
             has_tls,

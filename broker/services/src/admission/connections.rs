@@ -89,7 +89,8 @@ impl Admission {
         client: &RequestContext,
         counting: CountFrom,
     ) -> Result<(ConnectionPermit, Duration), &'static str> {
-        let (limits, quotas) = (&self.security.config.connections, &self.quotas);
+        let limits = &self.security.config.connections;
+        let quotas = &self.quotas;
         let here = |limits: &BTreeMap<String, u32>| of_listener(limits, client);
         let mut permit = ConnectionPermit::new(&self.connections);
         for (name, max, address, counting) in [
@@ -121,7 +122,8 @@ impl Admission {
             .ip()
             .and_then(|ip| self.connection_allowance(ip))
             .zip(Some(QuotaKind::Connections.name()));
-        let (now, mut wait) = (self.clock.monotonic(), Duration::ZERO);
+        let now = self.clock.monotonic();
+        let mut wait = Duration::ZERO;
         for (allowance, name) in of_address.into_iter().chain(of_listener) {
             wait = wait.max(quotas.take(allowance, 0.0, now));
             if wait > CONNECTION_WAIT_MAX {

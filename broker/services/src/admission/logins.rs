@@ -71,10 +71,8 @@ pub(crate) struct Logins {
 impl Default for Logins {
     fn default() -> Self {
         let (queues, verified, accepted, failed, passwords_hashed) = Default::default();
-        let (key, lanes) = (
-            hmac::Key::new(hmac::HMAC_SHA256, &random_bytes::<32>()),
-            Arc::new(Semaphore::new(PASSWORD_THREADS)),
-        );
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &random_bytes::<32>());
+        let lanes = Arc::new(Semaphore::new(PASSWORD_THREADS));
         Self {
             key,
             queues,
@@ -272,7 +270,8 @@ impl Admission {
 
     async fn check_password(&self, user: &str, password: Secret) -> Result<Login, LoginError> {
         self.check_offered(Mechanism::Plain)?;
-        let (logins, known) = (&self.logins, self.credential(user, ScramMechanism::ALL));
+        let logins = &self.logins;
+        let known = self.credential(user, ScramMechanism::ALL);
         let digest = logins.sign(&[
             b"password",
             &known.credential.stored_key,
@@ -281,7 +280,8 @@ impl Admission {
         if !logins.verified.lock().contains(&digest) {
             let lane = Arc::clone(&logins.hash_permits).acquire_owned().await;
             logins.passwords_hashed.add(1);
-            let (mechanism, credential) = (known.key.1, known.credential.clone());
+            let mechanism = known.key.1;
+            let credential = known.credential.clone();
             let hashed = tokio::task::spawn_blocking(move || {
                 (scram::is_password(mechanism, &credential, &password), lane).0
             });
@@ -327,8 +327,8 @@ impl Admission {
     fn check_ticket(&self, ticket: &Secret) -> Option<Login> {
         let bytes = STANDARD.decode(ticket.expose()).ok()?;
         let (given, rest) = bytes.split_first_chunk::<32>()?.1.split_first_chunk()?;
-        let (given, (mechanism, user)) =
-            (Monotonic(u64::from_le_bytes(*given)), rest.split_first()?);
+        let given = Monotonic(u64::from_le_bytes(*given));
+        let (mechanism, user) = rest.split_first()?;
         let known = self.credential(
             str::from_utf8(user).ok()?,
             &[ScramMechanism::from_code(*mechanism)?],
@@ -419,7 +419,8 @@ impl Admission {
     /// login fails at the same step and as slowly as with a wrong password.
     fn credential(&self, user: &str, mechanisms: &[ScramMechanism]) -> UserCredential {
         self.known_credential(user, mechanisms).unwrap_or_else(|| {
-            let (mechanism, iterations) = (mechanisms[0], *SCRAM_ITERATIONS.start());
+            let mechanism = mechanisms[0];
+            let iterations = *SCRAM_ITERATIONS.start();
             // Like a real salt, this one is the same on every broker. Unauthenticated clients cannot learn the cluster
             // id.
             let key = hmac::Key::new(

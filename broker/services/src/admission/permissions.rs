@@ -140,7 +140,8 @@ impl Admission {
             address.filter(|_| acls.names_hosts()),
         );
         let version = BuildHasherDefault::<DefaultHasher>::default().hash_one(inputs);
-        let (security, client) = (Arc::clone(&self.security), Arc::clone(principal));
+        let security = Arc::clone(&self.security);
+        let client = Arc::clone(principal);
         let allows = move |topic: &str| {
             evaluate_acls(
                 &security.config,
@@ -265,7 +266,8 @@ impl Admission {
                 // The metadata is not loaded yet, so there may be ACLs that this broker does not know.
                 return self.is_super_user(&request.principal);
             }
-            let (acls, client) = (&image.access.acls, (&*request.principal, request.ip()));
+            let acls = &image.access.acls;
+            let client = (&*request.principal, request.ip());
             self.decisions
                 .get_or_decide(acls, request, operation, resource, || match resource {
                     Some(resource) => self
@@ -375,7 +377,8 @@ impl DecisionCache {
         resource: Option<Resource<'_>>,
         decide: impl FnOnce() -> bool,
     ) -> bool {
-        let (principal, address) = (&request.principal, request.ip());
+        let principal = &request.principal;
+        let address = request.ip();
         let remembered = self.0.read();
         let hash = remembered
             .known

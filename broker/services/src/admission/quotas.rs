@@ -233,13 +233,12 @@ mod tests {
 
     #[test]
     fn the_most_specific_quota_applies_and_its_entity_shares_one_bucket() {
-        let (quotas, mut access) = (Quotas::default(), Access::default());
-        let (user, users, client, clients) = (
-            ("user", Some("u")),
-            ("user", None),
-            ("client-id", Some("c")),
-            ("client-id", None),
-        );
+        let quotas = Quotas::default();
+        let mut access = Access::default();
+        let user = ("user", Some("u"));
+        let users = ("user", None);
+        let client = ("client-id", Some("c"));
+        let clients = ("client-id", None);
         let rising: [&[_]; 8] = [
             &[clients],
             &[client],
@@ -281,7 +280,8 @@ mod tests {
     fn a_throttled_client_gets_its_rate_and_idling_saves_only_a_short_burst() {
         let quotas = Quotas::default();
         for (began, expected) in [(0, 100), (3_600_000_000, 105)] {
-            let (mut now, mut requests) = (Monotonic(began), 0);
+            let mut now = Monotonic(began);
+            let mut requests = 0;
             while now.0 < began + 9_999_000 {
                 now = now + quotas.take(quotas.allowance("a", 1000.0), 100.0, now);
                 requests += 1;

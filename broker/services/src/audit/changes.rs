@@ -29,10 +29,8 @@ pub fn one(
 
 pub(crate) fn of_command(command: &ControllerCommand) -> Vec<AuditedChange> {
     use ControllerCommand as Command;
-    let (topic, broker) = (
-        |name| format!("topic:{name}"),
-        |node| format!("broker:{node}"),
-    );
+    let topic = |name| format!("topic:{name}");
+    let broker = |node| format!("broker:{node}");
     match command {
         Command::CreateTopic {
             name,

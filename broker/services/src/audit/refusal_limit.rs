@@ -29,12 +29,14 @@ impl RefusalLimit {
     /// Applies the rate limit to an audit event. Returns `None` if the event must be omitted, and otherwise the number
     /// of events that were omitted since the last written one.
     pub(super) fn admit(&mut self, who: impl Hash, what: impl Hash, now: Monotonic) -> Option<u64> {
-        let (who, what) = (self.hasher.hash_one(who), self.hasher.hash_one(what));
+        let who = self.hasher.hash_one(who);
+        let what = self.hasher.hash_one(what);
         let within = |time| {
             self.written
                 .partition_point(|(at, ..)| now.since(*at) < time)
         };
-        let (recent, remembered) = (within(Duration::from_mins(1)), within(SAME_REFUSAL_EVERY));
+        let recent = within(Duration::from_mins(1));
+        let remembered = within(SAME_REFUSAL_EVERY);
         self.written.truncate(remembered);
         if recent >= REFUSAL_SHARES * self.per_client_max
             || self

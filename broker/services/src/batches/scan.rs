@@ -91,7 +91,8 @@ impl BatchValidator {
         } else if let Some(done) = budget.scan_inline(batch, &visitor) {
             done
         } else {
-            let (batch, clock) = (batch.clone(), self.clock);
+            let batch = batch.clone();
+            let clock = self.clock;
             let job = move || {
                 let began = clock.monotonic();
                 (
@@ -220,7 +221,8 @@ mod tests {
                 .scan_inline(&zeros(32 << 10), &AcceptAll)
                 .is_none()
         );
-        let (mut budget, small) = (ScanBudget::new(&client), zeros(500));
+        let mut budget = ScanBudget::new(&client);
+        let small = zeros(500);
         let inline = (0..100)
             .filter_map(|_| budget.scan_inline(&small, &AcceptAll))
             .count();
@@ -229,10 +231,8 @@ mod tests {
 
     #[tokio::test]
     async fn jobs_run_on_a_bounded_number_of_named_threads() {
-        let (pool, mut jobs) = (
-            Arc::new(ValidationPool::default()),
-            tokio::task::JoinSet::new(),
-        );
+        let pool = Arc::new(ValidationPool::default());
+        let mut jobs = tokio::task::JoinSet::new();
         for user in 0..50 {
             let pool = Arc::clone(&pool);
             let thread_name = || std::thread::current().name().map(str::to_owned);

@@ -21,7 +21,8 @@ impl BatchValidator {
         bytes: &Bytes,
         budget: &mut ScanBudget<'_>,
     ) -> Result<(), BatchRefusal> {
-        let (mut image, mut is_latest) = (self.view.image(), false);
+        let mut image = self.view.image();
+        let mut is_latest = false;
         loop {
             let used = UsedSchemas {
                 image: Arc::clone(&image),

@@ -109,13 +109,12 @@ mod tests {
     #[tokio::test]
     async fn without_a_controller_only_a_few_callers_request_a_block() {
         const PATIENCE: Duration = Duration::from_millis(50);
-        let (ids, asked) = (
-            Arc::new(ProducerIds::default()),
-            Arc::new(AtomicU32::new(0)),
-        );
+        let ids = Arc::new(ProducerIds::default());
+        let asked = Arc::new(AtomicU32::new(0));
         let mut clients = tokio::task::JoinSet::new();
         for _ in 0..100 {
-            let (ids, asked) = (Arc::clone(&ids), Arc::clone(&asked));
+            let ids = Arc::clone(&ids);
+            let asked = Arc::clone(&asked);
             clients.spawn(async move {
                 let in_vain = || async {
                     asked.fetch_add(1, Ordering::Relaxed);

@@ -73,9 +73,9 @@ mod tests {
             group_type: GroupType::Classic,
             members: 1,
         };
-        ["c", "b", "c", "gone"]
-            .into_iter()
-            .for_each(|name| commits.count(name));
+        for name in ["c", "b", "c", "gone"] {
+            commits.count(name);
+        }
         let names = |groups: Vec<GroupListing>| {
             groups
                 .into_iter()

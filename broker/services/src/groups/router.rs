@@ -250,14 +250,16 @@ impl GroupRouter {
 
     /// Lists only the groups that this broker coordinates.
     pub async fn list_groups_here(&self, list: &ListGroups) -> AllGroups {
-        let (mut found, (here, _)) = (AllGroups::default(), self.groups.list(list).await);
+        let mut found = AllGroups::default();
+        let (here, _) = self.groups.list(list).await;
         found.take(here, self.identity.node());
         found
     }
 
     /// Adds the groups of the other brokers to `found`, skipping brokers that do not respond.
     async fn list_elsewhere(&self, list: &ListGroups, found: &mut AllGroups) {
-        let (alive, image) = (self.view.alive(), self.view.image());
+        let alive = self.view.alive();
+        let image = self.view.image();
         let others = image
             .brokers
             .keys()

@@ -136,11 +136,11 @@ impl FakeShard {
     fn start() -> Self {
         let (sender, receiver) = inbox(InboxBounds::default());
         let shards = Shards::new(vec![sender]);
-        let (log, stop) = (
-            Arc::new(Mutex::new(Log::default())),
-            Arc::new(AtomicBool::new(false)),
-        );
-        let (here, log_here, stop_here) = (shards.clone(), Arc::clone(&log), Arc::clone(&stop));
+        let log = Arc::new(Mutex::new(Log::default()));
+        let stop = Arc::new(AtomicBool::new(false));
+        let here = shards.clone();
+        let log_here = Arc::clone(&log);
+        let stop_here = Arc::clone(&stop);
         let serve = move || serve(receiver, &here, &log_here, &stop_here);
         let thread = std::thread::Builder::new()
             .name("test-shard".to_owned())
@@ -224,7 +224,8 @@ fn serve(
     log: &Mutex<Log>,
     stop: &AtomicBool,
 ) {
-    let (mut submissions, mut completions) = (Vec::new(), Vec::new());
+    let mut submissions = Vec::new();
+    let mut completions = Vec::new();
     while !stop.load(Ordering::Acquire) {
         if log.lock().is_hung {
             receiver.park(Duration::from_millis(1));
@@ -471,7 +472,8 @@ fn earlier_offset(group: &str, offset: u8) -> KeyValue {
 #[tokio::test]
 async fn legacy_records_are_read_and_rewritten_once() {
     let shard = FakeShard::start();
-    let (one, other) = (earlier_offset("one", 7), earlier_offset("other", 8));
+    let one = earlier_offset("one", 7);
+    let other = earlier_offset("other", 8);
     shard
         .log
         .lock()
@@ -706,7 +708,8 @@ async fn a_follower_that_is_elected_serves_without_reloading() {
     assert!(earlier.ask_when_ready(commit("group", 5)).await.is_ok());
     earlier.end().await;
     shard.log.lock().follows = true;
-    let (view, stop) = (view(), CancellationToken::new());
+    let view = view();
+    let stop = CancellationToken::new();
     let set_role = |role| {
         view.set_leader(
             GROUP,

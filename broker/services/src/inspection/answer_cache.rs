@@ -91,7 +91,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_waiting_caller_runs_the_query_only_if_the_first_is_cancelled() {
-        let (answers, mut context) = (RecentAnswers::default(), Context::from_waker(Waker::noop()));
+        let answers = RecentAnswers::default();
+        let mut context = Context::from_waker(Waker::noop());
         let mut first = Box::pin(answers.get(Monotonic(0), (), pending()));
         let mut second = Box::pin(answers.get(LATER, (), ready(2)));
         assert!(first.as_mut().poll(&mut context).is_pending());

@@ -44,7 +44,8 @@ impl Inspection {
             Isolation::ReadCommitted => OffsetQuery::LastStable,
         };
         let (starts, ends) = tokio::join!(peek(OffsetQuery::Earliest), peek(end));
-        let (mut excerpts, mut all) = (Vec::new(), Vec::new());
+        let mut excerpts = Vec::new();
+        let mut all = Vec::new();
         for ((&(group, from), start), end) in places.iter().zip(starts).zip(ends) {
             let read = async {
                 let offsets = self
@@ -127,7 +128,8 @@ impl Inspection {
         mut wanted: u64,
         isolation: Isolation,
     ) -> Result<Vec<Bytes>, FetchError> {
-        let (mut batches, mut guess) = (Vec::new(), wanted.saturating_mul(RECORD_BYTES_GUESS));
+        let mut batches = Vec::new();
+        let mut guess = wanted.saturating_mul(RECORD_BYTES_GUESS);
         while !offsets.is_empty() && size(&batches) < BROWSED_BYTES {
             let from = Offset(offsets.start);
             let fetch = Fetch {

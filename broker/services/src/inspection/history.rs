@@ -97,7 +97,8 @@ impl Inspection {
                 history.samples.pop_front();
             }
             history.samples.push_back(sample);
-            (history.rates, before) = (rates, now);
+            history.rates = rates;
+            before = now;
         }
     }
 
@@ -146,7 +147,8 @@ fn p99_ms(now: &DistributionSnapshot, before: Option<&DistributionSnapshot>) -> 
         .enumerate()
         .map(|(nth, (bound, count))| (*bound, count.saturating_sub(earlier(nth))));
     let total: u64 = added.clone().map(|(_, count)| count).sum();
-    let (mut seen, mut seconds) = (0, 0.0);
+    let mut seen = 0;
+    let mut seconds = 0.0;
     for (bound, count) in added {
         seen += count;
         // The last bucket has no upper bound.

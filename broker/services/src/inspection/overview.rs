@@ -56,7 +56,8 @@ impl Inspection {
         topics: &[&Arc<TopicImage>],
         seen: &mut usize,
     ) -> PartitionCounts {
-        let (outlook, mut counts) = (self.liveness.snapshot(), PartitionCounts::default());
+        let outlook = self.liveness.snapshot();
+        let mut counts = PartitionCounts::default();
         for topic in topics {
             for record in &topic.partitions {
                 let (leader, in_sync) = self.liveness.leader_and_in_sync(&outlook, record);
@@ -81,8 +82,9 @@ impl Inspection {
         let counts = self
             .count_partitions(&image.topics.iter().collect::<Vec<_>>(), &mut 0)
             .await;
-        let (outlook, mut brokers, mut warnings) =
-            (self.liveness.snapshot(), Vec::new(), Vec::new());
+        let outlook = self.liveness.snapshot();
+        let mut brokers = Vec::new();
+        let mut warnings = Vec::new();
         let mut problems = if reports.is_empty() {
             self.health.not_ready()
         } else {
@@ -140,10 +142,8 @@ impl Inspection {
     }
 
     pub(super) fn own_report(self: &Arc<Self>) -> Value {
-        let (now, disk) = (
-            self.clock.monotonic(),
-            host::disk(self.identity.directory()),
-        );
+        let now = self.clock.monotonic();
+        let disk = host::disk(self.identity.directory());
         let troubles = [
             (
                 disk.free_bytes < self.reserve_bytes + self.reserve_bytes / 2,
@@ -203,7 +203,8 @@ impl Inspection {
     /// Returns the cached reasons why this broker is not safe to stop, and refreshes them in the background. Returns
     /// `None` if the cached result predates the cluster's last change.
     fn stop_verdict(self: &Arc<Self>, now: Monotonic) -> Option<Vec<String>> {
-        let (mut verdict, changes) = (self.survey.verdict.lock(), self.view.change_count());
+        let mut verdict = self.survey.verdict.lock();
+        let changes = self.view.change_count();
         let found = verdict
             .found
             .clone()

@@ -21,8 +21,10 @@ pub struct TopicUsage {
 
 impl Inspection {
     pub(super) async fn own_usage(&self) -> BTreeMap<String, TopicUsage> {
-        let (image, own) = (self.view.image(), Some(self.identity.node()));
-        let (mut usage, mut led) = (BTreeMap::<&str, TopicUsage>::new(), Vec::new());
+        let image = self.view.image();
+        let own = Some(self.identity.node());
+        let mut usage = BTreeMap::<&str, TopicUsage>::new();
+        let mut led = Vec::new();
         let rates = self.history.lock().rates.clone();
         for topic in image.topics.iter() {
             let groups = topic.partitions.iter().map(|partition| partition.group);

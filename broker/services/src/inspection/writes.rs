@@ -81,15 +81,16 @@ impl Inspection {
     ) -> Vec<WriteOutcome> {
         // A spawned task has no client, so the deletion is not audited a second time in the name of the sender.
         let spawn = |(group, up_to)| {
-            let (inspection, topic) = (Arc::clone(self), topic.to_owned());
+            let inspection = Arc::clone(self);
+            let topic = topic.to_owned();
             tokio::spawn(async move {
                 inspection
                     .delete_one(&topic, GroupId(group), Offset(up_to))
                     .await
             })
         };
-        let (tasks, mut outcomes): (Vec<_>, _) =
-            (ends.into_iter().map(spawn).collect(), Vec::new());
+        let tasks: Vec<_> = ends.into_iter().map(spawn).collect();
+        let mut outcomes = Vec::new();
         for task in tasks {
             outcomes.push(task.await.unwrap_or(Err(WriteFailure::Unknown)));
         }
@@ -97,10 +98,8 @@ impl Inspection {
     }
 
     async fn delete_one(&self, topic: &str, group: GroupId, up_to: Offset) -> WriteOutcome {
-        let (topic, deadline) = (
-            self.topic_with(topic, group)?,
-            self.clock.after(FORWARD_TIMEOUT / 2),
-        );
+        let topic = self.topic_with(topic, group)?;
+        let deadline = self.clock.after(FORWARD_TIMEOUT / 2);
         let writable = Writable::of(&topic).map_err(WriteFailure::Rejected)?;
         let deleted = self
             .partitions

@@ -172,9 +172,9 @@ impl<M: Machine> MachineDriver<M> {
                 match action {
                     Action::Ask(ticket, question) => self.ask(ticket, question),
                     Action::Call(ticket, call) => {
-                        self.caller
-                            .iter()
-                            .for_each(|caller| caller(call, ticket, self.call_sender.clone()));
+                        for caller in self.caller.iter() {
+                            caller(call, ticket, self.call_sender.clone());
+                        }
                     }
                     // The client may have disconnected.
                     Action::Respond { request, answer } => {
@@ -214,7 +214,8 @@ impl<M: Machine> MachineDriver<M> {
     }
 
     fn report(&self, event: RuntimeEvent) {
-        let (partition, name) = (self.links.view.name_of(self.group), self.name);
+        let partition = self.links.view.name_of(self.group);
+        let name = self.name;
         let term = self
             .leadership
             .map(|known| tracing::field::display(known.term));

@@ -37,7 +37,8 @@ pub(crate) enum Attempt<T> {
 
 impl MachineRouter {
     pub(crate) fn new(node: &LocalNode, forwarder: &Arc<Forwarder>) -> Self {
-        let (clock, stop) = (node.clock, node.stop.clone());
+        let clock = node.clock;
+        let stop = node.stop.clone();
         Self {
             clock,
             stop,
@@ -123,7 +124,8 @@ impl MachineRouter {
             self.forwarder.forget(node);
             return None;
         };
-        let (forwarder, stop) = (Arc::clone(&self.forwarder), self.stop.clone());
+        let forwarder = Arc::clone(&self.forwarder);
+        let stop = self.stop.clone();
         tokio::spawn(async move {
             stop.run_until_cancelled(forwarder.unless_down(node, receiving))
                 .await;

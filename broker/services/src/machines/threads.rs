@@ -44,10 +44,8 @@ impl MachineThreads {
     }
 
     fn start(&self) -> io::Result<Handle> {
-        let (stopped, (sender, started)) = (
-            self.stop.clone().cancelled_owned(),
-            std::sync::mpsc::channel(),
-        );
+        let stopped = self.stop.clone().cancelled_owned();
+        let (sender, started) = std::sync::mpsc::channel();
         // The runtime is built on its own thread, because dropping one inside another runtime panics.
         let run = move || match Builder::new_current_thread().enable_time().build() {
             Ok(runtime) => {

@@ -85,7 +85,8 @@ impl Metrics {
     }
 
     fn gather_cluster(&self, found: &mut SampleSet) {
-        let (image, outlook) = (self.view.image(), self.sources.liveness.snapshot());
+        let image = self.view.image();
+        let outlook = self.sources.liveness.snapshot();
         found.by("raftline_build_info", env!("CARGO_PKG_VERSION"), 1);
         let up = image
             .brokers
@@ -126,7 +127,8 @@ impl Metrics {
             let ReplicaReport::Open(led) = self.sources.replicas.report(group).await else {
                 continue;
             };
-            let (partition, now) = (self.view.name_of(group), self.clock.monotonic());
+            let partition = self.view.name_of(group);
+            let now = self.clock.monotonic();
             for follower in &led.followers {
                 let labels = [&*partition, &follower.node.to_string()];
                 found.put(
@@ -175,10 +177,8 @@ impl Metrics {
                 at.0.unsigned_abs() / 1000,
             );
         }
-        let (logins, quotas) = (
-            &self.sources.admission.logins,
-            &self.sources.admission.quotas,
-        );
+        let logins = &self.sources.admission.logins;
+        let quotas = &self.sources.admission.quotas;
         found.by("raftline_logins", "accepted", logins.accepted.get());
         found.by("raftline_logins", "failed", logins.failed.get());
         found.set("raftline_passwords_hashed", logins.passwords_hashed.get());
@@ -210,7 +210,8 @@ impl Metrics {
     fn gather_requests(&self, found: &mut SampleSet) {
         let mut by_work: BTreeMap<[&str; 2], DistributionSnapshot> = BTreeMap::new();
         for counts in self.sources.admission.metrics.apis.iter() {
-            let (door, times) = (API_LABELS[counts.api_index], counts.times.snapshot());
+            let door = API_LABELS[counts.api_index];
+            let times = counts.times.snapshot();
             let work = WORKS
                 .iter()
                 .find(|(work, _)| *work == counts.work)
@@ -361,7 +362,8 @@ impl Metrics {
         for (reason, count) in counts.refusals.by_reason() {
             found.by("raftline_partition_refusals", reason, count);
         }
-        let (alive, mut round_trips) = (self.view.alive(), counts.round_trips());
+        let alive = self.view.alive();
+        let mut round_trips = counts.round_trips();
         let leads = |group| {
             self.view
                 .leader(group)

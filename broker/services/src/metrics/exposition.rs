@@ -23,8 +23,9 @@ pub enum ExpositionFormat {
 impl Metrics {
     pub async fn text(&self, format: ExpositionFormat) -> String {
         let gathered = Scrape(self.gather_metrics().await);
-        let (exemplars, mut registry, mut written) =
-            (gathered.exemplars(), Registry::default(), String::new());
+        let exemplars = gathered.exemplars();
+        let mut registry = Registry::default();
+        let mut written = String::new();
         registry.register_collector(Box::new(gathered));
         let written = match format {
             ExpositionFormat::Prometheus => {
@@ -43,7 +44,8 @@ fn with_exemplars(
     text: &str,
     exemplars: Vec<Option<(u128, Duration)>>,
 ) -> Result<String, fmt::Error> {
-    let (mut whole, mut exemplars) = (String::with_capacity(text.len()), exemplars.into_iter());
+    let mut whole = String::with_capacity(text.len());
+    let mut exemplars = exemplars.into_iter();
     for line in text.lines() {
         let is_bucket = line
             .split(['{', ' '])

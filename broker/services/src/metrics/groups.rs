@@ -67,7 +67,8 @@ pub(crate) async fn lags<'g>(
     groups: &'g [GroupListing],
 ) -> Vec<(&'g str, u64)> {
     let image = view.image();
-    let (mut committed, mut asked) = (Vec::new(), HashSet::new());
+    let mut committed = Vec::new();
+    let mut asked = HashSet::new();
     for group in groups {
         let fetch = OffsetFetch {
             group: group.group.clone(),

@@ -21,7 +21,8 @@ const GAUGES: [&str; 6] = [
 
 impl Metrics {
     pub(super) async fn gather_shares(&self, found: &mut SampleSet) {
-        let (shares, counts) = (&self.sources.shares, &self.sources.shares.counts);
+        let shares = &self.sources.shares;
+        let counts = &self.sources.shares.counts;
         for (event, count) in [
             ("acquired", &counts.acquired),
             ("accepted", &counts.accepted),
@@ -52,30 +53,25 @@ impl Metrics {
             .map(|(_, values)| values)
             .reduce(|mut total, values| {
                 // The first is the highest age.
-                total
-                    .iter_mut()
-                    .zip(values)
-                    .skip(1)
-                    .for_each(|(total, value)| *total += value);
+                for (total, value) in total.iter_mut().zip(values).skip(1) {
+                    *total += value;
+                }
                 total
             });
         for (group, values) in groups
             .into_iter()
             .chain(others.map(|values| (OTHERS.to_owned(), values)))
         {
-            GAUGES
-                .into_iter()
-                .zip(values)
-                .for_each(|(name, value)| found.by(name, &group, value));
+            for (name, value) in GAUGES.into_iter().zip(values) {
+                found.by(name, &group, value);
+            }
         }
     }
 
     async fn share_gauges(&self, group: String) -> Option<(String, [u64; GAUGES.len()])> {
         let description = self.sources.shares.describe(&group).await.ok()?;
-        let (statuses, now) = (
-            self.sources.shares.statuses(&description).await,
-            self.clock.now().wall,
-        );
+        let statuses = self.sources.shares.statuses(&description).await;
+        let now = self.clock.now().wall;
         let sum = |count: fn(&PartitionStatus) -> u32| {
             statuses.iter().map(|status| u64::from(count(status))).sum()
         };

@@ -9,14 +9,15 @@ use std::cmp::Reverse;
 
 impl Metrics {
     pub(super) async fn gather_partitions(&self, found: &mut SampleSet) {
-        let (image, outlook, own) = (
-            self.view.image(),
-            self.sources.liveness.snapshot(),
-            self.identity.node(),
-        );
-        let (mut topics, mut partitions) = (Vec::with_capacity(image.topics.len()), 0);
+        let image = self.view.image();
+        let outlook = self.sources.liveness.snapshot();
+        let own = self.identity.node();
+        let mut topics = Vec::with_capacity(image.topics.len());
+        let mut partitions = 0;
         for topic in image.topics.iter() {
-            let (mut leaderless, mut led, mut lacking) = (0, 0, 0);
+            let mut leaderless = 0;
+            let mut led = 0;
+            let mut lacking = 0;
             for record in &topic.partitions {
                 partitions += 1;
                 if partitions % PARTITIONS_AT_ONCE == 0 {
@@ -112,7 +113,8 @@ impl Metrics {
     }
 
     pub(super) async fn gather_sizes(&self, found: &mut SampleSet) {
-        let (shards, image) = (self.shards.sizes().await, self.view.image());
+        let shards = self.shards.sizes().await;
+        let image = self.view.image();
         let logs: foldhash::HashMap<GroupId, u64> = shards
             .iter()
             .flat_map(|it| it.logs.iter().copied())
@@ -161,9 +163,9 @@ impl Metrics {
         topics.retain(|(_, value)| *value > 0);
         topics.sort_by_key(|(_, value)| Reverse(*value));
         let (largest, others) = topics.split_at(topics.len().min(self.series_max));
-        largest
-            .iter()
-            .for_each(|(topic, value)| found.by(name, topic, *value));
+        for (topic, value) in largest.iter() {
+            found.by(name, topic, *value);
+        }
         found.by(name, OTHERS, others.iter().map(|(_, value)| value).sum());
     }
 }

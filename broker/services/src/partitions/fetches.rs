@@ -77,10 +77,8 @@ impl PartitionFetch {
                 before.batches.append(&mut more.batches);
                 before.aborted.append(&mut more.aborted);
             }
-            (more.batches, more.aborted) = (
-                std::mem::take(&mut before.batches),
-                std::mem::take(&mut before.aborted),
-            );
+            more.batches = std::mem::take(&mut before.batches);
+            more.aborted = std::mem::take(&mut before.aborted);
         }
         self.found = Some(more);
     }
@@ -130,7 +128,8 @@ impl Partitions {
         let mut all_wait = deadline.is_some();
         for (nth, read) in reads.iter_mut().enumerate() {
             if !asking.ask(nth, read, deadline) {
-                (read.found, all_wait) = (Some(Err(FetchError::Busy)), false);
+                read.found = Some(Err(FetchError::Busy));
+                all_wait = false;
             }
         }
         while all_wait && let Some((nth, reply)) = asking.next().await {
@@ -238,7 +237,8 @@ impl<'a> OutstandingFetches<'a> {
             ReadRoute::Here(served_by) => (served_by, read.bytes_max - read.bytes()),
             ReadRoute::Follower(_) => (ServedBy::Leader, 1),
         };
-        let (group, from) = (read.group, read.found_up_to().unwrap_or(read.from));
+        let group = read.group;
+        let from = read.found_up_to().unwrap_or(read.from);
         let fetch = Fetch {
             group,
             from,

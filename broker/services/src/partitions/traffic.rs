@@ -70,7 +70,8 @@ impl Traffic {
         else {
             return;
         };
-        let (mut records, mut bytes) = (0, 0);
+        let mut records = 0;
+        let mut bytes = 0;
         for batch in batches {
             records += u64::from(batch::record_count(batch));
             bytes += batch.len() as u64;
@@ -98,7 +99,8 @@ impl Traffic {
 
     /// Sums the partitions of each topic.
     pub(crate) fn by_topic(&self, image: &MetadataImage) -> BTreeMap<TopicId, Volume> {
-        let (mut found, flows) = (BTreeMap::new(), self.flows.read());
+        let mut found = BTreeMap::new();
+        let flows = self.flows.read();
         for topic in image.topics.iter() {
             for flow in topic
                 .partitions
@@ -106,10 +108,9 @@ impl Traffic {
                 .filter_map(|partition| flows.get(&partition.group))
             {
                 let total: &mut Volume = found.entry(topic.id).or_default();
-                flow.counts
-                    .iter()
-                    .zip(total)
-                    .for_each(|(count, total)| *total += count.get());
+                for (count, total) in flow.counts.iter().zip(total) {
+                    *total += count.get();
+                }
             }
         }
         found
@@ -131,7 +132,8 @@ mod tests {
 
     #[test]
     fn the_counters_of_a_deleted_topic_are_freed() {
-        let (traffic, mut image) = (Traffic::default(), MetadataImage::default());
+        let traffic = Traffic::default();
+        let mut image = MetadataImage::default();
         traffic.received((TopicId(1), GroupId(7)), 1, 10, Clock::start());
         traffic.received((TopicId(2), GroupId(8)), 1, 30, Clock::start());
         image.deleted_groups.insert(GroupId(7));

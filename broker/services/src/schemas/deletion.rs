@@ -30,7 +30,8 @@ impl SchemaRegistry {
         loop {
             let image = self.current(deadline).await?;
             let versions = versions_to_delete(&image.schemas, subject, which, deletion)?;
-            let (subject, numbers) = (subject.to_owned(), versions.clone());
+            let subject = subject.to_owned();
+            let numbers = versions.clone();
             let change = match deletion {
                 Deletion::Soft => SchemaChange::Delete {
                     subject: subject.clone(),

@@ -186,7 +186,8 @@ fn numbered(
     }
     let subject = qualified(context, &reference.subject);
     let latest = find(schemas, &subject, WhichVersion::Latest, Deleted::Excluded).map_err(|_| {
-        let (subject, name) = (&reference.subject, &reference.name);
+        let subject = &reference.subject;
+        let name = &reference.name;
         SchemaRefusal::InvalidSchema(format!(
             "the schema's reference '{name}' points to the subject '{subject}', which has no versions. \
              Register a schema under that subject first"

@@ -70,7 +70,8 @@ impl SchemaRegistry {
         if let Some(known) = self.names.0.lock().get(&named) {
             return Ok(known.clone());
         }
-        let (image, (_, message)) = (Arc::clone(image), written.clone());
+        let image = Arc::clone(image);
+        let (_, message) = written.clone();
         let read = move |_: &CancellationToken| {
             let language = Language::named(&schema.language)?;
             let others = referenced(&image.schemas, "", &schema.references).ok()?;

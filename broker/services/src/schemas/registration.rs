@@ -52,7 +52,9 @@ impl SchemaRegistry {
         loop {
             let image = self.current(deadline).await?;
             let permitted = check_mode(&image.schemas, subject, id.is_some());
-            let (at, name, asked) = (Arc::clone(&image), subject.to_owned(), Arc::clone(&wanted));
+            let at = Arc::clone(&image);
+            let name = subject.to_owned();
+            let asked = Arc::clone(&wanted);
             let forms = Arc::clone(&self.forms);
             let judge = move |cancelled: &CancellationToken| {
                 plan_registration(
@@ -75,7 +77,8 @@ impl SchemaRegistry {
                 }
                 Err(refusal) => permitted.and(Err(refusal)),
             }?;
-            let (subject, kept) = (subject.to_owned(), Arc::clone(&schema));
+            let subject = subject.to_owned();
+            let kept = Arc::clone(&schema);
             let change = SchemaChange::Register {
                 subject: subject.clone(),
                 version,
@@ -128,7 +131,8 @@ impl SchemaRegistry {
         deadline: Option<Monotonic>,
     ) -> Result<RegisteredSchema, SchemaRefusal> {
         let image = self.current(deadline).await?;
-        let (name, forms) = (subject.to_owned(), Arc::clone(&self.forms));
+        let name = subject.to_owned();
+        let forms = Arc::clone(&self.forms);
         let look = move |left: &CancellationToken| {
             let schemas = &image.schemas;
             let matcher = Matcher {

@@ -58,7 +58,8 @@ impl ShareGroups {
         };
         let mut state = handle.state.lock();
         handle.failure().map_or(Ok(()), Err)?;
-        let (now, settings) = (self.links.clock.now(), Arc::new(self.settings(handle)));
+        let now = self.links.clock.now();
+        let settings = Arc::new(self.settings(handle));
         let Some(mut queue) = Queue::open(
             now,
             handle.partition,
@@ -120,13 +121,15 @@ impl ShareGroups {
 
     /// Performs the queue's tasks, and returns the reason why it must stop.
     async fn run(self: &Arc<Self>, handle: &Arc<QueueHandle>) -> Failure {
-        let (mut tasks, mut completion, mut busy_at) =
-            (FuturesUnordered::new(), None, Instant::now());
+        let mut tasks = FuturesUnordered::new();
+        let mut completion = None;
+        let mut busy_at = Instant::now();
         let mut timer = Box::pin(sleep(SHARE_IDLE_TIME));
         loop {
             let read_bytes = self.queues.read_bytes();
             let wait = {
-                let (mut state, now) = (handle.state.lock(), self.links.clock.now());
+                let mut state = handle.state.lock();
+                let now = self.links.clock.now();
                 let Some(queue) = &mut state.queue else {
                     return not_leader();
                 };
@@ -206,7 +209,8 @@ impl ShareGroups {
         } else {
             Duration::ZERO
         };
-        let (began, lost_before) = (Instant::now(), pages_lost());
+        let began = Instant::now();
+        let lost_before = pages_lost();
         let mut batches = match self
             .fetch(
                 handle.raft_group,

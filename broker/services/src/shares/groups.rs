@@ -99,7 +99,8 @@ impl ShareGroups {
             .as_millis()
             .try_into()
             .unwrap_or(u32::MAX);
-        let (joins, operation) = (heartbeat.member_epoch == 0, Operation::Heartbeat(heartbeat));
+        let joins = heartbeat.member_epoch == 0;
+        let operation = Operation::Heartbeat(heartbeat);
         let answer = if joins {
             self.ask_creating(group, operation).await
         } else {
@@ -397,7 +398,8 @@ impl ShareGroups {
             operation: Some(Operation::List(Empty {})),
             ..Request::default()
         });
-        let (topic, mut groups) = (self.state_topic(), Vec::new());
+        let topic = self.state_topic();
+        let mut groups = Vec::new();
         let coordinators = topic
             .iter()
             .flat_map(|topic| &topic.partitions)

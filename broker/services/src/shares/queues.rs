@@ -54,9 +54,9 @@ pub(super) enum Phase {
 
 impl QueueState {
     pub fn wake_waiters(&mut self) {
-        self.waiters
-            .drain()
-            .for_each(|(_, waiter)| waiter.notify_one());
+        for (_, waiter) in self.waiters.drain() {
+            waiter.notify_one();
+        }
     }
 }
 
@@ -101,7 +101,8 @@ impl Queues {
 
     /// Stops a queue, and fails the requests that wait for it.
     pub fn close(&self, handle: &Arc<QueueHandle>, failure: Failure) {
-        let (key, mut queues) = ((handle.group.clone(), handle.partition), self.0.write());
+        let key = (handle.group.clone(), handle.partition);
+        let mut queues = self.0.write();
         if queues
             .get(&key)
             .is_none_or(|running| !Arc::ptr_eq(running, handle))
@@ -166,7 +167,8 @@ impl ShareGroups {
 
     /// Stops the queues of partitions that this broker no longer leads, and passes changed configs to the others.
     pub(super) async fn supervise_queues(self: Arc<Self>) {
-        let (mut changes, mut configs) = (self.links.view.changes(), Arc::default());
+        let mut changes = self.links.view.changes();
+        let mut configs = Arc::default();
         while let Some(Ok(())) = self.stop.run_until_cancelled(changes.changed()).await {
             let image = self.links.view.image();
             let is_reconfigured = !Arc::ptr_eq(&configs, &image.group_configs);
@@ -185,9 +187,9 @@ impl ShareGroups {
             tokio::time::sleep(SHARE_SUPERVISION_PAUSE).await;
         }
         let running: Vec<_> = self.queues.0.read().values().cloned().collect();
-        running
-            .iter()
-            .for_each(|handle| self.queues.close(handle, not_leader()));
+        for handle in running.iter() {
+            self.queues.close(handle, not_leader());
+        }
     }
 
     /// Returns a queue's settings. A record of the group's own dead-letter topic gets no dead letter, because it

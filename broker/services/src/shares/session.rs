@@ -109,7 +109,8 @@ impl ShareSession {
                 break (unsent, failures);
             }
         };
-        let (deadline, mut durable) = (Instant::now() + SHARE_COMMIT_WAIT, Vec::new());
+        let deadline = Instant::now() + SHARE_COMMIT_WAIT;
+        let mut durable = Vec::new();
         for records in unsent {
             if let Ok(Ok(())) = timeout_at(deadline, records.queue.committed(records.write)).await {
                 durable.push(records);
@@ -148,8 +149,9 @@ impl ShareSession {
         mut limits: AcquireLimits,
         deadline: Monotonic,
     ) -> (Vec<Unsent>, Vec<FetchResult>) {
-        let (mut unsent, mut failures, now) =
-            (Vec::new(), Vec::new(), self.shares.links.clock.now());
+        let mut unsent = Vec::new();
+        let mut failures = Vec::new();
+        let now = self.shares.links.clock.now();
         let first = self.state.lock().turn;
         for position in
             (first..first + partitions.len()).map(|position| position % partitions.len())

@@ -29,7 +29,9 @@ impl Tables {
             .then(|| cursor(arguments[1]).ok_or("ERR invalid cursor"))
             .transpose()?;
         let mut slot = cursor.map_or(0, |cursor| slot_of_cursor(cursor).unwrap_or(SLOTS));
-        let (mut replies, mut bytes, mut deadline) = (Vec::new(), 0, None);
+        let mut replies = Vec::new();
+        let mut bytes = 0;
+        let mut deadline = None;
         while slot < SLOTS {
             let region = table.map.owner(slot).clone();
             if scope(table.partition(region.partition)) {
@@ -42,8 +44,8 @@ impl Tables {
                         )
                     },
                 );
-                let (needs_leader, slots) =
-                    (route.needs_leader, Some(slots_message(&region.slots)));
+                let needs_leader = route.needs_leader;
+                let slots = Some(slots_message(&region.slots));
                 let commands = Commands {
                     steps: steps.into(),
                     is_resp3: false,
@@ -74,7 +76,9 @@ impl Tables {
 
 /// Builds one reply from the replies of all regions.
 fn combine(name: &[u8], replies: Vec<RedisReply>, protocol: Protocol) -> Bytes {
-    let (mut sum, mut keys, mut out) = (0, Vec::new(), ReplyWriter::new(protocol));
+    let mut sum = 0;
+    let mut keys = Vec::new();
+    let mut out = ReplyWriter::new(protocol);
     for reply in replies.into_iter().flat_map(|it| {
         if let RedisReply::Array(items) = it {
             items

@@ -67,10 +67,8 @@ impl RedisTable {
 
     /// Returns the route of a command, or `None` if the table is sharded and the keys have different slots.
     pub fn route(&self, command: &CommandSpec, arguments: &[&[u8]]) -> Option<Route> {
-        let (concerns_all_keys, needs_leader) = (
-            command.key_spec == KeySpec::All,
-            command.access != Access::Read,
-        );
+        let concerns_all_keys = command.key_spec == KeySpec::All;
+        let needs_leader = command.access != Access::Read;
         let keys = command.keys(arguments).take_while(|_| self.is_sharded);
         keys.map(|key| Route {
             slot: Some(slot_of(key)),
@@ -105,9 +103,9 @@ impl Pipeline {
     /// Adds a command or transaction, which is the concatenation of `parts`.
     pub fn push(&mut self, route: Route, parts: &[&[u8]]) {
         let start = self.encoded.len();
-        parts
-            .iter()
-            .for_each(|part| self.encoded.extend_from_slice(part));
+        for part in parts.iter() {
+            self.encoded.extend_from_slice(part);
+        }
         self.steps
             .push_back(Step::Waiting(start..self.encoded.len(), route));
     }
@@ -138,13 +136,11 @@ impl Pipeline {
 
     /// Answers all waiting steps with an error.
     pub fn fail(&mut self, text: &str) {
-        let (reply, waiting) = (error_reply(text), |step: &&mut Step| {
-            matches!(step, Step::Waiting(..))
-        });
-        self.steps
-            .iter_mut()
-            .filter(waiting)
-            .for_each(|step| *step = Step::Answered(reply.clone()));
+        let reply = error_reply(text);
+        let waiting = |step: &&mut Step| matches!(step, Step::Waiting(..));
+        for step in self.steps.iter_mut().filter(waiting) {
+            *step = Step::Answered(reply.clone());
+        }
         self.stalled_until = None;
     }
 
@@ -163,10 +159,8 @@ impl Pipeline {
 
     /// Groups the next steps by region. Returns each region's request with the indexes of its steps.
     fn requests(&self, table: &RedisTable) -> BTreeMap<PartitionIndex, (Commands, Vec<usize>)> {
-        let (mut batches, mut held_bytes) = (
-            BTreeMap::<_, (&RegionSlots, Vec<u8>, bool, Vec<usize>)>::new(),
-            0,
-        );
+        let mut batches = BTreeMap::<_, (&RegionSlots, Vec<u8>, bool, Vec<usize>)>::new();
+        let mut held_bytes = 0;
         for (index, step) in self.steps.iter().enumerate() {
             match step {
                 // Replies that wait for an earlier step must not pile up.
@@ -208,17 +202,19 @@ impl Pipeline {
             Ok(replies) => replies,
             Err(text) => {
                 let reply = error_reply(text);
-                indexes
-                    .iter()
-                    .for_each(|index| self.steps[*index] = Step::Answered(reply.clone()));
+                for index in indexes.iter() {
+                    self.steps[*index] = Step::Answered(reply.clone());
+                }
                 return indexes.len();
             }
         };
-        let (mut start, mut answered) = (0, 0);
+        let mut start = 0;
+        let mut answered = 0;
         for (index, end) in indexes.iter().zip(ends) {
             if (start + 1..=replies.len()).contains(&(end as usize)) {
                 self.steps[*index] = Step::Answered(replies.slice(start..end as usize));
-                (start, answered) = (end as usize, answered + 1);
+                start = end as usize;
+                answered = answered + 1;
             }
         }
         answered
@@ -312,7 +308,8 @@ impl Tables {
         partition: PartitionIndex,
         commands: Commands,
     ) -> Result<Replies, &'static str> {
-        let (group, may_write) = (table.partition(partition).group, commands.needs_leader);
+        let group = table.partition(partition).group;
+        let may_write = commands.needs_leader;
         match self
             .regions
             .ask(group, Operation::Commands(commands), None, Duration::ZERO)

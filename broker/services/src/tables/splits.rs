@@ -39,14 +39,12 @@ impl Tables {
 
     /// Runs until the broker stops.
     pub(super) async fn run_splits(self: Arc<Self>) {
-        let (mut changes, mut checks) =
-            (self.regions.view.changes(), interval(REGION_CHECK_INTERVAL));
+        let mut changes = self.regions.view.changes();
+        let mut checks = interval(REGION_CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut tasks, mut busy, warnings) = (
-            JoinSet::new(),
-            BTreeSet::new(),
-            Arc::new(LogLimit::once_in(REPEATED_LOG_INTERVAL)),
-        );
+        let mut tasks = JoinSet::new();
+        let mut busy = BTreeSet::new();
+        let warnings = Arc::new(LogLimit::once_in(REPEATED_LOG_INTERVAL));
         loop {
             let checks_sizes = tokio::select! {
                 () = self.stop.cancelled() => return,
@@ -58,12 +56,11 @@ impl Tables {
                 }
             };
             for (table, partition) in self.led_regions() {
-                let (group, split) = (
-                    table.partition(partition).group,
-                    table.map.split_of(partition).cloned(),
-                );
+                let group = table.partition(partition).group;
+                let split = table.map.split_of(partition).cloned();
                 if (checks_sizes || split.is_some()) && busy.insert(group) {
-                    let (tables, warnings) = (Arc::clone(&self), Arc::clone(&warnings));
+                    let tables = Arc::clone(&self);
+                    let warnings = Arc::clone(&warnings);
                     tasks.spawn(async move {
                         match split {
                             Some(split) => tables.carry_out(table, &split, &warnings).await,
@@ -82,7 +79,8 @@ impl Tables {
 
     /// Returns the regions of sharded tables that this broker leads.
     fn led_regions(&self) -> Vec<(Arc<RedisTable>, PartitionIndex)> {
-        let (mut running, mut last) = (self.regions.machines.running(), None);
+        let mut running = self.regions.machines.running();
+        let mut last = None;
         running.retain(|(_, group)| self.leader(*group) == Some(self.regions.own));
         running.sort();
         let region = |(name, group): (String, GroupId)| {
@@ -122,7 +120,8 @@ impl Tables {
         if let Err(why) = begun
             && warnings.admit(self.regions.clock.monotonic()).is_some()
         {
-            let (partition, bytes) = (self.regions.view.name_of(group), usage.bytes);
+            let partition = self.regions.view.name_of(group);
+            let bytes = usage.bytes;
             tracing::warn!(
                 partition,
                 bytes,
@@ -137,11 +136,9 @@ impl Tables {
     async fn carry_out(&self, table: Arc<RedisTable>, split: &Split, warnings: &LogLimit) {
         let [source, target] =
             [split.source, split.target].map(|partition| table.partition(partition).group);
-        let (partition, slot, clock) = (
-            self.regions.view.name_of(source),
-            split.slots.start,
-            self.regions.clock,
-        );
+        let partition = self.regions.view.name_of(source);
+        let slot = split.slots.start;
+        let clock = self.regions.clock;
         let target_index = split.target.0;
         tracing::info!(
             partition,
@@ -156,7 +153,8 @@ impl Tables {
                 it.topic.id == table.topic.id && it.map.split_of(split.source) == Some(split)
             })
         };
-        let (began, mut step) = (clock.monotonic(), SplitStep::probe());
+        let began = clock.monotonic();
+        let mut step = SplitStep::probe();
         while self.leader(source) == Some(self.regions.own) && is_running() {
             let ask = async |group, request| {
                 let answer = self.regions.ask(group, request, None, Duration::ZERO).await;

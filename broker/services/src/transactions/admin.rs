@@ -58,7 +58,8 @@ impl TransactionCoordinators {
         states: Vec<TransactionState>,
         reach: Reach,
     ) -> Result<Vec<TransactionListing>, TransactionError> {
-        let (request, mut found) = (TransactionRequest::List(states), Vec::new());
+        let request = TransactionRequest::List(states);
+        let mut found = Vec::new();
         let deadline = self.links.clock.after(TRANSACTION_REQUEST_TIMEOUT);
         if self.topic().is_none() && self.links.view.may_lack_topics(self.links.own) {
             return Err(TransactionError::Loading);

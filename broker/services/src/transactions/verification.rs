@@ -52,10 +52,8 @@ impl TransactionCoordinators {
         sender: TransactionalSender<'_>,
         partitions: &[Participant],
     ) -> Vec<Result<Precondition, Refusal<ProduceError>>> {
-        let (groups, producer): (Vec<GroupId>, _) = (
-            partitions.iter().map(|it| it.group).collect(),
-            sender.producer,
-        );
+        let groups: Vec<GroupId> = partitions.iter().map(|it| it.group).collect();
+        let producer = sender.producer;
         let check = |request, group| Event::CheckTransaction {
             request,
             group,

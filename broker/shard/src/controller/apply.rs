@@ -189,7 +189,8 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             id,
             is_deleted,
         } => {
-            let (id, is_deleted) = (*id, *is_deleted);
+            let id = *id;
+            let is_deleted = *is_deleted;
             image
                 .schemas
                 .set_version(subject, *version, SubjectVersion { id, is_deleted })?;
@@ -217,9 +218,9 @@ fn change_partitions(
         .iter()
         .filter_map(|topic| changed(topic, &change))
         .collect();
-    topics
-        .into_iter()
-        .for_each(|topic| image.topics.insert(topic));
+    for topic in topics {
+        image.topics.insert(topic);
+    }
 }
 
 /// Replaces the partition at `index` with its reassigned version.
@@ -314,7 +315,8 @@ mod tests {
     }
 
     fn placed_topic(replicas: Vec<u32>) -> MetadataRecord {
-        let (id, partitions) = (TopicId(2), placed(replicas));
+        let id = TopicId(2);
+        let partitions = placed(replicas);
         MetadataRecord::TopicCreated {
             id,
             name: "b".into(),

@@ -138,7 +138,8 @@ impl Controller {
         lost: &[(NodeId, Incarnation)],
         context: &mut Context<'_, '_, P>,
     ) -> Result<(), ControllerError> {
-        let (own, alive) = (context.node(), context.peers().alive());
+        let own = context.node();
+        let alive = context.peers().alive();
         let status = context.status().ok_or(ControllerError::Busy)?;
         let is_alone = status.is_majority(|node| node == own);
         // A power loss can keep the recovery's entry but lose the hard state that lets this replica vote again.
@@ -186,7 +187,8 @@ impl Controller {
     /// available.
     pub fn maintain_voters<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let Some(image) = &self.planned else { return };
-        let (situation, now) = (situation(image, context), context.now().monotonic);
+        let situation = situation(image, context);
+        let now = context.now().monotonic;
         if let Some(after) = context.config().timings.voter_replaced_after {
             let down = target_voters(situation)
                 .iter()
@@ -219,7 +221,8 @@ impl Controller {
         else {
             return;
         };
-        let (now, alive) = (context.now().monotonic, context.peers().alive());
+        let now = context.now().monotonic;
+        let alive = context.peers().alive();
         let mut long_down = match self.rebuild_check.take_if(|(due, _)| *due <= now) {
             Some((_, down)) => down,
             None if self.rebuild_check.is_some() => return,
@@ -288,10 +291,8 @@ impl Controller {
         }
         if self.planned().is_some_and(|image| image.cluster.is_none()) {
             let config = context.config();
-            let (id, name) = (
-                ClusterId(config.cluster_id_seed),
-                config.cluster_name.clone(),
-            );
+            let id = ClusterId(config.cluster_id_seed);
+            let name = config.cluster_name.clone();
             let feature_level = feature_levels::initial_level(
                 context.peers().alive(),
                 context.peers().conditions(),
@@ -310,7 +311,8 @@ impl Controller {
         &'a self,
         context: &'a Context<'_, '_, P>,
     ) -> Option<(&'a MetadataImage, &'a Membership)> {
-        let (image, members) = (self.planned()?, context.status()?.members());
+        let image = self.planned()?;
+        let members = context.status()?.members();
         recovery::is_under_way(image, members).then_some((image, members))
     }
 

@@ -131,7 +131,8 @@ mod tests {
             feature_level: now,
         };
         apply(&mut image, &cluster).expect("applies");
-        let (mut alive, mut conditions) = (BTreeSet::new(), BTreeMap::new());
+        let mut alive = BTreeSet::new();
+        let mut conditions = BTreeMap::new();
         for (node, known) in (1..).map(NodeId).zip(known) {
             let broker = BrokerRecord {
                 node,

@@ -105,7 +105,8 @@ impl ShareSettings {
 /// # Errors
 /// Returns the cause and the next step.
 pub fn check_dead_letter_topic(topic: &TopicImage) -> Result<(), String> {
-    let (name, key) = (&topic.name, DEAD_LETTERS_ENABLE.name);
+    let name = &topic.name;
+    let key = DEAD_LETTERS_ENABLE.name;
     if !topic
         .configs
         .get(key)
@@ -158,10 +159,8 @@ pub(super) fn alter(
     }
     let settings = ShareSettings::of(&configs);
     if settings.heartbeat_interval >= settings.session_timeout {
-        let (interval, timeout) = (
-            settings.heartbeat_interval.as_millis(),
-            settings.session_timeout.as_millis(),
-        );
+        let interval = settings.heartbeat_interval.as_millis();
+        let timeout = settings.session_timeout.as_millis();
         let (name, value, why) = if changes.contains_key(SESSION_TIMEOUT.name) {
             (
                 SESSION_TIMEOUT.name,

@@ -222,7 +222,8 @@ pub(super) fn check_capacity(
         .into_iter()
         .filter(|topic| image.topics.named(topic.name).is_none());
     for (node, asked) in asked {
-        let (held, max) = (image.topics.replicas_on(node), u64::from(max_of(node)));
+        let held = image.topics.replicas_on(node);
+        let max = u64::from(max_of(node));
         let kept = missing
             .clone()
             .map(|topic| u64::from(topic.partitions))

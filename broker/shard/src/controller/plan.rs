@@ -298,7 +298,8 @@ fn add_partitions(
         return Ok((Vec::new(), ControllerReply::Done));
     }
     if total < now || total > limits::PARTITIONS_MAX {
-        let (min, max) = (now, limits::PARTITIONS_MAX);
+        let min = now;
+        let max = limits::PARTITIONS_MAX;
         return Err(ControllerError::InvalidPartitions {
             asked: total,
             min,

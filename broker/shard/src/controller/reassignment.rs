@@ -376,7 +376,8 @@ mod tests {
         image: &mut MetadataImage,
         plan: impl Fn(Situation<'_>) -> Plan,
     ) -> Result<usize, ControllerError> {
-        let (alive, conditions) = (BTreeSet::new(), BTreeMap::new());
+        let alive = BTreeSet::new();
+        let conditions = BTreeMap::new();
         let defaults = TopicDefaults::default();
         let quorum = Quorum::default();
         let planned = plan(Situation {
@@ -387,9 +388,9 @@ mod tests {
             quorum,
         });
         let (records, _) = planned?;
-        records
-            .iter()
-            .for_each(|record| apply(image, record).expect("applies"));
+        for record in records.iter() {
+            apply(image, record).expect("applies");
+        }
         Ok(records.len())
     }
 

@@ -73,7 +73,8 @@ pub(super) fn recover_partition(
             changes.former.insert(place, survivor);
         }
     }
-    (changes.before, changes.wish) = (vec![survivor], wish + 1);
+    changes.before = vec![survivor];
+    changes.wish = wish + 1;
     changes.recovery = Some(UnsafeRecovery {
         epoch: epoch + 1,
         term,

@@ -141,7 +141,8 @@ fn register(
     check_memory(schemas, added_bytes)?;
     let mut records = Vec::new();
     if taken.is_none() {
-        let (context, schema) = (context.to_owned(), Arc::clone(schema));
+        let context = context.to_owned();
+        let schema = Arc::clone(schema);
         records.push(MetadataRecord::Schema {
             context,
             id,

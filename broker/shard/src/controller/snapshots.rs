@@ -99,7 +99,8 @@ pub(super) fn apply_entry(
         TailBody::Metadata(_) | TailBody::Plain | TailBody::Data(_) | TailBody::Command(_) => {}
     }
     if follows {
-        (image.applied, image.term) = (entry.id.index, entry.id.term);
+        image.applied = entry.id.index;
+        image.term = entry.id.term;
     }
 }
 
@@ -256,7 +257,9 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
     let topics = image.topics.iter().flat_map(|topic| topic_records(topic));
     let schemas = schema_records(&image.schemas);
     let access = image.access.records().map(MetadataRecord::Access);
-    let (mut parts, mut records, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut records = Vec::new();
+    let mut bytes = 0;
     let mut close = |records: &mut Vec<MetadataRecord>, is_last| {
         let part = u32::try_from(parts.len()).unwrap_or(u32::MAX);
         parts.push(SnapshotPart {
@@ -412,7 +415,8 @@ pub fn restored(
         topics: before.topics.clone(),
         ..MetadataImage::default()
     };
-    (image.applied, image.term) = (before.applied, before.term);
+    image.applied = before.applied;
+    image.term = before.term;
     let mut topics = Vec::new();
     for record in parts.iter().flat_map(|part| part.records.iter()) {
         match record {
@@ -535,7 +539,8 @@ mod tests {
     /// Returns a metadata history that uses many record types.
     fn history(topics: u64) -> Vec<MetadataRecord> {
         let broker = |node| {
-            let (node, incarnation) = (NodeId(node), Incarnation(7));
+            let node = NodeId(node);
+            let incarnation = Incarnation(7);
             MetadataRecord::Broker(BrokerRecord {
                 node,
                 incarnation,
@@ -636,7 +641,8 @@ mod tests {
     #[test]
     fn restoring_a_snapshot_gives_the_same_image_as_replaying_the_log() {
         for topics in [4, 40_000] {
-            let (mut image, mut snapshots) = (MetadataImage::default(), Snapshots::default());
+            let mut image = MetadataImage::default();
+            let mut snapshots = Snapshots::default();
             folded(
                 &mut image,
                 &mut snapshots,
@@ -661,7 +667,8 @@ mod tests {
                 TailBody::Metadata(vec![topic(topics + 1, 2)]),
             ));
             folded(&mut image, &mut snapshots, &entries);
-            let (mut late, mut its) = (MetadataImage::default(), Snapshots::default());
+            let mut late = MetadataImage::default();
+            let mut its = Snapshots::default();
             folded(&mut late, &mut its, &entries);
             assert_eq!(
                 (late.applied, late.topics.len() as u64),
@@ -695,7 +702,8 @@ mod tests {
             })
             .collect();
         let read = |entries: &[(u64, u64, usize)]| {
-            let (mut late, mut snapshots) = (MetadataImage::default(), Snapshots::default());
+            let mut late = MetadataImage::default();
+            let mut snapshots = Snapshots::default();
             for &(term, index, nth) in entries {
                 let part = TailBody::Snapshot(pieces[nth].clone());
                 folded(&mut late, &mut snapshots, &[entry(term, index, part)]);

@@ -17,7 +17,9 @@ pub(super) fn plan(
     (slot, phase): (u16, SplitPhase),
     place: impl FnOnce() -> Result<Vec<PartitionRecord>, ControllerError>,
 ) -> Plan {
-    let (id, name, mut map) = (topic.id, &topic.name, RegionMap::of(&topic.configs));
+    let id = topic.id;
+    let name = &topic.name;
+    let mut map = RegionMap::of(&topic.configs);
     let refuse = |why| Err(ControllerError::InvalidSplit { why });
     if TableKind::of(&topic.configs) != Some(TableKind::ShardedRedis) {
         return refuse(format!(

@@ -115,9 +115,8 @@ mod tests {
 
     #[test]
     fn a_burst_counts_for_one_more_second() {
-        let (mut rate, at) = (ProduceRate::default(), |millis| {
-            Monotonic::ZERO + Duration::from_millis(millis)
-        });
+        let mut rate = ProduceRate::default();
+        let at = |millis| Monotonic::ZERO + Duration::from_millis(millis);
         let counts = [0, 10, 20, 1000, 1900, 2000, 5000].map(|millis| rate.count(at(millis)));
         assert_eq!(counts, [1, 2, 3, 3, 3, 2, 1]);
     }

@@ -158,7 +158,8 @@ impl Group {
             ));
         }
         for pair in entries.windows(2) {
-            let (expected, found) = (pair[0].header.next_offset(), pair[1].header.base_offset);
+            let expected = pair[0].header.next_offset();
+            let found = pair[1].header.base_offset;
             if expected != found {
                 return Err(ShardAlarm::OffsetGap {
                     entry: pair[1].header.id,

@@ -148,8 +148,9 @@ impl Group {
         let Stage::Open(raft) = &self.stage else {
             return;
         };
-        let (group, applied, high_watermark) =
-            (self.id, self.tail.applied(), self.tail.high_watermark());
+        let group = self.id;
+        let applied = self.tail.applied();
+        let high_watermark = self.tail.high_watermark();
         self.barriers.retain(|barrier| {
             let outcome = match barrier.is_passed(raft, applied) {
                 true => Ok((Assurance::ReadIndex, high_watermark)),

@@ -149,7 +149,8 @@ impl Group {
     /// Sends a corrupt replica's requests to the other replicas when they are due. After a completed repair, tells the
     /// other replicas that this replica is back online.
     pub fn tick_repair<P>(&mut self, turn: &mut Turn<'_, P>) {
-        let (now, wait) = (turn.now.monotonic, turn.config.timings.election_max);
+        let now = turn.now.monotonic;
+        let wait = turn.config.timings.election_max;
         if let Stage::Open(raft) = &self.stage
             && self.reopened.take_if(|due| *due <= now).is_some()
             && raft.leader().is_none()
@@ -164,7 +165,8 @@ impl Group {
         {
             return;
         }
-        let (group, others) = (self.id, self.others_up(turn));
+        let group = self.id;
+        let others = self.others_up(turn);
         let Some(healing) = self.repair_progress() else {
             return;
         };

@@ -69,12 +69,14 @@ impl Shipment {
         paced: &[NodeId],
         turn: &mut Turn<'_, P>,
     ) -> u64 {
-        let (now, peer) = (turn.now.monotonic, self.to);
+        let now = turn.now.monotonic;
+        let peer = self.to;
         let is_overdue = self.resend_at.take_if(|at| *at <= now).is_some();
         self.timeouts += u32::from(is_overdue);
         self.paced_until = None;
         if self.failures.max(self.timeouts) > SHIPPING_FAILURES_MAX {
-            (self.phase, self.resend_at) = (ShipmentPhase::GivenUp, None);
+            self.phase = ShipmentPhase::GivenUp;
+            self.resend_at = None;
         }
         let mut give = |order| turn.effects.push(Effect::Ship { group, peer, order });
         if matches!(self.phase, ShipmentPhase::Unlisted) {
@@ -138,7 +140,8 @@ impl Group {
         let Stage::Open(raft) = &self.stage else {
             return false;
         };
-        let (term, previous) = (raft.term(), raft.start().previous.index);
+        let term = raft.term();
+        let previous = raft.start().previous.index;
         if from != previous.next()
             || raft.commit() <= from
             || self.is_witness(to)
@@ -245,9 +248,11 @@ impl Group {
         else {
             return;
         };
-        (progress.stored, progress.is_in_flight) = (bytes.min(chunk.segment.bytes), false);
+        progress.stored = bytes.min(chunk.segment.bytes);
+        progress.is_in_flight = false;
         shipment.failures += u32::from(bytes <= chunk.at);
-        (shipment.timeouts, shipment.resend_at) = (0, None);
+        shipment.timeouts = 0;
+        shipment.resend_at = None;
     }
 
     /// Returns how many bytes of copied segment files a follower has stored.

@@ -77,9 +77,11 @@ impl Tail {
     /// Discards all entries and restarts at `start`, which the leader guarantees to be committed. The applied index
     /// never decreases.
     pub fn reset(&mut self, start: LogStart) {
-        let (applied, trimmed_to) = (self.applied.max(start.previous.index), self.trimmed_to);
+        let applied = self.applied.max(start.previous.index);
+        let trimmed_to = self.trimmed_to;
         self.begin(start);
-        (self.applied, self.trimmed_to) = (applied, trimmed_to);
+        self.applied = applied;
+        self.trimmed_to = trimmed_to;
     }
 
     /// Skips the entries before `header`, which were left out when the log was replayed at startup. They are committed,
@@ -87,7 +89,8 @@ impl Tail {
     pub fn skip_to(&mut self, header: &EntryHeader) {
         if self.pending.is_empty() && header.id.index > self.last.index.next() {
             self.applied = Index(header.id.index.get() - 1);
-            (self.last.index, self.end_offset) = (self.applied, header.base_offset);
+            self.last.index = self.applied;
+            self.end_offset = header.base_offset;
         }
     }
 

@@ -254,7 +254,8 @@ fn stuck_after(vitals: impl Fn(u64) -> ([ShardVitals; 2], Option<u64>, Option<u6
     let mut tested = Tested::new();
     for ms in (0..10_000).step_by(100) {
         let (shards, synced, probe) = vitals(ms);
-        let (synced, probe) = (synced.map(at), probe.map(at));
+        let synced = synced.map(at);
+        let probe = probe.map(at);
         tested.pulse.tick(
             now(ms),
             Vitals {

@@ -166,7 +166,9 @@ impl Topics {
 impl FromIterator<Arc<TopicImage>> for Topics {
     fn from_iter<I: IntoIterator<Item = Arc<TopicImage>>>(topics: I) -> Self {
         let mut all = Self::default();
-        topics.into_iter().for_each(|topic| all.insert(topic));
+        for topic in topics {
+            all.insert(topic);
+        }
         all
     }
 }
@@ -206,7 +208,8 @@ mod tests {
             changes: None,
         };
         let partitions = replicas.iter().map(partition).collect();
-        let (name, configs) = (format!("topic-{id}"), BTreeMap::new());
+        let name = format!("topic-{id}");
+        let configs = BTreeMap::new();
         Arc::new(TopicImage::new(TopicId(id), name, partitions, configs))
     }
 
@@ -246,7 +249,9 @@ mod tests {
         let change = |topics: &mut Topics, nth: u64| {
             topics.insert(topic(1, [&[&[1][..]][..], &[&[2]]][(nth % 2) as usize]))
         };
-        (0..CHANGES_KEPT).for_each(|nth| change(&mut topics, nth));
+        for nth in 0..CHANGES_KEPT {
+            change(&mut topics, nth);
+        }
         assert_eq!(
             topics.changed_since(&first),
             ids(&[1]),

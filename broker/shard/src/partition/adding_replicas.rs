@@ -76,7 +76,8 @@ impl Partition {
         if context.status().is_none_or(|status| status.is_voter(to)) {
             return true;
         }
-        let (rule, tail) = (self.compaction.rule(), context.tail());
+        let rule = self.compaction.rule();
+        let tail = context.tail();
         let lets_more_go = |body: &TailBody| matches!(body, TailBody::Command(Command::Compact { tombstones_before, .. }) if *tombstones_before > rule.tombstones_before);
         if !self.compaction.has_dropped_tombstones()
             || tail.pending().any(|entry| lets_more_go(&entry.body))

@@ -136,7 +136,8 @@ impl Compaction {
 
     /// Schedules an early check of whether to compact, after an election or a config change.
     pub fn check_soon(&mut self) {
-        (self.bytes_seen, self.due) = (None, Monotonic::ZERO);
+        self.bytes_seen = None;
+        self.due = Monotonic::ZERO;
     }
 }
 
@@ -212,7 +213,8 @@ impl Partition {
         if let Some(rule) = compaction.next_job(context.now().monotonic, durable) {
             let end_offset = compaction.ordered.unwrap_or_default().end_offset;
             compaction.work = JobState::Running { end_offset };
-            let (group, aborted) = (context.id(), self.transactions.aborted_below(end_offset));
+            let group = context.id();
+            let aborted = self.transactions.aborted_below(end_offset);
             context.effect(Effect::Compact {
                 group,
                 rule,
@@ -227,7 +229,9 @@ impl Partition {
         if let JobState::Running { end_offset } = compaction.work {
             self.transactions.forget_aborted_below(end_offset);
         }
-        (compaction.work, compaction.waited, compaction.done) = (JobState::Idle, None, Some(rule));
+        compaction.work = JobState::Idle;
+        compaction.waited = None;
+        compaction.done = Some(rule);
     }
 
     /// Schedules a retry, with backoff, of a failed job. The log is unchanged.
@@ -260,7 +264,8 @@ impl Partition {
     pub fn survey<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let due = context.now().monotonic + context.config().timings.retention_interval;
         self.compaction.bytes_seen = Some(self.committed_bytes);
-        (self.compaction.due, self.compaction.again) = (due, None);
+        self.compaction.due = due;
+        self.compaction.again = None;
         let group = context.id();
         context.effect(Effect::Survey { group });
     }
@@ -273,7 +278,8 @@ impl Partition {
         if context.admission().draining || !self.settings.cleanup.compacts() {
             return;
         }
-        let (now, tail) = (context.now(), context.tail());
+        let now = context.now();
+        let tail = context.tail();
         let soon = now.monotonic + context.config().timings.retention_interval;
         let under_way = tail
             .pending()

@@ -127,7 +127,8 @@ impl Partition {
     /// `up_to`.
     pub fn trim_files<P>(&self, up_to: Index, context: &mut Context<'_, '_, P>) {
         if let Some(below) = deleted_below(context.tail()) {
-            let (group, reason) = (context.id(), Some(self.retention.reason));
+            let group = context.id();
+            let reason = Some(self.retention.reason);
             let kept_from = self.kept_from(context.tail());
             context.effect(Effect::Trim {
                 group,

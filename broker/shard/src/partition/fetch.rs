@@ -97,7 +97,8 @@ impl WaitPolicy {
     /// Returns a function that decides, from a fetch's deadline, whether the fetch may still wait. No fetch waits while
     /// the broker is stopping.
     pub fn now<P>(context: &Context<'_, '_, P>) -> impl Fn(Monotonic) -> Self + use<P> {
-        let (now, draining) = (context.now().monotonic, context.admission().draining);
+        let now = context.now().monotonic;
+        let draining = context.admission().draining;
         move |deadline| {
             if deadline <= now || draining {
                 Self::Answer
@@ -186,10 +187,8 @@ impl Partition {
             bytes_min: want.bytes_min.min(want.bytes_max).min(FETCH_BYTES_MAX),
             ..want
         };
-        let (last_stable_offset, end) = (
-            self.last_stable_offset(tail),
-            self.readable_end(want.isolation, tail),
-        );
+        let last_stable_offset = self.last_stable_offset(tail);
+        let end = self.readable_end(want.isolation, tail);
         if want.from < end {
             let (up_to, aborted) = match want.isolation {
                 Isolation::ReadUncommitted => (end, Box::default()),

@@ -84,7 +84,8 @@ impl InSync {
         let behind: Vec<(NodeId, u64)> = behind.collect();
         let behind =
             (self.behind.as_ref() != Some(&behind)).then(|| self.behind.insert(behind).clone());
-        let (mut in_sync, mut settled) = (BTreeSet::from([own]), true);
+        let mut in_sync = BTreeSet::from([own]);
+        let mut settled = true;
         for (seen, (_, follower)) in followers.iter().zip(&mut self.followers) {
             settled &= seen.matched >= last;
             if !seen.alive {

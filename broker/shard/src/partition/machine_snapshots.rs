@@ -111,8 +111,8 @@ impl Partition {
             context.effect(refuse(request, why));
             return;
         }
-        let (base_offset, start_offset) =
-            (context.tail().end_offset(), context.tail().start_offset());
+        let base_offset = context.tail().end_offset();
+        let start_offset = context.tail().start_offset();
         let command = Command::MachineSnapshot {
             part,
             is_last,

@@ -180,10 +180,8 @@ impl Partition {
             context.effect(question.refuse(why));
             return;
         };
-        let (now, waits) = (
-            context.now().monotonic,
-            context.config().timings.election_max * 2,
-        );
+        let now = context.now().monotonic;
+        let waits = context.config().timings.election_max * 2;
         let deadline = match question {
             // Wait less than an offset query does, because the request's other partitions wait for this answer.
             LeaderQuery::Fetch(want) => (now + waits / 2).max(want.deadline),
@@ -202,7 +200,8 @@ impl Partition {
     /// Answers the queries for which a majority has confirmed that this replica still leads, once it knows the commit
     /// index.
     pub fn answer_queries<P>(&mut self, context: &mut Context<'_, '_, P>) {
-        let (group, policy) = (context.id(), WaitPolicy::now(context));
+        let group = context.id();
+        let policy = WaitPolicy::now(context);
         let Ok((status, tail, effects)) = context.read_access() else {
             return;
         };
@@ -258,7 +257,8 @@ impl Partition {
             reply: Reply::Offset(Ok(offset)),
         };
         let find = |by| {
-            let (from, up_to) = (tail.start_offset(), tail.high_watermark());
+            let from = tail.start_offset();
+            let up_to = tail.high_watermark();
             Effect::FindOffset {
                 request,
                 group,

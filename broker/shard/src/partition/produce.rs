@@ -89,8 +89,8 @@ impl Partition {
                 )
             }
             Admission::Append => {
-                let (base_offset, max_timestamp) =
-                    (context.tail().end_offset(), request.batch.max_timestamp);
+                let base_offset = context.tail().end_offset();
+                let max_timestamp = request.batch.max_timestamp;
                 let start_offset = context.tail().start_offset();
                 let receipt = Receipt {
                     base_offset,
@@ -174,7 +174,8 @@ impl Partition {
 
     /// Checks a batch against the state of its producer.
     fn judge_producer(&self, request: &ProduceRequest, term: Term) -> Admission {
-        let (batch, precondition) = (&request.batch, request.precondition);
+        let batch = &request.batch;
+        let precondition = request.precondition;
         let Some(stamp) = batch.producer else {
             return Admission::Append;
         };

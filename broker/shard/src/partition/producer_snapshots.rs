@@ -113,8 +113,10 @@ impl Partition {
 
     /// Records when the last applied entry was reached. These times determine when idle idempotent producers expire.
     pub fn note_producer_age<P>(&mut self, context: &Context<'_, '_, P>) {
-        let (tail, now) = (context.tail(), context.now().monotonic);
-        let (index, end_offset) = (tail.applied(), tail.high_watermark());
+        let tail = context.tail();
+        let now = context.now().monotonic;
+        let index = tail.applied();
+        let end_offset = tail.high_watermark();
         self.producer_ages.note(
             Mark {
                 index,

@@ -34,7 +34,9 @@ pub(crate) struct RetentionState {
 
 impl Default for RetentionState {
     fn default() -> Self {
-        let (bytes_seen, due, held) = (None, Monotonic::ZERO, PendingTrim::No);
+        let bytes_seen = None;
+        let due = Monotonic::ZERO;
+        let held = PendingTrim::No;
         Self {
             bytes_seen,
             due,
@@ -47,7 +49,8 @@ impl Default for RetentionState {
 impl RetentionState {
     /// Schedules an early retention check, after an election or a config change.
     pub fn check_soon(&mut self) {
-        (self.bytes_seen, self.due) = (None, Monotonic::ZERO);
+        self.bytes_seen = None;
+        self.due = Monotonic::ZERO;
     }
 }
 
@@ -88,10 +91,8 @@ impl Partition {
         let is_due =
             |at: Option<Monotonic>| at.is_some_and(|at| at <= now || look == CleanupScope::All);
         let group = context.group();
-        let (retain, survey) = (
-            is_due(self.retention_due(group)),
-            is_due(self.compaction_due(group)),
-        );
+        let retain = is_due(self.retention_due(group));
+        let survey = is_due(self.compaction_due(group));
         if retain {
             self.retain(context);
         }
@@ -139,8 +140,10 @@ impl Partition {
         let Some(status) = context.status() else {
             return;
         };
-        let (leads, commit) = (status.leads(), status.commit);
-        let (group, now) = (context.id(), context.now());
+        let leads = status.leads();
+        let commit = status.commit;
+        let group = context.id();
+        let now = context.now();
         let settings = &self.settings;
         let slowest = match (settings.retention_bytes, deleted_below(context.tail())) {
             (None, None) => settings.retention_ms.map_or(Duration::ZERO, age_interval),
@@ -159,7 +162,8 @@ impl Partition {
                     .is_clock_trusted(context.node(), now, timings)
             });
             let older_than = by_age.map(|ms| Timestamp(now.wall.get().saturating_sub(ms)));
-            let (bytes_max, up_to) = (settings.retention_bytes, commit.next());
+            let bytes_max = settings.retention_bytes;
+            let up_to = commit.next();
             if older_than.is_some() || bytes_max.is_some() {
                 context.effect(Effect::FindExpired {
                     group,

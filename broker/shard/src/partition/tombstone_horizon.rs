@@ -62,11 +62,9 @@ mod tests {
 
     #[test]
     fn an_entry_after_the_sample_is_reached_in_two_steps() {
-        let (mut horizon, timings, start) = (
-            TombstoneHorizon::default(),
-            Timings::default(),
-            Monotonic::ZERO,
-        );
+        let mut horizon = TombstoneHorizon::default();
+        let timings = Timings::default();
+        let start = Monotonic::ZERO;
         horizon.advance(Some(Index(3)), start, &timings);
         assert_eq!(horizon.next_step(Index(9)), None, "a replica lags");
         assert_eq!(

@@ -63,10 +63,8 @@ impl Shard {
         if self.drain.is_some() {
             return;
         }
-        let (limit, next) = (
-            now.monotonic + self.config.timings.drain_limit,
-            now.monotonic,
-        );
+        let limit = now.monotonic + self.config.timings.drain_limit;
+        let next = now.monotonic;
         let untouched = Some(GroupId::COORDINATOR);
         self.drain = Some(Drain::Waiting(Window {
             limit,

@@ -127,7 +127,8 @@ impl Shard {
                 }
             }
             Event::WriteSnapshot(write) => {
-                let (request, feature_level) = (write.request, self.image.feature_level);
+                let request = write.request;
+                let feature_level = self.image.feature_level;
                 if !self.with_partition(now, write.group, effects, |partition, context| {
                     partition.write_snapshot(write, feature_level, context);
                 }) {

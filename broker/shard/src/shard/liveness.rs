@@ -35,7 +35,8 @@ impl Shard {
             self.on_broker_healthy(now);
         }
         for id in shared {
-            let (before, after) = (was.reaches(node, id), self.peers.reaches(node, id));
+            let before = was.reaches(node, id);
+            let after = self.peers.reaches(node, id);
             if node == self.config.node {
                 // This shard's thread is running, since it received the event, so its disk must be stuck. It cannot
                 // lead reliably.

@@ -243,7 +243,8 @@ impl Shard {
         index: PartitionIndex,
         partition: &PartitionRecord,
     ) -> Option<Effect<P>> {
-        let (node, wish) = (self.config.node, partition.changes.as_ref()?.wish);
+        let node = self.config.node;
+        let wish = partition.changes.as_ref()?.wish;
         let report = RebuildStep {
             id: topic.id,
             index,

@@ -176,7 +176,9 @@ impl RegionMap {
             regions: regions.collect(),
             splits: Vec::new(),
         };
-        numbered(true).for_each(|(target, (slot, _))| map.add_split(target, *slot));
+        for (target, (slot, _)) in numbered(true) {
+            map.add_split(target, *slot);
+        }
         map
     }
 }

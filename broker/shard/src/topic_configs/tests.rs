@@ -368,10 +368,8 @@ fn timestamps_are_bounded_only_if_a_limit_is_set() {
     let taken = |entries: &[(&str, &str)]| {
         valid_timestamp_range(&configs(entries), now).map(|(first, last)| (first.get(), last.get()))
     };
-    let (before, after) = (
-        "message.timestamp.before.max.ms",
-        "message.timestamp.after.max.ms",
-    );
+    let before = "message.timestamp.before.max.ms";
+    let after = "message.timestamp.after.max.ms";
     assert_eq!(taken(&[]), None);
     assert_eq!(taken(&[(after, "9223372036854775807")]), None);
     assert_eq!(

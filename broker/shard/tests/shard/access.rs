@@ -39,7 +39,9 @@ fn acl(line: &str) -> AccessRecord {
 
 fn with(lines: &str) -> Access {
     let mut access = Access::default();
-    lines.split(", ").for_each(|line| access.apply(&acl(line)));
+    for line in lines.split(", ") {
+        access.apply(&acl(line));
+    }
     access
 }
 
@@ -155,9 +157,9 @@ fn change(image: &mut MetadataImage, changes: &[AccessRecord]) -> Result<(), Str
         &ControllerCommand::ChangeAccess(changes.to_vec()),
     )
     .map_err(|error| error.to_string())?;
-    records
-        .iter()
-        .for_each(|record| apply(image, record).unwrap());
+    for record in records.iter() {
+        apply(image, record).unwrap();
+    }
     Ok(())
 }
 

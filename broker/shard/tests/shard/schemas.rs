@@ -61,11 +61,13 @@ impl World {
     }
 
     fn decide(&mut self, judged: BTreeMap<String, SubjectImage>, change: SchemaChange) -> Decided {
-        let (alive, conditions) = (BTreeSet::new(), BTreeMap::new());
+        let alive = BTreeSet::new();
+        let conditions = BTreeMap::new();
         let defaults = TopicDefaults::default();
         // An import from another registry specifies the schemas' ids.
         let is_copied = matches!(change, SchemaChange::Register { id: Some(_), .. });
-        let (image, quorum) = (&self.image, Quorum::default());
+        let image = &self.image;
+        let quorum = Quorum::default();
         let situation = Situation {
             image,
             alive: &alive,

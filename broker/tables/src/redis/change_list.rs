@@ -77,7 +77,8 @@ impl ChangeList {
     pub fn push(&mut self, record: &RegionRecord) {
         match &record.0 {
             RegionUpdate::Summary(summary) if self.has_gap => {
-                (self.sequence, self.has_gap) = (summary.sequence, false);
+                self.sequence = summary.sequence;
+                self.has_gap = false;
                 self.restart();
             }
             RegionUpdate::Summary(_) => {}

@@ -284,13 +284,12 @@ impl Database {
             summary,
         }: Savepoint,
     ) {
-        self.pending
-            .inverses
-            .drain(changes..)
-            .rev()
-            .for_each(|inverse| drop(self.store.apply(&inverse)));
+        for inverse in self.pending.inverses.drain(changes..).rev() {
+            drop(self.store.apply(&inverse));
+        }
         self.pending.changes.truncate(changes);
-        (self.pending.cost, self.store.summary) = (cost, summary);
+        self.pending.cost = cost;
+        self.store.summary = summary;
     }
 
     /// Fails the transactions that watch a key which has changed since the savepoint.
@@ -298,7 +297,9 @@ impl Database {
         let keys = self.pending.changes[since.changes..]
             .iter()
             .filter_map(CellChange::key);
-        keys.for_each(|key| self.watches.touch(key.position));
+        for key in keys {
+            self.watches.touch(key.position);
+        }
         if self.store.summary.epoch != since.summary.epoch {
             self.watches.touch_existing();
         }
@@ -306,7 +307,8 @@ impl Database {
 
     /// Takes the pending changes for the log. Returns `None` if nothing has changed.
     pub fn seal(&mut self) -> Option<ChangeSet> {
-        let (digest, summary) = (self.store.digest(), &mut self.store.summary);
+        let digest = self.store.digest();
+        let summary = &mut self.store.summary;
         if self.pending.changes.is_empty() && *summary == self.sealed {
             return None;
         }

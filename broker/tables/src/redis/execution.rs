@@ -54,7 +54,9 @@ impl Region {
             Protocol::Resp2
         };
         let mut out = ReplyWriter::bounded(protocol, REPLY_BYTES_MAX);
-        let (mut rest, mut arguments, mut ends) = (&request.steps[..], Vec::new(), Vec::new());
+        let mut rest = &request.steps[..];
+        let mut arguments = Vec::new();
+        let mut ends = Vec::new();
         while out.position() < REQUEST_OUTPUT_BYTES
             && self.db.pending_cost() < REQUEST_OUTPUT_BYTES as u64
             && let Some(after) = split_command(rest, &mut arguments)
@@ -93,8 +95,9 @@ impl Region {
         if !self.prepare(request, step)? {
             return Ok(());
         }
-        let (savepoint, bytes_before, start) =
-            (self.db.savepoint(), self.db.store.bytes(), out.position());
+        let savepoint = self.db.savepoint();
+        let bytes_before = self.db.store.bytes();
+        let start = out.position();
         self.db.begin_step();
         let done = match step {
             [(first, watched), queued @ ..] if first.name == commands::EXEC.name => {
@@ -127,9 +130,9 @@ impl Region {
             if !slot_of_cursor(position).is_some_and(|slot| owned.contains(&slot)) {
                 return Ok(false);
             }
-            self.leader
-                .iter_mut()
-                .for_each(|leader| leader.note_read(Some(position)));
+            for leader in self.leader.iter_mut() {
+                leader.note_read(Some(position));
+            }
         }
         let reads_all_keys = step
             .iter()
@@ -138,9 +141,9 @@ impl Region {
             if request.slots != Some(slots_message(&owned)) {
                 return Ok(false);
             }
-            self.leader
-                .iter_mut()
-                .for_each(|leader| leader.note_read(None));
+            for leader in self.leader.iter_mut() {
+                leader.note_read(None);
+            }
         }
         let mut expired = Vec::new();
         if self.has_expired_keys() {
@@ -192,7 +195,8 @@ impl Region {
         }
         out.array(queued.len());
         for command in queued {
-            let (savepoint, start) = (self.db.savepoint(), out.position());
+            let savepoint = self.db.savepoint();
+            let start = out.position();
             match self.run_command(*command, out) {
                 Ok(()) if out.has_overflowed() => break,
                 Ok(()) => {}

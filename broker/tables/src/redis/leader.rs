@@ -107,10 +107,9 @@ impl RegionLeader {
         });
         self.planned_bytes += cost;
         let number = self.last_planned();
-        changes
-            .iter()
-            .filter_map(CellChange::key)
-            .for_each(|key| self.last_changes[key_hash(key.position)] = number);
+        for key in changes.iter().filter_map(CellChange::key) {
+            self.last_changes[key_hash(key.position)] = number;
+        }
         if affects_all_keys {
             self.last_global_change = number;
         }
@@ -162,12 +161,13 @@ impl RegionLeader {
 
     /// Undoes all planned changes, and fails the requests that wait for them.
     pub fn abort(&mut self, abort: Abort, db: &mut Database, outputs: &mut RegionOutputs) {
-        (self.settled, self.planned_bytes, self.held_answers) = (self.last_planned(), 0, 0);
+        self.settled = self.last_planned();
+        self.planned_bytes = 0;
+        self.held_answers = 0;
         for PlannedSet { inverses, held, .. } in self.planned.drain(..).rev() {
-            inverses
-                .iter()
-                .rev()
-                .for_each(|inverse| drop(db.store.apply(inverse)));
+            for inverse in inverses.iter().rev() {
+                drop(db.store.apply(inverse));
+            }
             outputs.extend(held.into_iter().map(|(request, _, proof)| {
                 let error = match (abort, proof) {
                     (Abort::Unknown, Proof::OwnCommit) => TableError::OutcomeUnknown,

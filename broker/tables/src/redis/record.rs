@@ -127,7 +127,8 @@ impl RegionRecord {
                 sequence,
                 digest,
             }) => {
-                let (slots, cursor) = (slots.clone().unwrap_or(0..0), cursor.unwrap_or_default());
+                let slots = slots.clone().unwrap_or(0..0);
+                let cursor = cursor.unwrap_or_default();
                 let values = [
                     slots.start.into(),
                     slots.end.into(),
@@ -180,7 +181,8 @@ fn encode_change(
         cause,
     }: &CellChange,
 ) -> EncodedRecord {
-    let (name, mut headers) = (cell.name(), vec![]);
+    let name = cell.name();
+    let mut headers = vec![];
     let (key, value) = if let Some(kind) = collection.kind() {
         let prefix = format!("{}/{}/", kind.name(), collection.0);
         (
@@ -229,7 +231,8 @@ fn decode(record: &Record<'_>) -> Option<RegionUpdate> {
         (None, None) => (CollectionId::KEYS, key),
         (None, Some(rest)) => {
             let mut parts = rest.splitn(3, |byte| *byte == b'/');
-            let (kind, id) = (parts.next()?, CollectionId(number(parts.next()?)?));
+            let kind = parts.next()?;
+            let id = CollectionId(number(parts.next()?)?);
             (
                 id.kind()
                     .filter(|it| it.name().as_bytes() == kind)
@@ -241,10 +244,8 @@ fn decode(record: &Record<'_>) -> Option<RegionUpdate> {
     let cell = match record.value {
         Some(value) if collection == CollectionId::KEYS => {
             let [id, at, epoch] = numbers(record, KEY_HEADERS)?;
-            let (collection, expires_at) = (
-                (id != 0).then_some(CollectionId(id)),
-                Some(i64::try_from(at).ok()?),
-            );
+            let collection = (id != 0).then_some(CollectionId(id));
+            let expires_at = Some(i64::try_from(at).ok()?);
             Cell::key(
                 name,
                 KeyInfo {

@@ -102,10 +102,8 @@ impl SortedCells {
 
     /// Returns the cells with these ranks. Ranks past the end are ignored.
     pub fn range(&self, ranks: Range<usize>) -> impl DoubleEndedIterator<Item = &Cell> {
-        let ((first, from), (last, up_to)) = (
-            self.place_of(ranks.start),
-            self.place_of(ranks.end.max(ranks.start)),
-        );
+        let (first, from) = self.place_of(ranks.start);
+        let (last, up_to) = self.place_of(ranks.end.max(ranks.start));
         (first..self.chunks.len().min(last + 1)).flat_map(move |chunk| {
             let cells = &self.chunks[chunk];
             &cells[if chunk == first { from } else { 0 }..if chunk == last {
@@ -173,7 +171,8 @@ impl SortedCells {
             .get(chunk)
             .filter(|cells| start + cells.len() <= rank)
         {
-            (chunk, start) = (chunk + 1, start + cells.len());
+            chunk = chunk + 1;
+            start = start + cells.len();
         }
         (chunk, rank - start)
     }
@@ -189,13 +188,12 @@ mod tests {
 
     #[test]
     fn it_agrees_with_a_b_tree_while_it_grows_and_shrinks() {
-        let (mut cells, mut model) = (SortedCells::new(), BTreeSet::new());
+        let mut cells = SortedCells::new();
+        let mut model = BTreeSet::new();
         for step in 0..40_000 {
             let [low, high, name, roll, ..] = hash(step, b"seed").to_le_bytes();
-            let (position, name) = (
-                u64::from(u16::from_le_bytes([low, high]) % 1000),
-                [name % 3],
-            );
+            let position = u64::from(u16::from_le_bytes([low, high]) % 1000);
+            let name = [name % 3];
             if roll < if step < 15_000 { 200 } else { 5 } {
                 let replaced = cells.insert(Cell::new(position, &name, [&[], &[]]));
                 assert_eq!(replaced.is_none(), model.insert((position, name)));

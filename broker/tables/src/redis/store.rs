@@ -200,7 +200,8 @@ impl RegionStore {
 
     /// Writes or deletes a cell, and returns the cell that was there.
     pub fn apply(&mut self, change: &CellChange) -> Option<Cell> {
-        let (id, cell) = (change.collection, &change.cell);
+        let id = change.collection;
+        let cell = &change.cell;
         let cells = match id {
             CollectionId::KEYS => &mut self.keys,
             _ => &mut self.collections.entry(id).or_default().elements,
@@ -223,13 +224,11 @@ impl RegionStore {
     }
 
     fn index(&mut self, id: CollectionId, cell: &Cell, indexing: Indexing) {
-        let (slot, totals) = (
-            id.slot_of(cell),
-            Totals {
-                bytes: cell.cost(),
-                digest: cell.digest(id),
-            },
-        );
+        let slot = id.slot_of(cell);
+        let totals = Totals {
+            bytes: cell.cost(),
+            digest: cell.digest(id),
+        };
         indexing.count(&mut self.totals, totals);
         let of_slot = self.slots.entry(slot).or_default();
         indexing.count(of_slot, totals);
@@ -247,7 +246,8 @@ impl RegionStore {
     }
 
     fn index_key(&mut self, key: &Cell, indexing: Indexing) {
-        let (info, is_added) = (key.info(), indexing == Indexing::Add);
+        let info = key.info();
+        let is_added = indexing == Indexing::Add;
         let count = self.epochs.entry(info.epoch).or_default();
         *count = if is_added { *count + 1 } else { *count - 1 };
         if *count == 0 {
@@ -266,7 +266,8 @@ impl RegionStore {
     /// Notes whether a collection is an orphan, and forgets it if it is also empty.
     fn classify(&mut self, id: CollectionId) {
         let collection = self.collection(Some(id));
-        let (has_key, is_empty) = (collection.keys > 0, collection.elements.is_empty());
+        let has_key = collection.keys > 0;
+        let is_empty = collection.elements.is_empty();
         if has_key || is_empty {
             self.orphans.remove(&id);
         } else {

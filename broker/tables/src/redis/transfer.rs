@@ -24,7 +24,8 @@ impl Region {
     /// Builds the page after a cursor. Once the copy has caught up, the source stops serving the slots (the *fence*).
     /// The next page that catches up is then the last.
     pub(super) fn export(&mut self, now: Now, request: &Export) -> Result<Page, TableError> {
-        let (owned, summary) = (self.db.store.owned(), &self.db.store.summary);
+        let owned = self.db.store.owned();
+        let summary = &self.db.store.summary;
         let slots = self
             .changes
             .slots()
@@ -33,7 +34,8 @@ impl Region {
         let slots = slots
             .filter(|it| owned.end == it.end || owned.end == it.start)
             .ok_or(TableError::Unavailable)?;
-        let (epoch, collections) = (summary.epoch, summary.collections);
+        let epoch = summary.epoch;
+        let collections = summary.collections;
         let mut page = Page {
             slots: request.slots,
             after: request.after,
@@ -102,9 +104,11 @@ impl Region {
 
     /// Adds the cells that changed after the cursor. Returns false if the page became full first.
     fn add_changes(&self, page: &mut Page, cursor: &mut Cursor) -> bool {
-        let (mut added, mut bytes) = (BTreeSet::new(), 0);
+        let mut added = BTreeSet::new();
+        let mut bytes = 0;
         for change in self.changes.after(cursor.sequence) {
-            let (id, name) = (change.collection, change.cell.name());
+            let id = change.collection;
+            let name = change.cell.name();
             if added.insert((id, name)) {
                 let current = self.db.store.cells(id).get(change.cell.position, name);
                 bytes += current.unwrap_or(&change.cell).cost();
@@ -121,14 +125,18 @@ impl Region {
 
     /// Adds the next cells of the scan. A page never ends between two cells with the same position.
     fn add_scan(&self, slots: &Range<u16>, page: &mut Page, cursor: &mut Cursor) {
-        let (mut place, mut bytes) = ((CollectionId(cursor.collection), cursor.position), 0);
-        (cursor.collection, cursor.position) = (SCAN_ENDED, 0);
+        let mut place = (CollectionId(cursor.collection), cursor.position);
+        let mut bytes = 0;
+        cursor.collection = SCAN_ENDED;
+        cursor.position = 0;
         for (id, cell) in self.db.store.cells_of(slots, place) {
             if bytes >= self.page_bytes && (id, cell.position) != place {
-                (cursor.collection, cursor.position) = (id.0, cell.position);
+                cursor.collection = id.0;
+                cursor.position = cell.position;
                 break;
             }
-            (place, bytes) = ((id, cell.position), bytes + cell.cost());
+            place = (id, cell.position);
+            bytes = bytes + cell.cost();
             page.cells.push(message(id, cell.name(), Some(cell)));
         }
     }
@@ -137,7 +145,8 @@ impl Region {
     fn apply_page(&mut self, page: Page) -> Option<()> {
         let slots = u16::try_from(page.slots?.from).ok()?..u16::try_from(page.slots?.up_to).ok()?;
         let change = |cell: &page::Cell| {
-            let (collection, payload) = (CollectionId(cell.collection), cell.payload.as_deref());
+            let collection = CollectionId(cell.collection);
+            let payload = cell.payload.as_deref();
             let cell = Cell::checked(collection, &cell.name, payload)?;
             Some(CellChange {
                 collection,
@@ -151,7 +160,8 @@ impl Region {
         }
         let is_verified = page.digest.map(|digest| digest == self.digest());
         let summary = &mut self.db.store.summary;
-        (summary.epoch, summary.collections) = (page.epoch, page.collections);
+        summary.epoch = page.epoch;
+        summary.collections = page.collections;
         summary.cursor = page.next.filter(|_| is_verified.is_none());
         summary.slots = Some(slots).filter(|_| is_verified == Some(true));
         if summary.cursor.is_none() && summary.slots.is_none() {
@@ -168,7 +178,8 @@ impl Region {
     }
 
     fn progress(&self) -> Progress {
-        let (store, cursor) = (&self.db.store, self.db.store.summary.cursor);
+        let store = &self.db.store;
+        let cursor = self.db.store.summary.cursor;
         let phase = match store.summary.slots {
             Some(_) => Phase::Complete,
             None if cursor.is_none() && store.bytes() > 0 => Phase::Clearing,

@@ -31,7 +31,8 @@ impl Region {
             .as_ref()
             .is_none_or(|owned| owned.end > routed.end)
         {
-            (summary.slots, summary.cursor) = (Some(routed), None);
+            summary.slots = Some(routed);
+            summary.cursor = None;
         }
     }
 
@@ -122,7 +123,8 @@ impl Region {
     }
 
     fn cleanup(&self) -> Cleanup {
-        let (store, summary) = (&self.db.store, &self.db.store.summary);
+        let store = &self.db.store;
+        let summary = &self.db.store.summary;
         let is_abandoned = summary.slots.is_none() && summary.cursor.is_none();
         let is_settled = summary.slots.is_some() && summary.slots == self.routed;
         match store.has_foreign_cells() {

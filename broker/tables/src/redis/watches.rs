@@ -59,9 +59,9 @@ impl Watches {
 
     /// Discards the stamps of the keys that a flush deletes.
     pub fn touch_existing(&mut self) {
-        [&mut self.recent, &mut self.older]
-            .into_iter()
-            .for_each(|keys| keys.retain(|_, key| !key.exists));
+        for keys in [&mut self.recent, &mut self.older] {
+            keys.retain(|_, key| !key.exists);
+        }
     }
 
     pub fn touch_all(&mut self) {

@@ -136,7 +136,8 @@ impl<'a> Execution<'a> {
     }
 
     fn put(&mut self, put: &PutRequest) -> Result<PutResponse, TableError> {
-        let (old, revision) = (self.store.get(&put.key), self.before.revision + 1);
+        let old = self.store.get(&put.key);
+        let revision = self.before.revision + 1;
         if old.is_none() && (put.ignore_value || put.ignore_lease) {
             return Err(TableError::KeyNotFound);
         }
@@ -187,7 +188,8 @@ impl<'a> Execution<'a> {
             key: &delete.key,
             end: &delete.range_end,
         };
-        let (mut doomed, mut bytes) = (Vec::new(), self.bytes);
+        let mut doomed = Vec::new();
+        let mut bytes = self.bytes;
         for entry in self.store.entries(range, self.revision()) {
             bytes += entry.key_cost();
             if bytes > CHANGE_BYTES_MAX {

@@ -176,7 +176,8 @@ impl Planner<'_> {
         let before = self.leader.planned.len();
         let answer = self.answer(request);
         let planned = self.leader.planned.len();
-        let (after, is_change) = (self.leader.committed + planned as u64, planned > before);
+        let after = self.leader.committed + planned as u64;
+        let is_change = planned > before;
         self.leader.held.push_back(HeldAnswer {
             after,
             request: id,
@@ -228,7 +229,8 @@ impl Planner<'_> {
     }
 
     fn answer(&mut self, request: &Operation) -> TableAnswer {
-        let (now, revision) = (self.now.monotonic, self.store.head.revision);
+        let now = self.now.monotonic;
+        let revision = self.store.head.revision;
         match request {
             Operation::Grant(grant) => self.grant(grant.id, grant.ttl.max(TTL_MIN)),
             Operation::Revoke(revoke) => {
@@ -238,7 +240,8 @@ impl Planner<'_> {
                 }))
             }
             Operation::KeepAlive(renewal) => {
-                let (id, ttl) = (renewal.id, self.renew(renewal.id));
+                let id = renewal.id;
+                let ttl = self.renew(renewal.id);
                 Ok(Outcome::KeepAlive(LeaseKeepAliveResponse {
                     header: header(revision),
                     id,
@@ -246,7 +249,8 @@ impl Planner<'_> {
                 }))
             }
             Operation::TimeToLive(query) => {
-                let (id, terms) = (query.id, self.store.leases().get(&query.id));
+                let id = query.id;
+                let terms = self.store.leases().get(&query.id);
                 let keys = self.store.lease_keys(id).take_while(|_| query.keys);
                 Ok(Outcome::TimeToLive(LeaseTimeToLiveResponse {
                     header: header(revision),
@@ -291,10 +295,13 @@ impl Planner<'_> {
     }
 
     fn change_keys(&mut self, request: &Operation) -> TableAnswer {
-        let (before, bytes_before) = (self.store.head, self.store.bytes());
+        let before = self.store.head;
+        let bytes_before = self.store.bytes();
         let mut execution = Execution::new(self.store, before);
         let answer = execution.run(request);
-        let (revision, records, cost) = (execution.revision(), execution.records, execution.bytes);
+        let revision = execution.revision();
+        let records = execution.records;
+        let cost = execution.bytes;
         let grows = self.store.bytes() > bytes_before;
         let answer = answer.and_then(|outcome| {
             if grows {
@@ -370,16 +377,15 @@ impl Planner<'_> {
         if !self.store.leases().contains_key(&id) {
             return Err(TableError::LeaseNotFound);
         }
-        let (keys, before): (Vec<_>, _) = (
-            self.store.lease_keys(id).cloned().collect(),
-            self.store.head,
-        );
+        let keys: Vec<_> = self.store.lease_keys(id).cloned().collect();
+        let before = self.store.head;
         let mut execution = Execution::new(self.store, before);
         keys.iter()
             .try_for_each(|entry| execution.delete(entry.key()))
             .expect("a lease's keys fit one change");
-        let (revision, mut records, cost) =
-            (execution.revision(), execution.records, execution.bytes);
+        let revision = execution.revision();
+        let mut records = execution.records;
+        let cost = execution.bytes;
         self.store.head.revision = revision;
         self.store.plan_lease(id, None);
         records.push(TableRecord(Update::Lease(id, None)));

@@ -75,7 +75,8 @@ impl MemoryShare {
         self.budget
             .history_bytes
             .fetch_add(history_bytes.wrapping_sub(self.history_bytes), Relaxed);
-        (self.content_bytes, self.history_bytes) = (content_bytes, history_bytes);
+        self.content_bytes = content_bytes;
+        self.history_bytes = history_bytes;
     }
 
     /// Returns this replica's equal share of the memory for histories.

@@ -185,7 +185,9 @@ fn events(store: &TableStore, poll: &WatchPoll, from: i64) -> WatchEvents {
     } else {
         revision
     };
-    let (mut events, mut bytes, mut replaced) = (Vec::new(), 0, BTreeMap::new());
+    let mut events = Vec::new();
+    let mut bytes = 0;
+    let mut replaced = BTreeMap::new();
     for (Change { new, old }, scanned) in store.changes_from(from).zip(1..) {
         if new.revision() > through {
             break;
@@ -214,7 +216,8 @@ fn events(store: &TableStore, poll: &WatchPoll, from: i64) -> WatchEvents {
             } else {
                 EventType::Put
             };
-            let (kv, prev_kv) = (Some(new.to_message()), old.map(|old| old.to_message()));
+            let kv = Some(new.to_message());
+            let prev_kv = old.map(|old| old.to_message());
             events.push(Event {
                 r#type: kind.into(),
                 kv,

@@ -75,7 +75,8 @@ pub(super) fn read(
         .ok()
         .filter(|limit| *limit > 0)
         .unwrap_or(usize::MAX);
-    let (target, order) = (request.sort_target(), request.sort_order());
+    let target = request.sort_target();
+    let order = request.sort_order();
     let has_filters = filters(request) != [0; 4];
     // Like etcd, a request without a sort order sorts only the first keys, even if it names another sort target.
     let is_in_key_order = target == SortTarget::Key || (order == SortOrder::None && !has_filters);
@@ -85,7 +86,8 @@ pub(super) fn read(
         (false, false) => usize::MAX,
     };
     let is_reversed = target == SortTarget::Key && order == SortOrder::Descend;
-    let (mut found, mut count) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut count = 0;
     while found.len() < wanted
         && let Some(entry) = if is_reversed {
             entries.next_back()
@@ -148,7 +150,8 @@ const fn filters(request: &RangeRequest) -> [i64; 4] {
 fn passes(request: &RangeRequest, entry: &Entry) -> bool {
     let within =
         |revision, min, max| (min == 0 || revision >= min) && (max == 0 || revision <= max);
-    let ([mod_min, mod_max, created_min, created_max], stamps) = (filters(request), entry.stamps());
+    let [mod_min, mod_max, created_min, created_max] = filters(request);
+    let stamps = entry.stamps();
     within(stamps.revision, mod_min, mod_max) && within(stamps.created, created_min, created_max)
 }
 

@@ -231,7 +231,8 @@ impl TableStore {
                     self.note_gap();
                     self.integrity = Integrity::Broken;
                 } else if !is_exact {
-                    (self.integrity, self.history_from) = (Integrity::Exact, summary.revision + 1);
+                    self.integrity = Integrity::Exact;
+                    self.history_from = summary.revision + 1;
                 }
             }
         }
@@ -240,7 +241,8 @@ impl TableStore {
     /// Distrusts the state until a summary confirms it. A log with missing records passes through states that never
     /// existed, so the history ends here.
     pub fn note_gap(&mut self) {
-        (self.integrity, self.history_bytes) = (Integrity::Incomplete, 0);
+        self.integrity = Integrity::Incomplete;
+        self.history_bytes = 0;
         self.history.clear();
     }
 

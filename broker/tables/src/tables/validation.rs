@@ -172,7 +172,9 @@ impl<'a> WriteSet<'a> {
 
 /// Collects the writes of a branch. Fails if it puts a key twice, or puts a key that it also deletes.
 fn written(branch: &[RequestOp]) -> Result<WriteSet<'_>, TableError> {
-    let (mut set, mut puts, mut nested) = (WriteSet::default(), Vec::new(), Vec::new());
+    let mut set = WriteSet::default();
+    let mut puts = Vec::new();
+    let mut nested = Vec::new();
     for request in branch
         .iter()
         .filter_map(|operation| operation.request.as_ref())
@@ -186,7 +188,8 @@ fn written(branch: &[RequestOp]) -> Result<WriteSet<'_>, TableError> {
     }
     for txn in nested {
         // Only one of the two branches runs, so both may put the same key.
-        let (success, failure) = (written(&txn.success)?, written(&txn.failure)?);
+        let success = written(&txn.success)?;
+        let failure = written(&txn.failure)?;
         success
             .puts
             .union(&failure.puts)

@@ -162,9 +162,9 @@ impl World {
     }
 
     fn run(&mut self, operations: impl IntoIterator<Item = Operation>) {
-        operations
-            .into_iter()
-            .for_each(|operation| drop(self.ask(operation).expect("it succeeds")));
+        for operation in operations {
+            drop(self.ask(operation).expect("it succeeds"));
+        }
     }
 
     /// Returns all keys and values as `key=value`, separated by spaces.
@@ -239,10 +239,8 @@ fn compact(revision: i64) -> Operation {
 
 /// Builds a transaction that puts `written` if `key` was created at the revision `created`, where 0 means absent.
 fn put_if_created(key: &str, created: i64, written: PutRequest) -> Operation {
-    let (target, target_union) = (
-        CompareTarget::Create.into(),
-        Some(TargetUnion::CreateRevision(created)),
-    );
+    let target = CompareTarget::Create.into();
+    let target_union = Some(TargetUnion::CreateRevision(created));
     let compare = vec![Compare {
         key: bytes(key),
         target,

@@ -39,14 +39,13 @@ struct Leader {
 
 impl Leader {
     fn new(partition: u32, regions: &str) -> Self {
-        let (partition, now) = (
-            PartitionIndex(partition),
-            Now {
-                monotonic: Monotonic(1),
-                wall: Timestamp(1 << 40),
-            },
-        );
-        let (region, (log, planned, answers)) = (empty_region(partition), Default::default());
+        let partition = PartitionIndex(partition);
+        let now = Now {
+            monotonic: Monotonic(1),
+            wall: Timestamp(1 << 40),
+        };
+        let region = empty_region(partition);
+        let (log, planned, answers) = Default::default();
         let configs = [(REGIONS.to_owned(), regions.to_owned())].into();
         let mut leader = Self {
             region,
@@ -65,10 +64,8 @@ impl Leader {
     /// Replaces the leader with one that has loaded the log, optionally after compaction.
     fn fail_over(&mut self, compacts: bool) {
         self.call(|region, _, outputs| region.resign(Abort::Unknown, outputs));
-        let (digest, last): (_, BTreeMap<_, _>) = (
-            self.region.digest(),
-            self.log.iter().map(|it| &it.key).zip(0..).collect(),
-        );
+        let digest = self.region.digest();
+        let last: BTreeMap<_, _> = self.log.iter().map(|it| &it.key).zip(0..).collect();
         self.planned.clear();
         self.region = empty_region(self.partition);
         self.region.configure(&self.configs);
@@ -205,10 +202,8 @@ fn command(line: &str) -> Operation {
     let words: Vec<&str> = line.split(' ').collect();
     let needs_leader =
         commands::find(words[0].as_bytes()).is_none_or(|command| command.access != Access::Read);
-    let (steps, slots) = (
-        encode_command(&words).into(),
-        Some(slots_message(&(0..SLOTS))),
-    );
+    let steps = encode_command(&words).into();
+    let slots = Some(slots_message(&(0..SLOTS)));
     Operation::Commands(Commands {
         steps,
         is_resp3: false,
@@ -318,9 +313,9 @@ fn a_compacted_log_restores_every_type_and_a_flush() {
 #[test]
 fn only_answers_that_show_a_planned_change_wait_for_it() {
     let mut leader = Leader::new(0, "0");
-    ["SET a 1", "GET a", "SETNX a 2", "DBSIZE", "GET b"]
-        .into_iter()
-        .for_each(|line| leader.send(command(line)));
+    for line in ["SET a 1", "GET a", "SETNX a 2", "DBSIZE", "GET b"] {
+        leader.send(command(line));
+    }
     assert_eq!(
         leader.answers.drain(..).count(),
         1,
@@ -354,7 +349,8 @@ fn only_answers_that_show_a_planned_change_wait_for_it() {
 fn an_expired_key_is_absent_only_after_its_deletion_commits_and_never_by_a_doubted_clock() {
     let mut leader = Leader::new(0, "0");
     leader.run("SET a 1 PX 10");
-    (leader.now.wall.0, leader.expiry) = (leader.now.wall.0 + 10, Expiry::Paused);
+    leader.now.wall.0 = leader.now.wall.0 + 10;
+    leader.expiry = Expiry::Paused;
     leader.settle();
     assert_eq!(
         [
@@ -395,13 +391,17 @@ fn a_watch_notices_expiry_a_brief_existence_and_a_new_leader() {
 
 #[test]
 fn a_scan_returns_each_lasting_key_once_across_writes_and_leaders() {
-    let (mut leader, mut cursor, mut seen) = (Leader::new(0, "0"), "0".to_owned(), BTreeSet::new());
+    let mut leader = Leader::new(0, "0");
+    let mut cursor = "0".to_owned();
+    let mut seen = BTreeSet::new();
     leader.run(&format!("MSET {}", numbered("stays# 1 goes# 1", 200)));
     for round in 0.. {
         let reply = leader.run(&format!("SCAN {cursor} MATCH stays* COUNT 20"));
         let mut words = reply.split_whitespace().map(str::to_owned);
         cursor = words.next().unwrap();
-        words.for_each(|key| assert!(seen.insert(key)));
+        for key in words {
+            assert!(seen.insert(key));
+        }
         if cursor == "0" {
             break;
         }
@@ -413,8 +413,11 @@ fn a_scan_returns_each_lasting_key_once_across_writes_and_leaders() {
 
 #[test]
 fn a_command_over_a_limit_changes_nothing() {
-    let (mut leader, mebibyte) = (Leader::new(0, "0"), "x".repeat(1 << 20));
-    (0..11).for_each(|number| drop(leader.run(&format!("HSET hash {number} {mebibyte}"))));
+    let mut leader = Leader::new(0, "0");
+    let mebibyte = "x".repeat(1 << 20);
+    for number in 0..11 {
+        drop(leader.run(&format!("HSET hash {number} {mebibyte}")));
+    }
     leader.run("SET copy old");
     let digest = leader.region.digest();
     assert!(leader.run("COPY hash copy REPLACE").contains("10 MiB"));
@@ -436,7 +439,9 @@ fn a_command_over_a_limit_changes_nothing() {
 fn repeated_insertions_at_one_place_keep_a_list_in_order() {
     let mut leader = Leader::new(0, "0");
     leader.run("RPUSH list first last");
-    (0..1000).for_each(|number| drop(leader.run(&format!("LINSERT list BEFORE last {number}"))));
+    for number in 0..1000 {
+        drop(leader.run(&format!("LINSERT list BEFORE last {number}")));
+    }
     assert_eq!(
         leader.run("LRANGE list 0 -1"),
         format!("first {} last", numbered("#", 1000))
@@ -453,11 +458,13 @@ fn a_split_survives_new_leaders_at_every_step_and_never_has_two_owners() {
     };
     // A source that loads a compacted log has forgotten its recent changes, so the copy starts again.
     for compacts_at in [3, 30, usize::MAX] {
-        let (mut source, mut target) = (Leader::new(0, "0"), Leader::new(1, "0,8192+"));
+        let mut source = Leader::new(0, "0");
+        let mut target = Leader::new(1, "0,8192+");
         source.run(&format!("MSET {}", numbered("k# #", 100)));
         source.run(&format!("RPUSH a {}", numbered("#", 100)));
         source.configure(REGIONS, "0,8192+");
-        let (mut step, mut pushed) = (SplitStep::probe(), 100);
+        let mut step = SplitStep::probe();
+        let mut pushed = 100;
         for round in 0.. {
             step = match step {
                 SplitStep::AskSource(request) => SplitStep::after(&split, source.ask(request)),

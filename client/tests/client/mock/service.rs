@@ -39,7 +39,8 @@ impl Broker for Node {
     ) -> Answer<Self::ProduceStream> {
         self.shared.awake(self.node).await;
         let (replies, receiver) = mpsc::channel(64);
-        let (node, shared) = (self.node, self.shared.clone());
+        let node = self.node;
+        let shared = self.shared.clone();
         tokio::spawn(async move {
             let mut requests = request.into_inner();
             while let Ok(Some(request)) = requests.message().await {
@@ -62,7 +63,9 @@ impl Broker for Node {
     async fn subscribe(&self, request: Request<FetchRequest>) -> Answer<Self::SubscribeStream> {
         self.shared.awake(self.node).await;
         let (replies, receiver) = mpsc::channel(1);
-        let (node, shared, request) = (self.node, self.shared.clone(), request.into_inner());
+        let node = self.node;
+        let shared = self.shared.clone();
+        let request = request.into_inner();
         tokio::spawn(async move {
             let mut next = None;
             loop {
@@ -285,7 +288,8 @@ impl Broker for Node {
             produce,
             expected_offset,
         } = request.into_inner();
-        let (produce, mut state) = (produce.unwrap_or_default(), self.shared.state.lock());
+        let produce = produce.unwrap_or_default();
+        let mut state = self.shared.state.lock();
         if state.lacks_conditional_appends {
             return Err(Status::unimplemented("an older broker"));
         }
@@ -461,7 +465,8 @@ impl Broker for Node {
         if heartbeats.len() > 1 {
             return Err(Status::permission_denied("not any more"));
         }
-        let (heartbeat_interval_ms, session_timeout_ms) = (3_000, 45_000);
+        let heartbeat_interval_ms = 3_000;
+        let session_timeout_ms = 45_000;
         let reply = ConsumerGroupHeartbeatReply {
             member_epoch: 1,
             heartbeat_interval_ms,
@@ -564,7 +569,8 @@ async fn answer(
         Fault::BreakAfter => return false,
         Fault::Silent => return true,
         Fault::Hold => {
-            let (shared, replies) = (shared.clone(), replies.clone());
+            let shared = shared.clone();
+            let replies = replies.clone();
             shared.state.lock().held += 1;
             tokio::spawn(async move {
                 shared.release.notified().await;

@@ -106,7 +106,9 @@ impl<'a> Translator<'a> {
             ('Q', _) => {
                 let (quoted, rest) = self.rest.split_once(r"\E").unwrap_or((self.rest, ""));
                 self.rest = rest;
-                quoted.chars().for_each(|character| self.literal(character));
+                for character in quoted.chars() {
+                    self.literal(character);
+                }
             }
             ('p' | 'P', _) => {
                 let name = if self.eat("{") {

@@ -124,7 +124,8 @@ impl<'a> Lz4Frame<'a> {
         output: &mut Vec<u8>,
         bytes_left: usize,
     ) -> Result<(), BatchError> {
-        let (from, limit) = (output.len(), self.block_bytes_max.min(bytes_left));
+        let from = output.len();
+        let limit = self.block_bytes_max.min(bytes_left);
         let mut capacity = block.len().max(1);
         loop {
             capacity = (capacity * GROWTH).min(limit);

@@ -247,7 +247,8 @@ impl World {
     fn dispatch(&mut self, happening: WorldEvent) {
         match happening {
             WorldEvent::Deliver(wire) => {
-                let (from, to) = (place(wire.from), place(wire.to));
+                let from = place(wire.from);
+                let to = place(wire.to);
                 if self.nodes[to].running && !self.cut.contains(&(from, to)) {
                     let taken = wire.entries.len();
                     self.handle(to, &Event::Wire(wire), taken);
@@ -462,7 +463,8 @@ impl World {
     }
 
     fn check_heartbeat_timeouts(&mut self, node: usize) {
-        let (now, lapse) = (self.now, HEARTBEAT_TIMEOUT_US / self.faults.pace);
+        let now = self.now;
+        let lapse = HEARTBEAT_TIMEOUT_US / self.faults.pace;
         let mut lapsed = Vec::new();
         for (peer, (at, _, up)) in &mut self.nodes[node].heard {
             if *up && now - *at > lapse {
@@ -538,7 +540,8 @@ impl World {
                 outcomes.push_back(outcome);
             }
         }
-        let (now, value) = (Monotonic(self.now), self.value);
+        let now = Monotonic(self.now);
+        let value = self.value;
         let named = membership.clone();
         let (result, done) = self.nodes[node]
             .replica

@@ -12,7 +12,8 @@ fn group_never_returns_to_an_older_assignment_epoch() {
     tested.synced();
     tested.matched(A, tested.raft.term().get(), tested.raft.last().index.get());
     let pursue = |tested: &mut TestReplica, wish, voters: Membership| {
-        let (mut outputs, target) = (Vec::new(), Membership { wish, ..voters });
+        let mut outputs = Vec::new();
+        let target = Membership { wish, ..voters };
         let pursuit = tested.raft.pursue(tested.now, &target, &mut outputs);
         (pursuit, outputs)
     };

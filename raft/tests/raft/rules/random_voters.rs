@@ -67,7 +67,8 @@ impl TenNodes {
     }
 
     fn propose(&mut self, target: Option<Membership>) {
-        let (leader, value) = (self.leader(), self.written.len() as u64 + 1);
+        let leader = self.leader();
+        let value = self.written.len() as u64 + 1;
         let (entry, done) = self
             .replicas
             .get_mut(&leader)

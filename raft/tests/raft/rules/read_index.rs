@@ -260,7 +260,9 @@ fn abandoned_transfer_disables_leases_for_the_term() {
 #[test]
 fn follower_withholds_its_vote_during_a_lease_even_if_the_leader_is_down() {
     let mut tested = TestReplica::fresh();
-    let (previous, commit, ack) = (EntryId::ZERO, Index::ZERO, AckWanted::Durable);
+    let previous = EntryId::ZERO;
+    let commit = Index::ZERO;
+    let ack = AckWanted::Durable;
     tested.receive(
         A,
         Message::Append {
@@ -289,7 +291,8 @@ fn commit_notice_is_unhurried_unless_it_carries_a_new_round() {
         outputs.into_iter().filter_map(of).collect()
     };
     for (is_asked, urgency) in [(false, Urgency::Unhurried), (true, Urgency::Now)] {
-        let (mut tested, mut outputs) = (leader(), Vec::new());
+        let mut tested = leader();
+        let mut outputs = Vec::new();
         tested
             .raft
             .propose(tested.now, 100, None, &mut outputs)

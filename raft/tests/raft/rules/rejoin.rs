@@ -142,7 +142,8 @@ fn joining_replica_counts_for_neither_commits_nor_confirmations() {
     let mut tested = TestReplica::fresh();
     tested.win();
     tested.synced();
-    let (term, last) = (tested.raft.term(), tested.raft.last().index);
+    let term = tested.raft.term();
+    let last = tested.raft.last().index;
     let round: Round = tested.raft.confirm(&mut Vec::new()).unwrap();
     for joining in [true, false] {
         let result = AppendResult::Matched {

@@ -234,7 +234,9 @@ impl Stage {
         };
         for node in membership.all() {
             let mut config = Config::new(node, membership.clone(), u64::from(node.get()));
-            settings.iter().for_each(|setting| setting(&mut config));
+            for setting in settings.iter() {
+                setting(&mut config);
+            }
             let replica = Replica::new(config, Disk::default(), self.now);
             self.replicas.insert(
                 node,
@@ -283,7 +285,8 @@ impl Stage {
             .copied()
             .filter(|peer| *peer != node)
             .collect();
-        let (now, memory_acks) = (self.now, self.memory_acks);
+        let now = self.now;
+        let memory_acks = self.memory_acks;
         let first = self.actor(node).replica.raft.term().get() == 0;
         let actor = self.actor(node);
         actor.running = true;
@@ -361,7 +364,8 @@ impl Stage {
 
     fn propose(&mut self, node: NodeId, bytes: u64, membership: Option<Membership>) -> Vec<String> {
         self.value += 1;
-        let (now, value) = (self.now, self.value);
+        let now = self.now;
+        let value = self.value;
         let (result, done) = self
             .actor(node)
             .replica

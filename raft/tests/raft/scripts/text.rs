@@ -108,7 +108,8 @@ pub fn message(message: &Message) -> String {
             ack: wanted,
             round: asked,
         } => {
-            let (wanted, asked) = (ack(*wanted), round(*asked));
+            let wanted = ack(*wanted);
+            let asked = round(*asked);
             format!("append term {term} previous {previous} commit {commit} ack {wanted}{asked}")
         }
         Message::AppendReply {

@@ -89,7 +89,8 @@ impl Replica {
         entry_bytes: u64,
         membership: Option<Membership>,
     ) -> (Result<EntryId, ProposeError>, Done) {
-        let (mut outputs, before) = (Vec::new(), self.raft.membership().clone());
+        let mut outputs = Vec::new();
+        let before = self.raft.membership().clone();
         let result = self
             .raft
             .propose(now, entry_bytes, membership, &mut outputs);
@@ -103,7 +104,8 @@ impl Replica {
 
     /// Takes the next step towards the membership `target`.
     pub fn pursue(&mut self, now: Monotonic, target: &Membership) -> (Pursuit, Done) {
-        let (mut outputs, before) = (Vec::new(), self.raft.membership().clone());
+        let mut outputs = Vec::new();
+        let before = self.raft.membership().clone();
         let pursuit = self.raft.pursue(now, target, &mut outputs);
         let mut done = Done {
             before,
@@ -115,7 +117,8 @@ impl Replica {
 
     /// Processes one event as a whole batch.
     pub fn handle(&mut self, now: Monotonic, event: &Event) -> Done {
-        let (mut outputs, before) = (Vec::new(), self.raft.membership().clone());
+        let mut outputs = Vec::new();
+        let before = self.raft.membership().clone();
         let mut beside: &[Stored] = &[];
         match event {
             Event::Tick => self.raft.step(now, Input::Tick, &mut outputs),

@@ -169,8 +169,9 @@ impl Rig {
         let id = EntryId::new(Term(term).max(log.last().term), log.last().index.next());
         let mut payload = vec![0; bytes];
         random(id.term.0 << 40 | id.index.0 << 8 | log.group().0).fill(&mut payload[..]);
-        let (group, base_offset, payload_bytes) =
-            (log.group(), log.next_offset(), bytes.try_into().unwrap());
+        let group = log.group();
+        let base_offset = log.next_offset();
+        let payload_bytes = bytes.try_into().unwrap();
         let header = EntryHeader {
             group,
             id,
@@ -195,7 +196,9 @@ impl Rig {
     }
 
     pub fn append_to_all(&mut self, bytes: usize) {
-        (0..self.logs.len()).for_each(|log| assert!(self.append(log, 1, bytes)));
+        for log in 0..self.logs.len() {
+            assert!(self.append(log, 1, bytes));
+        }
     }
 
     pub fn begin_round(&mut self) -> Round {
@@ -211,14 +214,14 @@ impl Rig {
             tickets.iter_mut().map(|(_, ticket)| ticket),
             || true,
         );
-        let (mut set, journaled) = (
-            SyncSet::new(self.disk.clone()),
-            write.as_ref().map_or(0, |write| write.logs()),
-        );
-        tickets.iter().for_each(|(_, ticket)| set.add(ticket));
-        write
-            .into_iter()
-            .for_each(|write| set.add_journal(&Arc::new(write)));
+        let mut set = SyncSet::new(self.disk.clone());
+        let journaled = write.as_ref().map_or(0, |write| write.logs());
+        for (_, ticket) in tickets.iter() {
+            set.add(ticket);
+        }
+        for write in write {
+            set.add_journal(&Arc::new(write));
+        }
         Round {
             set,
             tickets,

@@ -58,7 +58,9 @@ fn segments_are_written_once_and_before_their_journal_space_is_reused() {
 #[test]
 fn reads_cross_from_the_file_into_memory_also_on_another_thread() {
     let mut rig = lazy_rig(&limits(1 << 20, u64::MAX));
-    (0..5).for_each(|_| assert!(rig.append(0, 1, 100)));
+    for _ in 0..5 {
+        assert!(rig.append(0, 1, 100));
+    }
     let log = &rig.logs[0];
     assert!(log.tail_bytes() > 500);
     for from in 0..6 {
@@ -149,7 +151,9 @@ fn a_journal_that_many_logs_use_is_enlarged_without_losing_entries() {
         if let Some(job) = rig.journal.next_job() {
             rig.journal.done(rig.now, job.run()).unwrap();
         }
-        (0..10).for_each(|seed| drop(rig.restart(rig.disk.crash(seed))));
+        for seed in 0..10 {
+            drop(rig.restart(rig.disk.crash(seed)));
+        }
         journaled
     });
     assert_eq!(
@@ -163,7 +167,8 @@ fn a_journal_that_many_logs_use_is_enlarged_without_losing_entries() {
 /// Several threads fsync at once, so that two of their direct writes would share a block if they could overlap.
 #[test]
 fn concurrent_direct_writes_to_a_real_file_keep_every_byte() {
-    let (root, seed) = (tempfile::tempdir().unwrap(), 59);
+    let root = tempfile::tempdir().unwrap();
+    let seed = 59;
     println!("seed {seed}");
     let open = || {
         let disk = RealDisk::new(root.path()).unwrap();
@@ -176,8 +181,10 @@ fn concurrent_direct_writes_to_a_real_file_keep_every_byte() {
         )
         .unwrap()
     };
-    let (mut log, mut rng, limits, mut written) =
-        (open(), random(seed), limits(64 << 20, 1), Vec::new());
+    let mut log = open();
+    let mut rng = random(seed);
+    let limits = limits(64 << 20, 1);
+    let mut written = Vec::new();
     std::thread::scope(|scope| {
         for index in 1..=120 {
             let mut payload =

@@ -121,7 +121,8 @@ mod tests {
 
     #[test]
     fn rejects_an_ack_before_the_commit() {
-        let (log, next) = ([data(1, 1, 0, 2)], data(1, 2, 2, 1));
+        let log = [data(1, 1, 0, 2)];
+        let next = data(1, 2, 2, 1);
         must_fail(
             AckedRecordsKept::default(),
             &[first_committed(1, &log), acked(&next, Durability::Quorum)],

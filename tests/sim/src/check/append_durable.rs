@@ -198,7 +198,8 @@ mod tests {
 
     #[test]
     fn rejects_a_crash_that_loses_an_acknowledged_entry_or_term() {
-        let (ack, good) = (reply(2, 5), disk(2, id(2, 5)));
+        let ack = reply(2, 5);
+        let good = disk(2, id(2, 5));
         let history = |after| [check_ack(&ack, &good), after];
         must_fail(
             AppendDurable::default(),
@@ -218,7 +219,8 @@ mod tests {
 
     #[test]
     fn accepts_the_loss_of_entries_that_a_leader_truncated() {
-        let (ack, good) = (reply(2, 5), disk(2, id(2, 5)));
+        let ack = reply(2, 5);
+        let good = disk(2, id(2, 5));
         let cut = Fact::Truncated {
             life: life(1),
             group: GROUP,

@@ -172,7 +172,8 @@ impl Atomicity {
         }
         let (first, source) = *history.outcome.get_or_insert((outcome, part));
         if first != outcome {
-            let (source, part) = (name(source), name(part));
+            let source = name(source);
+            let part = name(part);
             return Err(format!(
                 "transaction {number} is torn: {first:?} for {source}, {outcome:?} for {part}"
             ));
@@ -232,7 +233,8 @@ mod tests {
 
     #[test]
     fn accepts_a_complete_commit_and_an_incomplete_abort() {
-        let (log, stored) = ([transactional(1, 0), marker(2, Commit, 1)], offset(1));
+        let log = [transactional(1, 0), marker(2, Commit, 1)];
+        let stored = offset(1);
         let asked = steps(
             1,
             Two,
@@ -290,7 +292,8 @@ mod tests {
 
     #[test]
     fn rejects_a_commit_that_nobody_requested() {
-        let (log, stored) = ([transactional(1, 0), marker(2, Commit, 1)], offset(1));
+        let log = [transactional(1, 0), marker(2, Commit, 1)];
+        let stored = offset(1);
         for last in [first_committed(1, &log), groups(&stored)] {
             let history = [steps(1, One, &log, &[EndAsked(Abort)]), vec![last]].concat();
             must_fail(Atomicity::default(), &history, "no commit was requested");

@@ -138,7 +138,8 @@ mod tests {
 
     #[test]
     fn rejects_committing_a_different_or_uncommitted_entry() {
-        let (one, other) = ([no_op(1, 1, 0)], [no_op(2, 1, 0)]);
+        let one = [no_op(1, 1, 0)];
+        let other = [no_op(2, 1, 0)];
         must_fail(
             CommitKept::default(),
             &[first_committed(1, &one), committed(2, 2, &other)],

@@ -52,10 +52,8 @@ impl Check for CompactionSafety {
             ));
         }
         let through = (*committed).max(clean.through);
-        let (by_clean, by_agreed) = (
-            Survivors::new(*group, ledger, *clean),
-            Survivors::new(*group, ledger, agreed),
-        );
+        let by_clean = Survivors::new(*group, ledger, *clean);
+        let by_agreed = Survivors::new(*group, ledger, agreed);
         let last_held: BTreeMap<u64, Offset> = committed_records(*group, ledger)
             .filter(|it| {
                 it.is_committed() && it.index <= clean.through && records.contains_key(&it.offset)
@@ -163,7 +161,8 @@ fn committed_records(group: GroupId, ledger: &Ledger) -> impl Iterator<Item = Lo
         .iter()
         .filter(|entry| entry.digest.is_data())
         .flat_map(move |entry| {
-            let (index, base) = (entry.digest.id().index, entry.digest.header.base_offset);
+            let index = entry.digest.id().index;
+            let base = entry.digest.header.base_offset;
             let standing = match entry.digest.role {
                 BatchRole::Plain => Standing::Plain,
                 BatchRole::Transactional => ledger
@@ -310,10 +309,8 @@ mod tests {
     #[test]
     fn requires_each_keys_last_record_and_all_records_above_the_compaction_point() {
         let sent = [A1, B1, A2, A1];
-        let (raw, compacted) = (
-            vec![(0, A1), (1, B1), (2, A2), (3, A1)],
-            vec![(1, B1), (2, A2), (3, A1)],
-        );
+        let raw = vec![(0, A1), (1, B1), (2, A2), (3, A1)];
+        let compacted = vec![(1, B1), (2, A2), (3, A1)];
         judge(&sent, (3, 0), (0, 0), &raw).expect("not compacted yet");
         judge(&sent, (3, 0), (3, 0), &compacted).expect("compacted");
         judge(&sent, (3, 0), (0, 0), &compacted)
@@ -388,7 +385,8 @@ mod tests {
     #[test]
     fn requires_tombstones_until_they_expire_and_forbids_them_afterwards() {
         let sent = [A1, A_GONE, B1];
-        let (kept, gone) = (vec![(1, A_GONE), (2, B1)], vec![(2, B1)]);
+        let kept = vec![(1, A_GONE), (2, B1)];
+        let gone = vec![(2, B1)];
         judge(&sent, (3, 0), (3, 0), &kept).expect("it stays");
         judge(&sent, (3, 0), (3, 0), &gone).expect_err("it went too early");
         judge(&sent, (3, 2), (3, 2), &gone).expect("it may go");

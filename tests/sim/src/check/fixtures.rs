@@ -116,7 +116,8 @@ fn digest(term: u64, index: u64, offset: u64, kind: EntryKind, record_count: u32
 
 /// Builds the observation that `entries` were committed for the first time, in a Raft group of three voters.
 pub(super) fn first_committed(term: u64, entries: &[Digest]) -> Fact<'_> {
-    let (term, is_commit_index) = (Term(term), true);
+    let term = Term(term);
+    let is_commit_index = true;
     Fact::FirstCommitted {
         group: GROUP,
         term,

@@ -228,7 +228,8 @@ mod tests {
     use raftline_proto::time::Timestamp;
 
     fn offset(offset: i64) -> GroupRecord {
-        let (metadata, commit_timestamp) = (String::new(), Timestamp(1));
+        let metadata = String::new();
+        let commit_timestamp = Timestamp(1);
         let value = Some(OffsetValue {
             offset,
             leader_epoch: -1,
@@ -328,7 +329,8 @@ mod tests {
 
     #[test]
     fn rejects_a_committed_offset_that_decreases_or_disappears() {
-        let (five, seven) = ([offset(5)], [offset(7)]);
+        let five = [offset(5)];
+        let seven = [offset(7)];
         let check = ConsumerGroupSafety::default;
         must_fail(
             check(),
@@ -396,7 +398,8 @@ mod tests {
             ConsumerGroupSafety::default(),
             &[groups(1, 1, &[owner("a", 1), owner("b", 2)])],
         );
-        let (four, three) = ([epoch(4)], [epoch(3)]);
+        let four = [epoch(4)];
+        let three = [epoch(3)];
         must_fail(
             ConsumerGroupSafety::default(),
             &[groups(1, 1, &four), groups(1, 1, &three)],
@@ -406,11 +409,10 @@ mod tests {
 
     #[test]
     fn rejects_a_commit_from_an_older_generation() {
-        let (four, five) = (
-            [classic(4, [&[1], &[]])],
-            [classic(5, [&[], &[1]]), offset(7)],
-        );
-        let (first, second) = (groups(1, 1, &four), groups(1, 1, &five));
+        let four = [classic(4, [&[1], &[]])];
+        let five = [classic(5, [&[], &[1]]), offset(7)];
+        let first = groups(1, 1, &four);
+        let second = groups(1, 1, &five);
         must_fail(
             ConsumerGroupSafety::default(),
             &[second, asked(4), committed(7)],

@@ -151,7 +151,8 @@ impl Idempotence {
             ));
         }
         if producer.epoch > *epoch {
-            (*epoch, *next) = (producer.epoch, 0);
+            *epoch = producer.epoch;
+            *next = 0;
         }
         Ok(())
     }

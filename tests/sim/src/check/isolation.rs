@@ -113,7 +113,8 @@ mod tests {
     }
 
     fn read(start: u64, stable: u64, batches: &[FilteredBatch]) -> Fact<'_> {
-        let (start_offset, last_stable_offset) = (Offset(start), Offset(stable));
+        let start_offset = Offset(start);
+        let last_stable_offset = Offset(stable);
         Fact::ReadCommitted {
             life: life(2),
             group: GROUP,
@@ -125,15 +126,13 @@ mod tests {
 
     #[test]
     fn requires_exactly_the_committed_batches() {
-        let (log, good) = (
-            log(),
-            [
-                batch(0, false),
-                batch(1, false),
-                batch(2, true),
-                batch(3, false),
-            ],
-        );
+        let log = log();
+        let good = [
+            batch(0, false),
+            batch(1, false),
+            batch(2, true),
+            batch(3, false),
+        ];
         must_pass(
             ReadIsolation,
             &[first_committed(1, &log), read(0, 4, &good)],
@@ -152,7 +151,8 @@ mod tests {
 
     #[test]
     fn rejects_a_read_past_an_open_transaction_unless_its_records_are_deleted() {
-        let (log, plain) = (log(), [batch(5, true)]);
+        let log = log();
+        let plain = [batch(5, true)];
         must_fail(
             ReadIsolation,
             &[first_committed(1, &log), read(0, 4, &plain)],

@@ -159,7 +159,9 @@ mod tests {
 
     #[test]
     fn accepts_equal_logs_and_a_rewritten_tail() {
-        let (first, old, new) = (no_op(1, 1, 0), no_op(1, 2, 0), no_op(2, 2, 0));
+        let first = no_op(1, 1, 0);
+        let old = no_op(1, 2, 0);
+        let new = no_op(2, 2, 0);
         must_pass(
             LogMatching::default(),
             &[

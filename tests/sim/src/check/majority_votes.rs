@@ -98,13 +98,11 @@ mod tests {
             &[elected(1, 3, &[])],
             "with the votes of {NodeId(1)} only",
         );
-        let (disk, refusal) = (
-            OnDisk::default(),
-            Message::VoteReply {
-                term: Term(3),
-                granted: false,
-            },
-        );
+        let disk = OnDisk::default();
+        let refusal = Message::VoteReply {
+            term: Term(3),
+            granted: false,
+        };
         let refused = [
             told(2, 1, &refusal, &disk),
             told(3, 1, &refusal, &disk),
@@ -119,7 +117,9 @@ mod tests {
 
     #[test]
     fn ignores_votes_in_other_terms_for_other_candidates_or_from_non_voters() {
-        let (disk, older, current) = (OnDisk::default(), grant(2), grant(3));
+        let disk = OnDisk::default();
+        let older = grant(2);
+        let current = grant(3);
         for vote in [
             told(2, 1, &older, &disk),
             told(2, 3, &current, &disk),
@@ -136,7 +136,8 @@ mod tests {
 
     #[test]
     fn accepts_a_leader_with_two_of_three_votes() {
-        let (disk, current) = (OnDisk::default(), grant(3));
+        let disk = OnDisk::default();
+        let current = grant(3);
         must_pass(
             MajorityVotes::default(),
             &[told(2, 1, &current, &disk), elected(1, 3, &[])],

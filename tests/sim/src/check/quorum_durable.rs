@@ -49,7 +49,8 @@ mod tests {
     use raftline_proto::ids::{NodeId, Term};
 
     fn with_holders<'a>(entries: &'a [Digest], holders: &'a [Vec<NodeId>]) -> Fact<'a> {
-        let (term, is_commit_index) = (Term(1), true);
+        let term = Term(1);
+        let is_commit_index = true;
         Fact::FirstCommitted {
             group: GROUP,
             term,

@@ -89,10 +89,8 @@ impl RedisSafety {
             .ok_or("too few replies")?
             .each_ref()
             .map(numbers);
-        let (version, last) = (
-            count.first().copied().unwrap_or(0),
-            Vec::from_iter(list.last().copied()),
-        );
+        let version = count.first().copied().unwrap_or(0);
+        let last = Vec::from_iter(list.last().copied());
         let state = (version, expiring.is_empty());
         if state < floor {
             return Err("a stale read or a lost write: an earlier answer showed a later state");

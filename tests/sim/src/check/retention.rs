@@ -51,7 +51,8 @@ impl Check for RetentionSafety {
                 age_ms,
             } => {
                 let known = self.groups.entry(*group).or_default();
-                (known.bytes, known.age_ms) = (*bytes, *age_ms);
+                known.bytes = *bytes;
+                known.age_ms = *age_ms;
                 Ok(())
             }
             Fact::TrimProposed {
@@ -77,7 +78,9 @@ impl Check for RetentionSafety {
             }
             Fact::FirstCommitted { group, entries, .. } => {
                 let known = self.groups.entry(*group).or_default();
-                entries.iter().for_each(|entry| known.committed(entry));
+                for entry in entries.iter() {
+                    known.committed(entry);
+                }
                 Ok(())
             }
             Fact::OpenedAt { group, start, .. } if self.check_start(*group, *start).is_ok() => {
@@ -246,7 +249,8 @@ mod tests {
     }
 
     fn decided(reason: TrimReason, left_bytes: u64, newest_age_ms: Option<i64>) -> Fact<'static> {
-        let (life, below) = (life(1), Offset(4));
+        let life = life(1);
+        let below = Offset(4);
         Fact::TrimProposed {
             life,
             group: GROUP,
@@ -265,7 +269,8 @@ mod tests {
     }
 
     fn check_trim(index: u64, offset: u64) -> Fact<'static> {
-        let (start, start_offset) = (id(1, index), Offset(offset));
+        let start = id(1, index);
+        let start_offset = Offset(offset);
         Fact::Trimmed {
             life: life(1),
             group: GROUP,
@@ -275,7 +280,11 @@ mod tests {
     }
 
     fn final_from(start: EntryId) -> Fact<'static> {
-        let (life, group, leader, term, commit) = (life(1), GROUP, None, Term(1), Index(3));
+        let life = life(1);
+        let group = GROUP;
+        let leader = None;
+        let term = Term(1);
+        let commit = Index(3);
         Fact::Final {
             life,
             group,
@@ -288,7 +297,9 @@ mod tests {
     }
 
     fn shown(offset: u64) -> [Fact<'static>; 2] {
-        let (life, group, start_offset) = (life(1), GROUP, Offset(offset));
+        let life = life(1);
+        let group = GROUP;
+        let start_offset = Offset(offset);
         [
             Fact::BelowStart {
                 life,
@@ -451,7 +462,8 @@ mod tests {
         ];
         let before = [KEEPS, first_committed(1, &log), check_trim(1, 2)];
         let opened = |index, offset| {
-            let (start, start_offset) = (id(1, index), Offset(offset));
+            let start = id(1, index);
+            let start_offset = Offset(offset);
             let begins = Fact::OpenedAt {
                 life: life(2),
                 group: GROUP,

@@ -90,9 +90,9 @@ mod tests {
         };
         apply(&mut image, &cluster).unwrap();
         let after = |(at, records): (u64, &&[MetadataRecord])| {
-            records
-                .iter()
-                .for_each(|record| apply(&mut image, record).unwrap());
+            for record in records.iter() {
+                apply(&mut image, record).unwrap();
+            }
             image.applied = Index(at);
             Arc::new(image.clone())
         };
@@ -100,7 +100,9 @@ mod tests {
     }
 
     fn schema(id: u32, number: u8) -> MetadataRecord {
-        let (text, details, references) = (String::new(), String::new(), Vec::new());
+        let text = String::new();
+        let details = String::new();
+        let references = Vec::new();
         let schema = Schema {
             language: "AVRO".into(),
             text,

@@ -206,7 +206,8 @@ impl ShareSafety {
         else {
             return false;
         };
-        let (transactions, base) = (ledger.transactions(group), entry.digest.header.base_offset);
+        let transactions = ledger.transactions(group);
+        let base = entry.digest.header.base_offset;
         match entry.digest.role {
             BatchRole::Plain => true,
             BatchRole::Transactional => {
@@ -312,7 +313,8 @@ mod tests {
 
     #[test]
     fn each_promise_is_checked() {
-        let (accept, release) = (Some(Verdict::Accept), Some(Verdict::Release(None)));
+        let accept = Some(Verdict::Accept);
+        let release = Some(Verdict::Release(None));
         let ended = |steps| {
             [
                 history(steps),

@@ -115,10 +115,8 @@ fn served(
     }
     let mut expected = None;
     for batch in batches {
-        let (base, up_to) = (
-            batch.base_offset,
-            batch.base_offset + u64::from(batch.offset_count),
-        );
+        let base = batch.base_offset;
+        let up_to = batch.base_offset + u64::from(batch.offset_count);
         if up_to > high_watermark {
             return Err(format!(
                 "{life} served offsets {base} to {up_to} of group {group}, past its high watermark {high_watermark}"
@@ -177,7 +175,8 @@ mod tests {
     }
 
     fn served(from: u64, high_watermark: u64, batches: &[ServedBatch]) -> Fact<'_> {
-        let (from, high_watermark) = (Offset(from), Offset(high_watermark));
+        let from = Offset(from);
+        let high_watermark = Offset(high_watermark);
         Fact::Served {
             life: life(1),
             group: GROUP,

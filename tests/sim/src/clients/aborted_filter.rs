@@ -21,7 +21,8 @@ pub fn filter(fetched: &FetchedBatches) -> Result<Vec<FilteredBatch>, BatchError
         .iter()
         .map(|range| (range.first, range.producer))
         .collect();
-    let (mut aborting, mut filtered) = (BTreeSet::new(), Vec::new());
+    let mut aborting = BTreeSet::new();
+    let mut filtered = Vec::new();
     for part in &fetched.batches {
         let mut rest = part.clone();
         while let Some(one) = batch::next(&rest).transpose()? {

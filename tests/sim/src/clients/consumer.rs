@@ -258,7 +258,8 @@ impl Consumer {
                 if self.records == RecordLifetime::Deletable && *start_offset > self.next =>
             {
                 // Skip to the new start. The last epoch read says nothing about the records there.
-                (self.next, self.epoch) = (*start_offset, None);
+                self.next = *start_offset;
+                self.epoch = None;
             }
             // The consumer only uses offsets and terms that it got from the cluster, so these errors are bugs.
             FetchError::OffsetOutOfRange { .. } | FetchError::UnknownTerm { .. } => {

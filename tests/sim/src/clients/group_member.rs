@@ -103,7 +103,9 @@ impl Member {
     /// Formats the member's state for a failure report.
     #[must_use]
     pub fn describe(&self) -> String {
-        let (id, epoch, held) = (&self.id, self.epoch, &self.held);
+        let id = &self.id;
+        let epoch = self.epoch;
+        let held = &self.held;
         format!(
             "member {id} of {} has epoch {epoch:?} and partitions {held:?}",
             self.group()
@@ -129,7 +131,8 @@ impl Member {
         self.epoch = None;
         self.held.clear();
         self.positions.clear();
-        (self.pending_assignment, self.sync) = (None, None);
+        self.pending_assignment = None;
+        self.sync = None;
         self.needs_full_heartbeat = true;
     }
 
@@ -254,9 +257,11 @@ impl Member {
     }
 
     fn heartbeat(&mut self, epoch: i32) -> GroupRequest {
-        let (group, member_id) = (self.group(), self.id.clone());
+        let group = self.group();
+        let member_id = self.id.clone();
         if self.protocol == Protocol::Classic {
-            let (instance_id, generation) = (None, epoch);
+            let instance_id = None;
+            let generation = epoch;
             return GroupRequest::Heartbeat(Heartbeat {
                 group,
                 member_id,

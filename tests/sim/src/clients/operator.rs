@@ -21,7 +21,9 @@ pub struct Operator {
 impl Operator {
     /// Starts sending `command`, replacing any previous command and reply.
     pub fn ask(&mut self, command: ControllerCommand) {
-        (self.command, self.answer, self.in_flight) = (Some(command), None, None);
+        self.command = Some(command);
+        self.answer = None;
+        self.in_flight = None;
     }
 
     /// Returns whether the last command is still waiting for its reply.
@@ -75,7 +77,8 @@ impl Operator {
                 ControllerError::OutcomeUnknown | ControllerError::Busy,
             )))) => {}
             Some(OutReply::Shard(Reply::Controller(decided))) => {
-                (self.command, self.answer) = (None, Some(decided));
+                self.command = None;
+                self.answer = Some(decided);
             }
             _ => {}
         }

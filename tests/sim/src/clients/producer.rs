@@ -225,7 +225,9 @@ impl Producer {
 
     fn forget_or_retry(&mut self, around: &mut ClientEnv<'_>) {
         if self.habits.idempotent {
-            self.batches.iter_mut().for_each(|batch| batch.sent = None);
+            for batch in self.batches.iter_mut() {
+                batch.sent = None;
+            }
             self.retry_at = around.backoff();
         } else {
             self.batches.retain(|batch| batch.sent.is_none());
@@ -324,7 +326,8 @@ impl Producer {
             let info = BatchHeader::decode(&batch.bytes)
                 .expect("a batch just built")
                 .info();
-            let (group, durability) = (self.habits.group, self.habits.durability);
+            let group = self.habits.group;
+            let durability = self.habits.durability;
             let ask = Request::Produce {
                 group,
                 batch: batch.bytes.clone(),
@@ -408,7 +411,9 @@ impl Producer {
         match (self.habits.idempotent, outcome) {
             (true, _) | (false, AttemptOutcome::Unknown) => self.forget_or_retry(around),
             (false, AttemptOutcome::NotAppended) => {
-                self.batches.iter_mut().for_each(|batch| batch.sent = None);
+                for batch in self.batches.iter_mut() {
+                    batch.sent = None;
+                }
                 self.retry_at = around.backoff();
             }
         }

@@ -42,14 +42,12 @@ impl Reassigner {
             .transactions
             .into_iter()
             .flat_map(|_| [GROUPS.name, TRANSACTIONS.name]);
-        let (topics, wants_witnesses) = (
-            topics
-                .chain(coordinators.map(|name| (name.to_owned(), 1)))
-                .collect(),
-            ![Fault::Rot, Fault::LostDisk, Fault::LostVotes]
-                .into_iter()
-                .any(|fault| plan.has(fault)),
-        );
+        let topics = topics
+            .chain(coordinators.map(|name| (name.to_owned(), 1)))
+            .collect();
+        let wants_witnesses = ![Fault::Rot, Fault::LostDisk, Fault::LostVotes]
+            .into_iter()
+            .any(|fault| plan.has(fault));
         Self {
             topics,
             pause,

@@ -70,8 +70,11 @@ impl ShareConsumer {
                 around.rng.index_through(30)
             },
         };
-        let (to, deadline) = (around.node_or_any(self.leader), around.now + around.timeout);
-        (self.tag, self.leader, self.deadline) = (self.tag + 1, Some(to), Some(deadline));
+        let to = around.node_or_any(self.leader);
+        let deadline = around.now + around.timeout;
+        self.tag = self.tag + 1;
+        self.leader = Some(to);
+        self.deadline = Some(deadline);
         output.calls.push(Call {
             tag: self.tag,
             to,

@@ -54,8 +54,10 @@ pub struct TableUser {
 impl TableUser {
     #[must_use]
     pub fn new(role: UserRole, name: i64, load: TableLoad) -> Self {
-        let (in_flight, leader, lease, written) =
-            (None, None, None, (Bytes::from_static(b"k0"), 0));
+        let in_flight = None;
+        let leader = None;
+        let lease = None;
+        let written = (Bytes::from_static(b"k0"), 0);
         Self {
             role,
             name,
@@ -109,7 +111,8 @@ impl TableUser {
             value: unique.to_string().into(),
             ..PutRequest::default()
         };
-        let (all_from, all_end) = (Bytes::from_static(b"k"), Bytes::from_static(b"l"));
+        let all_from = Bytes::from_static(b"k");
+        let all_end = Bytes::from_static(b"l");
         match (self.role, around.rng.between(0, 19), self.lease) {
             (UserRole::Writer, 0, _) => Operation::Compact(CompactionRequest {
                 revision: self.revision - 3,
@@ -121,10 +124,8 @@ impl TableUser {
             }),
             (UserRole::Writer, 6..=11, _) => {
                 let (key, revision) = self.written.clone();
-                let (target, target_union) = (
-                    CompareTarget::Mod.into(),
-                    Some(TargetUnion::ModRevision(revision)),
-                );
+                let target = CompareTarget::Mod.into();
+                let target_union = Some(TargetUnion::ModRevision(revision));
                 let compare = vec![Compare {
                     key: key.clone(),
                     target,

@@ -215,7 +215,8 @@ impl TransactionalProducer {
 
     /// Plans a transaction of a few batches, and often of an offset.
     fn begin(&mut self, producer: Producer, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
-        (self.transaction, self.began_calm) = (self.transaction + 1, around.faults_ended);
+        self.transaction = self.transaction + 1;
+        self.began_calm = around.faults_ended;
         let settings = Arc::clone(&self.settings);
         wishes.facts.push((
             self.transaction,
@@ -296,10 +297,8 @@ impl TransactionalProducer {
                 name: b"n",
                 value: Some(&name),
             });
-            let (key, value) = (
-                key.as_ref().map(String::as_bytes),
-                (!is_tombstone).then_some(&name[..]),
-            );
+            let key = key.as_ref().map(String::as_bytes);
+            let value = (!is_tombstone).then_some(&name[..]);
             builder
                 .push(
                     Timestamp(WALL_START + millis),
@@ -405,10 +404,8 @@ impl TransactionalProducer {
             .leaders
             .entry(self.destination())
             .or_insert_with(|| around.any_node());
-        let (id, version) = (
-            format!("application-{}", self.settings.name),
-            self.settings.version,
-        );
+        let id = format!("application-{}", self.settings.name);
+        let version = self.settings.version;
         let request = TransactionalRequest {
             id,
             transaction: self.transaction,

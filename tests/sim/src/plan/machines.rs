@@ -163,10 +163,8 @@ impl Plan {
     /// so they have none.
     pub(super) fn draw_table(&mut self, rng: &mut Random) {
         if !self.is_watched && rng.hit(Odds::percent(30)) {
-            let (keys, tombstone_ms) = (
-                rng.between(1, 30),
-                *rng.pick(&[0, 0, 300]).expect("not empty"),
-            );
+            let keys = rng.between(1, 30);
+            let tombstone_ms = *rng.pick(&[0, 0, 300]).expect("not empty");
             let pause = self
                 .load
                 .pause

@@ -30,13 +30,11 @@ impl World {
         match self.restore() {
             Ok(()) => self.mark(Mark::Restored),
             Err(error) => {
-                let (life, reason) = (
-                    Life {
-                        node: NodeId(0),
-                        start: 0,
-                    },
-                    format!("a restore: {error:#}"),
-                );
+                let life = Life {
+                    node: NodeId(0),
+                    start: 0,
+                };
+                let reason = format!("a restore: {error:#}");
                 self.judge.fact(&Fact::Failed {
                     life,
                     group: GroupId::COORDINATOR,
@@ -91,7 +89,8 @@ impl World {
             {
                 let log = DurableLog::of(&restored[node], group);
                 for entry in self.judge.checks.ledger().entries(group) {
-                    let (id, rule) = (entry.digest.id(), self.judge.checks.ledger().rule(group));
+                    let id = entry.digest.id();
+                    let rule = self.judge.checks.ledger().rule(group);
                     let is_kept =
                         log.holds(&entry.digest) || id.index <= rule.through && log.has(id);
                     ensure!(is_kept, "node {node} lacks entry {id} of group {group}");

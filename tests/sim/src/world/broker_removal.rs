@@ -73,7 +73,8 @@ impl World {
                 .iter()
                 .filter_map(|on| if *on == node { taker } else { Some(*on) })
                 .collect();
-            let (name, pinning) = (topic.name.clone(), Pinning::Unchanged);
+            let name = topic.name.clone();
+            let pinning = Pinning::Unchanged;
             Some(ControllerCommand::PlacePartition {
                 name,
                 index,

@@ -471,7 +471,8 @@ impl World {
         precondition: Precondition,
     ) {
         let Some(now) = self.clocks(life) else { return };
-        let (request, content) = (self.next_request(), self.report_batch(life.node, &batch));
+        let request = self.next_request();
+        let content = self.report_batch(life.node, &batch);
         self.trace(Place::at(life.node, group), "produce", content, || {
             format!(
                 "client {client} batch {content:016x}, {} records, {:?}",
@@ -542,7 +543,8 @@ impl World {
                 },
                 OutReply::Shard(Reply::Produced(Ok(produced))),
             ) => {
-                let (group, content) = (*group, *content);
+                let group = *group;
+                let content = *content;
                 self.trace(
                     Place::at(life.node, group),
                     "ack",
@@ -567,8 +569,9 @@ impl World {
                     self.mark(Mark::SequenceWrapped);
                 }
                 self.counts.acks += u64::from(*durability == Durability::Quorum);
-                let (base_offset, record_count, durability) =
-                    (produced.base_offset, info.record_count, *durability);
+                let base_offset = produced.base_offset;
+                let record_count = info.record_count;
+                let durability = *durability;
                 self.judge.fact(&Fact::Acked {
                     group,
                     base_offset,
@@ -587,7 +590,8 @@ impl World {
                 if let (ProduceError::OutOfOrderSequence { expected, .. }, Some(producer)) =
                     (error, info.producer)
                 {
-                    let (group, expected) = (*group, *expected);
+                    let group = *group;
+                    let expected = *expected;
                     let term = self
                         .views
                         .get(&(life.node, group))
@@ -617,7 +621,8 @@ impl World {
                 RequestInfo::Delete { group },
                 OutReply::Shard(Reply::RecordsDeleted(Ok(start_offset))),
             ) => {
-                let (group, start_offset) = (*group, *start_offset);
+                let group = *group;
+                let start_offset = *start_offset;
                 if start_offset.0 > 0 {
                     self.mark(Mark::Erased);
                 }
@@ -639,7 +644,8 @@ impl World {
                     ..
                 }))),
             ) if start_offset > from => {
-                let (group, start_offset) = (*group, *start_offset);
+                let group = *group;
+                let start_offset = *start_offset;
                 self.trace(
                     Place::at(life.node, group),
                     "sent on",
@@ -663,7 +669,8 @@ impl World {
                 self.judge.fact(&Fact::IdsAllocated { life, id });
             }
             (RequestInfo::Offset { group, query }, _) => {
-                let (group, query) = (*group, *query);
+                let group = *group;
+                let query = *query;
                 self.report_offset(life, (request, pending.since), group, query, &reply);
             }
             (RequestInfo::Fetch(asked), OutReply::Shard(Reply::Fetched(Ok(empty)))) => {
@@ -700,10 +707,8 @@ impl World {
                 let lag = self
                     .rng
                     .span(Duration::from_micros(5), Duration::from_micros(500));
-                let (at, input) = (
-                    self.heap.now() + lag,
-                    MachineInput::Reply(ticket, Box::new(reply)),
-                );
+                let at = self.heap.now() + lag;
+                let input = MachineInput::Reply(ticket, Box::new(reply));
                 self.heap.push(
                     at,
                     Step::MachineInput {

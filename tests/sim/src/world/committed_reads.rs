@@ -26,7 +26,8 @@ impl World {
         asked: FetchInfo,
         fetched: &FetchedBatches,
     ) {
-        let (group, last_stable_offset) = (asked.group, fetched.last_stable_offset);
+        let group = asked.group;
+        let last_stable_offset = fetched.last_stable_offset;
         let batches = match aborted_filter::filter(fetched) {
             Ok(batches) => batches,
             Err(error) => {
@@ -111,11 +112,9 @@ impl World {
         // A follower rejects a fetch below its log start without naming that offset.
         let from = from.max(replica.start_offset);
         self.final_reads.insert((life, group), from);
-        let (request, served_by, isolation) = (
-            self.next_request(),
-            ServedBy::AnyReplica,
-            Isolation::ReadCommitted,
-        );
+        let request = self.next_request();
+        let served_by = ServedBy::AnyReplica;
+        let isolation = Isolation::ReadCommitted;
         let asked = RequestInfo::Fetch(FetchInfo {
             group,
             from,

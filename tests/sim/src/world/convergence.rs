@@ -404,10 +404,8 @@ impl World {
         let before = self.counts;
         let rounds = self.sync_rounds();
         self.advance(Duration::from_secs(2));
-        let (messages, rounds) = (
-            self.counts.messages - before.messages,
-            self.sync_rounds() - rounds,
-        );
+        let messages = self.counts.messages - before.messages;
+        let rounds = self.sync_rounds() - rounds;
         // A replica that stays closed is probed indefinitely.
         let messages = if self.corrupt.is_empty() { messages } else { 0 };
         if self.counts.elections > before.elections || messages > 0 || rounds > 0 {

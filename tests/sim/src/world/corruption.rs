@@ -47,7 +47,8 @@ impl World {
         let Some(node) = self.nodes.get(&victim).filter(|node| node.wrong.is_none()) else {
             return;
         };
-        let (disk, life) = (node.disk.clone(), node.life());
+        let disk = node.disk.clone();
+        let life = node.life();
         // Read the log for the checkers while it is still intact.
         if let Some(life) = life {
             self.refresh(life, self.shard_of(group), group);

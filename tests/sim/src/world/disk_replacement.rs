@@ -100,7 +100,8 @@ impl World {
             founders: &founders,
             ..Quorum::default()
         };
-        let (conditions, defaults) = (BTreeMap::new(), TopicDefaults::default());
+        let conditions = BTreeMap::new();
+        let defaults = TopicDefaults::default();
         let situation = Situation {
             image,
             alive: &alive,
@@ -188,9 +189,12 @@ impl World {
         let fresh = new_node(id, &mut self.rng);
         self.trace(Place::on(id), "empty disk", 0, String::new);
         self.with_node(id, |node| {
-            let (starts, lost) = (node.starts, node.disk.durable());
+            let starts = node.starts;
+            let lost = node.disk.durable();
             *node = fresh;
-            (node.starts, node.is_barred, node.former_image) = (starts, true, Some(lost));
+            node.starts = starts;
+            node.is_barred = true;
+            node.former_image = Some(lost);
         });
         for node in self.nodes.values_mut() {
             node.identity.peers.remove(&id);

@@ -166,7 +166,8 @@ pub(super) fn with_journals(image: &SimDisk) -> Overlay<SimDisk> {
 
 /// Returns whether a write-ahead journal holds data that is missing from its segment.
 fn needs_journal(disk: &SimDisk) -> bool {
-    let (overlay, logs) = (with_journals(disk), Node::data_dir().join("groups"));
+    let overlay = with_journals(disk);
+    let logs = Node::data_dir().join("groups");
     let within = |dir: PathBuf| {
         disk.list(&dir)
             .unwrap_or_default()

@@ -202,7 +202,9 @@ impl World {
     fn clock_jumps_far(&mut self, victim: NodeId) {
         let is_off = |node: &crate::node::Node| node.wall_skew != 0;
         if self.nodes.values().any(is_off) {
-            self.nodes.values_mut().for_each(|node| node.wall_skew = 0);
+            for node in self.nodes.values_mut() {
+                node.wall_skew = 0;
+            }
             return;
         }
         if self
@@ -220,7 +222,9 @@ impl World {
                 .nodes
                 .values_mut()
                 .filter(|node| node.process.is_some());
-            running.for_each(|node| node.wall_skew = skew);
+            for node in running {
+                node.wall_skew = skew;
+            }
             return;
         }
         self.mark(Mark::ClockOff);

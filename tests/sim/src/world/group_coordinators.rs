@@ -115,7 +115,8 @@ impl World {
                 offset,
                 ..
             } = commit;
-            let (partition, offset) = (*partition, *offset);
+            let partition = *partition;
+            let offset = *offset;
             self.trace(
                 Place::on(life.node),
                 "committed",

@@ -103,7 +103,8 @@ impl World {
             return;
         }
         let clocks = node.clocks(now);
-        let (full, clock_rate) = (node.is_full, node.clock_rate);
+        let full = node.is_full;
+        let clock_rate = node.clock_rate;
         let Some(process) = &mut node.process else {
             return;
         };

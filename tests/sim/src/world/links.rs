@@ -143,7 +143,8 @@ impl World {
             Arrival::Stale => self.mark(Mark::StaleDelivered),
             Arrival::Good => {}
         }
-        let (from, to) = (flight.from, flight.to);
+        let from = flight.from;
+        let to = flight.to;
         let PeerMessage { group, body } = message;
         match body {
             // These messages belong to broker code outside the shard, which is not simulated.
@@ -177,9 +178,9 @@ impl World {
                     || format!("from n{from} {message:?}"),
                 );
                 let mut bytes = BytesMut::new();
-                entries
-                    .iter()
-                    .for_each(|part| bytes.extend_from_slice(part));
+                for part in entries.iter() {
+                    bytes.extend_from_slice(part);
+                }
                 if self.maybe_corrupt(&mut bytes) {
                     assert!(
                         decode_run(&bytes.freeze()).is_err(),

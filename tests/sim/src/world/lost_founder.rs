@@ -43,8 +43,9 @@ impl World {
             .find(|other| *other != founder)
         {
             None if node != founder => {
-                let (name, index, replicas) =
-                    (TOPIC.to_owned(), PartitionIndex(0), vec![founder, node]);
+                let name = TOPIC.to_owned();
+                let index = PartitionIndex(0);
+                let replicas = vec![founder, node];
                 let command = ControllerCommand::PlacePartition {
                     name,
                     index,

@@ -226,10 +226,8 @@ impl World {
             return;
         };
         let mut actions = Vec::new();
-        let (runtime, number) = (
-            Runtime::new(machine, pace, now, &mut actions),
-            self.rng.any(),
-        );
+        let runtime = Runtime::new(machine, pace, now, &mut actions);
+        let number = self.rng.any();
         let (topics, waiting) = Default::default();
         if let Some(machines) = self.machines(life) {
             let hosted = HostedMachine {
@@ -455,7 +453,8 @@ impl World {
             .filter(|it| it.tick_at.is_none_or(|planned| at < planned))
         {
             hosted.tick_at = Some(at);
-            let (number, input) = (hosted.number, MachineInput::Tick(at));
+            let number = hosted.number;
+            let input = MachineInput::Tick(at);
             self.heap.push(
                 at,
                 Step::MachineInput {
@@ -555,7 +554,8 @@ impl World {
         match event {
             Event::Produce { produce, payload } => {
                 let content = self.report_batch(life.node, payload.bytes());
-                let (group, durability) = (produce.group, produce.durability);
+                let group = produce.group;
+                let durability = produce.durability;
                 RequestInfo::Produce {
                     group,
                     content,

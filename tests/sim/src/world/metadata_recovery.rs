@@ -97,7 +97,8 @@ impl World {
             self.admit_empty(*other);
             self.heap.push(again, Step::RecoverCluster);
         } else {
-            (self.survivor, self.former_survivor) = (None, Some(node));
+            self.survivor = None;
+            self.former_survivor = Some(node);
             self.mark(Mark::MetadataRecovered);
         }
     }

@@ -167,7 +167,8 @@ impl World {
             return;
         };
         let node = &self.nodes[&id];
-        let (life, disk) = (node.life(), node.disk.durable());
+        let life = node.life();
+        let disk = node.disk.durable();
         let Ok(Some(unknown)) = Unknown::on_disk(&disk, &Node::data_dir(), shard) else {
             return self.awaiting_terms = None;
         };
@@ -237,7 +238,8 @@ impl World {
     /// deletes these logs if the shard owns them: the metadata log, the logs that have two other copies, and the log of
     /// the Raft group `more`.
     fn lose_logs(&mut self, id: NodeId, shard: u32, more: Option<GroupId>) {
-        let (disk, dir) = (self.nodes[&id].disk.clone(), Node::data_dir());
+        let disk = self.nodes[&id].disk.clone();
+        let dir = Node::data_dir();
         self.with_node(id, |node| node.former_image = Some(disk.durable()));
         for file in ["floors", "state"] {
             disk.remove(&dir.join(format!("shard-{shard}/{file}")))
@@ -268,7 +270,8 @@ impl World {
     /// Collects the Raft terms of the other nodes' replicas. Returns `None` unless a majority of the metadata voters
     /// confirms the controller's term.
     fn survey(&self, own: NodeId, out_of_reach: Option<NodeId>) -> Option<Survey> {
-        let (mut survey, mut answering) = (Survey::default(), Vec::new());
+        let mut survey = Survey::default();
+        let mut answering = Vec::new();
         for node in self
             .nodes
             .values()
@@ -300,7 +303,8 @@ impl World {
     /// Returns the Raft terms of a node's replicas, starting with the metadata group's. Returns `None` if the node's
     /// metadata is outdated or one of its replicas is not running.
     fn terms_of(&self, node: &Node) -> Option<ReplicaTerms> {
-        let (image, mut told) = (self.users.image(), ReplicaTerms::default());
+        let image = self.users.image();
+        let mut told = ReplicaTerms::default();
         let here = image
             .topics
             .iter()

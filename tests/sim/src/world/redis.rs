@@ -141,8 +141,9 @@ impl World {
                 is_cleaning.then_some(Mark::SplitCleanupFailed)
             }
         };
-        step.into_iter()
-            .for_each(|step| self.maybe_fail_split(life, group, step));
+        for step in step {
+            self.maybe_fail_split(life, group, step);
+        }
         let freshness = freshness(&operation);
         self.ask_machine_of::<Region>(life, Some(group), request, operation, freshness);
     }
@@ -166,10 +167,8 @@ impl World {
         if let Some(split) = map.splits().first() {
             return Some(format!("{split:?} has not ended"));
         }
-        let (processes, mut digests) = (
-            self.nodes.values().filter_map(|node| node.process.as_ref()),
-            BTreeMap::new(),
-        );
+        let processes = self.nodes.values().filter_map(|node| node.process.as_ref());
+        let mut digests = BTreeMap::new();
         let all = processes.flat_map(|it| {
             it.machines
                 .regions
@@ -178,9 +177,10 @@ impl World {
         });
         all.filter(|(life, group, _)| self.views.contains_key(&(life.node, *group))).find_map(
             |(life, group, hosted)| {
-                let (applied, end) =
-                    (hosted.runtime.applied(), self.judge.checks.ledger().next_offset(group));
-                let (region, usage) = (hosted.runtime.machine(), hosted.runtime.machine().usage());
+                let applied = hosted.runtime.applied();
+                let end = self.judge.checks.ledger().next_offset(group);
+                let region = hosted.runtime.machine();
+                let usage = hosted.runtime.machine().usage();
                 let is_equal = *digests.entry(group).or_insert(region.digest()) == region.digest();
                 (applied != Some(end)
                     || !is_equal

@@ -192,8 +192,8 @@ impl World {
         if isolation == Isolation::ReadCommitted {
             self.report_committed_read(life, asked, fetched);
         }
-        let (high_watermark, readable_end) =
-            (fetched.high_watermark, fetched.readable_end(isolation));
+        let high_watermark = fetched.high_watermark;
+        let readable_end = fetched.readable_end(isolation);
         self.judge.fact(&Fact::Served {
             life,
             group,

@@ -242,7 +242,8 @@ struct HeldEntry {
 
 /// Reads all entries of a log. Returns `None` if an entry is unreadable, a failure that other checks report.
 fn held(log: &Log<SimDisk>) -> Option<Vec<HeldEntry>> {
-    let (mut from, up_to) = (log.start().0.index.next(), log.last().index.next());
+    let mut from = log.start().0.index.next();
+    let up_to = log.last().index.next();
     let mut held = Vec::new();
     while from < up_to {
         let read = log.read_entries(from, up_to, u64::MAX).ok()?;

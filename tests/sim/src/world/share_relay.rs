@@ -122,7 +122,8 @@ impl World {
         let Some(life) = self.nodes.get(&to).and_then(crate::node::Node::life) else {
             return;
         };
-        let (request, call) = (self.next_request(), hop.call.clone());
+        let request = self.next_request();
+        let call = hop.call.clone();
         let asker = Requester::Share(Box::new(ShareRelay::Call(*hop)));
         match call {
             QueueCall::Coordinator(operation) => {
@@ -148,7 +149,8 @@ impl World {
                 };
                 let (batch, count) = dead_letters(origin, &letters, &[], (now.wall, usize::MAX));
                 assert_eq!(count, letters.len(), "the batch has no size limit");
-                let (content, durability) = (self.report_batch(to, &batch), Durability::Quorum);
+                let content = self.report_batch(to, &batch);
+                let durability = Durability::Quorum;
                 let info = BatchHeader::decode(&batch)
                     .expect("a batch just built")
                     .info();
@@ -163,8 +165,8 @@ impl World {
                         durability,
                     },
                 );
-                let (deadline, precondition) =
-                    (now.monotonic + self.plan.load.patience, Precondition::None);
+                let deadline = now.monotonic + self.plan.load.patience;
+                let precondition = Precondition::None;
                 let produce = ProduceRequest {
                     request,
                     group,

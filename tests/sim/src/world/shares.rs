@@ -138,9 +138,9 @@ impl World {
         else {
             return;
         };
-        call.closed
-            .into_iter()
-            .for_each(|holder| queue.release_all(now, holder));
+        for holder in call.closed {
+            queue.release_all(now, holder);
+        }
         let is_acknowledged = queue
             .acknowledge(now, call.holder, &call.acknowledgements)
             .is_ok();
@@ -293,7 +293,8 @@ impl World {
     }
 
     fn share_settings(&self) -> Option<ShareSettings> {
-        let (load, source) = (self.plan.upkeep.shares?, self.share_source()?);
+        let load = self.plan.upkeep.shares?;
+        let source = self.share_source()?;
         Some(ShareSettings {
             lock_duration: load.lock,
             deliveries_max: load.deliveries_max,
@@ -427,7 +428,8 @@ impl World {
             .extract_if(.., |response| response.write <= queue.committed())
             .collect();
         let tasks: Vec<_> = std::iter::from_fn(|| queue.next_task(now, read_bytes)).collect();
-        let (id, deadline) = ((life, *number), queue.next_deadline(now));
+        let id = (life, *number);
+        let deadline = queue.next_deadline(now);
         for WaitingResponse {
             request,
             is_acknowledged,
@@ -487,7 +489,9 @@ impl World {
         } else {
             0
         });
-        let (request, from, served_by) = (self.next_request(), Offset(read.from), ServedBy::Leader);
+        let request = self.next_request();
+        let from = Offset(read.from);
+        let served_by = ServedBy::Leader;
         let asker = Requester::Share(Box::new(ShareRelay::Read((life, number), read)));
         self.add_pending(
             request,
@@ -500,7 +504,8 @@ impl World {
                 isolation,
             }),
         );
-        let (bytes_max, deadline) = (bytes_max as u64, now.monotonic + wait);
+        let bytes_max = bytes_max as u64;
+        let deadline = now.monotonic + wait;
         let fetch = FetchRequest {
             request,
             group,

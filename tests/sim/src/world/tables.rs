@@ -180,10 +180,8 @@ impl World {
     /// Describes a table replica that has not applied the whole log, or that still has a lease, if there is one.
     pub(super) fn unsettled_table(&self) -> Option<String> {
         self.table_replicas().find_map(|(life, group, hosted)| {
-            let (applied, end) = (
-                hosted.runtime.applied(),
-                self.judge.checks.ledger().next_offset(group),
-            );
+            let applied = hosted.runtime.applied();
+            let end = self.judge.checks.ledger().next_offset(group);
             let leases = hosted.runtime.machine().usage().leases;
             (applied != Some(end) || leases > 0).then(|| {
                 format!("{life}'s table has applied {applied:?} of {end}, and has {leases} leases")

@@ -143,7 +143,8 @@ impl World {
             }
             TransactionalBody::Write(producer, partition, content) => {
                 let Some(now) = self.clocks(life) else { return };
-                let (group, asked_at) = (partition.group, now.monotonic);
+                let group = partition.group;
+                let asked_at = now.monotonic;
                 let write = RelayedWrite {
                     sender,
                     id,
@@ -217,7 +218,8 @@ impl World {
         }
         match (*hop, node.life()) {
             (Hop::Verification(write), Some(life)) => {
-                let (producer, participants) = (write.producer, vec![write.partition.clone()]);
+                let producer = write.producer;
+                let participants = vec![write.partition.clone()];
                 let operation = match write.version {
                     TransactionVersion::One => Operation::Verify {
                         producer,

@@ -99,7 +99,8 @@ impl World {
         let mut touched = BTreeSet::new();
         self.before_events(life, shard, &answers, &mut touched);
         self.before_events(life, shard, &events, &mut touched);
-        let (mut effects, mut last_words) = (Vec::new(), Vec::new());
+        let mut effects = Vec::new();
+        let mut last_words = Vec::new();
         let Some(unit) = self
             .nodes
             .get_mut(&life.node)

@@ -364,7 +364,9 @@ impl World {
                 self.mark(Mark::CommitBeforeLeaderSync);
             }
             let is_commit_index = role == Role::Leader && through == commit;
-            let (entries, memberships, holders) = (&fresh[..], &memberships[..], &holders[..]);
+            let entries = &fresh[..];
+            let memberships = &memberships[..];
+            let holders = &holders[..];
             self.judge.fact(&Fact::FirstCommitted {
                 group,
                 term,

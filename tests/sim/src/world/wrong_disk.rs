@@ -115,7 +115,8 @@ impl World {
     /// paths.
     fn lose_a_part(&mut self, id: NodeId) -> Option<Vec<PathBuf>> {
         let node = self.nodes.get(&id)?;
-        let (disk, groups) = (node.disk.clone(), Node::data_dir().join("groups"));
+        let disk = node.disk.clone();
+        let groups = Node::data_dir().join("groups");
         let shard_dirs =
             (0..self.plan.shards).map(|shard| Node::data_dir().join(format!("shard-{shard}")));
         let shard_dirs: Vec<PathBuf> = shard_dirs.collect();
@@ -258,9 +259,9 @@ impl World {
                     .nodes
                     .get_mut(&node)
                     .and_then(|node| node.process.as_mut());
-                process
-                    .into_iter()
-                    .for_each(|process| process.heartbeat.add_peers([other]));
+                for process in process {
+                    process.heartbeat.add_peers([other]);
+                }
             }
         }
         stands

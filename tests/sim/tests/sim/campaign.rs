@@ -25,10 +25,8 @@ fn a_short_campaign_upholds_every_property() {
 #[test]
 fn the_same_seed_produces_the_same_trace() {
     for seed in 0..12 {
-        let (first, second) = (
-            run::run(seed, TraceDetail::Hash),
-            run::run(seed, TraceDetail::Lines(10)),
-        );
+        let first = run::run(seed, TraceDetail::Hash);
+        let second = run::run(seed, TraceDetail::Lines(10));
         assert_eq!(
             first.hash, second.hash,
             "seed {seed}: keeping lines, or a second run, changes the trace"

@@ -74,7 +74,8 @@ fn check(change: impl FnOnce(&mut ClusterSnapshot, &mut NodeStatus), named: &str
 #[test]
 fn metadata_voters_count_once_the_change_is_committed() {
     let change = |voters: &[u32], before: &[u32]| {
-        let (voters, voters_before) = (voters.to_vec(), before.to_vec());
+        let voters = voters.to_vec();
+        let voters_before = before.to_vec();
         move |sight: &mut ClusterSnapshot, status: &mut NodeStatus| {
             let wanted = |node| BrokerInfo::default().node(node).voter(true);
             sight.metadata.brokers = (1..=3).map(wanted).collect();

@@ -19,10 +19,8 @@ async fn watches_and_locks_survive_a_killed_leader() {
     client.table("kv").revision().await.unwrap();
     // A new handle finds the elected leader, so that its watches are on the broker that is killed.
     let table = client.table("kv");
-    let (mut watch, mut queue) = (
-        table.watch(KeyRange::key("count")).await.unwrap(),
-        queue_of(&table, "job"),
-    );
+    let mut watch = table.watch(KeyRange::key("count")).await.unwrap();
+    let mut queue = queue_of(&table, "job");
     let holder = table.lock("job", Duration::from_secs(12)).await.unwrap();
     let other = table.clone();
     let waiter = tokio::spawn(async move { other.lock("job", LONG_TTL).await });

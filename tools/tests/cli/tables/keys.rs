@@ -148,7 +148,8 @@ async fn scans_page_through_one_revision_in_both_directions() {
         .await
         .unwrap()
         .revision;
-    let (range, options) = (|| KeyRange::prefix("k/"), ScanOptions::default);
+    let range = || KeyRange::prefix("k/");
+    let options = ScanOptions::default;
     let descending = || options().direction(Direction::Descending);
 
     assert_eq!(keys(&table, range(), options()).await, all);
@@ -231,7 +232,8 @@ async fn transactions_run_one_branch_atomically() {
 async fn concurrent_counters_and_sequences_lose_no_update() {
     let (_broker, _, table) = start().await;
     let workers = (0..4).map(|_| async {
-        let (mut sequence, mut ids) = (table.sequence("ids", 3), Vec::new());
+        let mut sequence = table.sequence("ids", 3);
+        let mut ids = Vec::new();
         for _ in 0..6 {
             table.increment("count", 2).await.unwrap();
             ids.push(sequence.next().await.unwrap());

@@ -64,7 +64,8 @@ async fn a_lease_is_renewed_until_it_is_revoked_or_dropped() {
 #[tokio::test]
 async fn holders_and_waiters_lose_their_leases_when_no_broker_answers() {
     let (broker, _, table) = start().await;
-    let (ttl, mut queue) = (Duration::from_secs(3), queue_of(&table, "job"));
+    let ttl = Duration::from_secs(3);
+    let mut queue = queue_of(&table, "job");
     let holder = table.lock("job", ttl).await.unwrap();
     let waiter = tokio::spawn(async move { table.lock("job", ttl).await });
     next_put(&mut queue).await;
@@ -113,12 +114,10 @@ async fn a_lock_passes_to_waiters_in_order_and_fences_former_holders() {
     assert_eq!(table.count(KeyRange::prefix("job/")).await, Ok(3));
     assert!(!second.is_finished(), "its predecessor was only a waiter");
 
-    let (write, token) = (
-        Txn::new()
-            .when(first.fence())
-            .then(Operation::put("data", "1")),
-        first.token(),
-    );
+    let write = Txn::new()
+        .when(first.fence())
+        .then(Operation::put("data", "1"));
+    let token = first.token();
     assert!(table.commit(write.clone()).await.unwrap().succeeded);
     first.release().await.unwrap();
     let second = in_time(second).await.unwrap().unwrap();
@@ -154,7 +153,8 @@ async fn a_waiter_that_vanishes_together_with_the_holder_does_not_get_the_lock()
 #[tokio::test]
 async fn observers_follow_an_election() {
     let (_broker, _, table) = start().await;
-    let (election, mut queue) = (table.election("chief"), queue_of(&table, "chief"));
+    let election = table.election("chief");
+    let mut queue = queue_of(&table, "chief");
     let mut leaders = Box::pin(election.observe().into_stream());
     let mut next_value = async || {
         in_time(leaders.next())

@@ -23,7 +23,8 @@ fn address(data_dir: &Path) -> String {
 
 /// Sends all of `input` before it reads anything, and returns the replies with spaces for line ends.
 fn exchange(data_dir: &Path, input: impl AsRef<[u8]>) -> String {
-    let (mut socket, mut replies) = (TcpStream::connect(address(data_dir)).unwrap(), Vec::new());
+    let mut socket = TcpStream::connect(address(data_dir)).unwrap();
+    let mut replies = Vec::new();
     socket.set_read_timeout(Some(WAIT_MAX)).unwrap();
     socket.set_write_timeout(Some(WAIT_MAX)).unwrap();
     socket.write_all(input.as_ref()).unwrap();
@@ -108,7 +109,8 @@ fn bad_input_gets_an_error_after_the_earlier_replies() {
 
 #[test]
 fn a_client_may_send_a_long_pipeline_before_it_reads() {
-    let (broker, line) = (start(), format!("SET a {} GET\n", "x".repeat(20_000)));
+    let broker = start();
+    let line = format!("SET a {} GET\n", "x".repeat(20_000));
     assert_eq!(
         exchange(&data_dir(&broker), line.repeat(1000))
             .matches("$20000")

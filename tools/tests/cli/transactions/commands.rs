@@ -14,10 +14,8 @@ fn words(line: &str) -> Vec<&str> {
 
 fn console(broker: &Broker, view: &str) -> Value {
     let address = std::fs::read_to_string(broker.data().join("data/http.addr")).unwrap();
-    let (mut stream, mut answer) = (
-        std::net::TcpStream::connect(address.trim()).unwrap(),
-        String::new(),
-    );
+    let mut stream = std::net::TcpStream::connect(address.trim()).unwrap();
+    let mut answer = String::new();
     write!(
         stream,
         "GET /console/api/{view} HTTP/1.0\r\nHost: {}\r\n\r\n",
@@ -43,9 +41,8 @@ async fn commit_and_abort(client: &Client, producer: &mut TransactionalProducer)
 async fn readers_pass_markers_and_stop_at_an_open_transaction() {
     in_time(async {
         let (broker, client) = start(1).await;
-        let (mut producer, run) = (producer(&client, "x").await, |line| {
-            broker.text(&words(line), b"")
-        });
+        let mut producer = producer(&client, "x").await;
+        let run = |line| broker.text(&words(line), b"");
         commit_and_abort(&client, &mut producer).await;
         assert_eq!(run("consume t --until-end"), "committed\naborted\n");
         let open = producer.begin().await.unwrap();
@@ -231,10 +228,8 @@ async fn transaction_that_an_unsafe_recovery_lost_is_found_and_aborted() {
         let client = Client::connect(&three.addresses, ClientConfig::default())
             .await
             .unwrap();
-        let (mut producer, place) = (
-            producer(&client, "x").await,
-            [TopicPartition::new("t", PartitionIndex(0))],
-        );
+        let mut producer = producer(&client, "x").await;
+        let place = [TopicPartition::new("t", PartitionIndex(0))];
         let transaction = producer.begin().await.unwrap();
         write(&transaction, 0, "hanging").await;
         transaction

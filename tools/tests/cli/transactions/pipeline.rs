@@ -25,10 +25,8 @@ async fn copy(batch: &PipelineBatch<'_>) -> Result<(), TransactionError> {
 /// Copies `t` to `out` until told to stop, and drops every third batch.
 async fn run_member(client: Client, id: &str, stop: Arc<AtomicBool>) {
     let producer = producer(&client, id).await;
-    let (mut pipeline, mut batches) = (
-        client.pipeline(producer, "g", ["t"], GroupConsumerConfig::default()),
-        0,
-    );
+    let mut pipeline = client.pipeline(producer, "g", ["t"], GroupConsumerConfig::default());
+    let mut batches = 0;
     while !stop.load(Ordering::Relaxed) {
         let step = async {
             let Some(batch) = pipeline.next_batch_within(7, POLL).await? else {
@@ -92,11 +90,10 @@ async fn copy_is_exact_despite_aborts_a_crash_a_rebalance_and_a_killed_broker() 
             .create_topic(&NewTopic::new("out").partitions(3))
             .await
             .unwrap();
-        let (plain, values) = (
-            client.producer(ProducerConfig::default()),
-            (0..EACH).map(|it| it.to_string()),
-        );
-        let (values, stop): (Vec<_>, Arc<AtomicBool>) = (values.collect(), Arc::default());
+        let plain = client.producer(ProducerConfig::default());
+        let values = (0..EACH).map(|it| it.to_string());
+        let values: Vec<_> = values.collect();
+        let stop: Arc<AtomicBool> = Arc::default();
         for (partition, value) in
             (0..3).flat_map(|partition| values.iter().map(move |value| (partition, value)))
         {

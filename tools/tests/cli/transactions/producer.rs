@@ -200,10 +200,8 @@ async fn producer_continues_after_a_timeout() {
 async fn offsets_take_effect_with_their_transaction() {
     in_time(async {
         let (broker, client) = start(1).await;
-        let (mut producer, place) = (
-            producer(&client, "x").await,
-            [TopicPartition::new("t", PartitionIndex(0))],
-        );
+        let mut producer = producer(&client, "x").await;
+        let place = [TopicPartition::new("t", PartitionIndex(0))];
         let stable = client.admin().with_isolation(ReadCommitted);
         let impatient = ClientConfig::default().request_timeout(Duration::from_secs(1));
         let impatient = Client::connect([&broker.address], impatient)
@@ -266,7 +264,8 @@ async fn transaction_survives_the_loss_of_its_leader_and_its_coordinator() {
         let client = Client::connect(&three.addresses, ClientConfig::default())
             .await
             .unwrap();
-        let (mut producer, admin) = (producer(&client, "x").await, client.admin());
+        let mut producer = producer(&client, "x").await;
+        let admin = client.admin();
         for kills_coordinator in [false, true] {
             let transaction = producer.begin().await.unwrap();
             for partition in 0..3 {

@@ -138,14 +138,13 @@ async fn batches_keep_their_order_and_markers_are_hidden() {
             (Isolation::ReadUncommitted, 6),
             (Isolation::ReadCommitted, 1),
         ] {
-            let (mut rest, mut headers) = (
-                stub.fetch(fetch(isolation))
-                    .await
-                    .unwrap()
-                    .into_inner()
-                    .batches,
-                Vec::new(),
-            );
+            let mut rest = stub
+                .fetch(fetch(isolation))
+                .await
+                .unwrap()
+                .into_inner()
+                .batches;
+            let mut headers = Vec::new();
             while let Some(found) = batch::next(&rest) {
                 let found = found.unwrap();
                 headers.push(BatchHeader::decode(&found).unwrap());

@@ -80,7 +80,9 @@ pub fn rewrite_batches(
     earlier: &BTreeSet<Vec<u8>>,
     topic_id: TopicIds<'_>,
 ) -> Vec<Vec<KeyValue>> {
-    let (mut batches, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut batches = Vec::new();
+    let mut batch = Vec::new();
+    let mut bytes = 0;
     for record in records {
         let old_key = key(&record);
         if !earlier.contains(&old_key) {

@@ -42,8 +42,8 @@ fn offset_fields(reader: &mut Reader<'_>) -> Read<OffsetValue> {
 }
 
 pub(super) fn pending_offset(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Read<GroupRecord> {
-    let ((group, topic, partition), producer) =
-        (offset_key(key)?, ProducerId(int64(key)?.cast_unsigned()));
+    let (group, topic, partition) = offset_key(key)?;
+    let producer = ProducerId(int64(key)?.cast_unsigned());
     let value = value(bytes, PLAIN_VERSION, |reader| {
         Ok(PendingValue {
             offset: offset_fields(reader)?,
@@ -63,7 +63,9 @@ pub(super) fn pending_offset(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Read
 
 pub(super) fn offset(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Read<GroupRecord> {
     let (group, topic, partition) = offset_key(key)?;
-    let (group, topic, value) = (group.into(), topic.into(), offset_value(bytes)?);
+    let group = group.into();
+    let topic = topic.into();
+    let value = offset_value(bytes)?;
     Ok(GroupRecord::Offset {
         group,
         topic,
@@ -128,7 +130,8 @@ pub(super) fn consumer_target_epoch(
 }
 
 pub(super) fn consumer_member(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Read<GroupRecord> {
-    let (group, member_id) = (text(key)?, text(key)?);
+    let group = text(key)?;
+    let member_id = text(key)?;
     let value = value(bytes, FLEXIBLE_VERSION, |reader| {
         let mut value = ConsumerMemberValue {
             instance_id: optional_compact_text(reader)?,
@@ -159,7 +162,8 @@ pub(super) fn consumer_member(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Rea
 }
 
 pub(super) fn consumer_target(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Read<GroupRecord> {
-    let (group, member_id) = (text(key)?, text(key)?);
+    let group = text(key)?;
+    let member_id = text(key)?;
     let value = value(bytes, FLEXIBLE_VERSION, |reader| {
         let topics = topics(reader)?;
         no_tagged_fields(reader)?;
@@ -176,9 +180,11 @@ pub(super) fn consumer_target(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Rea
 }
 
 pub(super) fn consumer_current(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Read<GroupRecord> {
-    let (group, member_id) = (text(key)?, text(key)?);
+    let group = text(key)?;
+    let member_id = text(key)?;
     let value = value(bytes, FLEXIBLE_VERSION, |reader| {
-        let (member_epoch, previous_epoch) = (int32(reader)?, int32(reader)?);
+        let member_epoch = int32(reader)?;
+        let previous_epoch = int32(reader)?;
         let state = match reader.u8()? {
             0 => MemberState::Stable,
             1 => MemberState::UnrevokedPartitions,
@@ -268,7 +274,8 @@ fn topics(reader: &mut Reader<'_>) -> Read<Vec<TopicPartitions>> {
     compact_list(reader, ASSIGNED_TOPICS_MAX, TOPIC_BYTES_MIN, |reader| {
         let id = uuid(reader)?;
         let partitions = compact_list(reader, ASSIGNED_PARTITIONS_MAX, 4, int32)?;
-        let (mut name, mut epochs) = (None, None);
+        let mut name = None;
+        let mut epochs = None;
         tagged_fields(reader, |tag, field| {
             match tag {
                 0 => epochs = Some(compact_list(field, ASSIGNED_PARTITIONS_MAX, 4, int32)?),

@@ -165,7 +165,8 @@ pub(super) fn record(rng: &mut Random) -> GroupRecord {
                 MemberState::UnreleasedPartitions,
             ];
             let value = live.then(|| {
-                let (assigned, revoking) = (assignment(rng), assignment(rng));
+                let assigned = assignment(rng);
+                let revoking = assignment(rng);
                 CurrentValue {
                     member_epoch: 99,
                     previous_epoch: int32(rng),

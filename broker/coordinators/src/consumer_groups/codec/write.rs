@@ -110,7 +110,8 @@ fn classic(writer: &mut Writer, value: &ClassicValue) {
 fn consumer(writer: &mut Writer, value: &ConsumerValue) {
     put_int16(writer, FLEXIBLE_VERSION);
     put_int32(writer, value.epoch);
-    let (mut digest, mut timestamp) = (Writer::new(), Writer::new());
+    let mut digest = Writer::new();
+    let mut timestamp = Writer::new();
     put_int64(&mut digest, value.topics_digest.cast_signed());
     put_int64(&mut timestamp, value.epoch_timestamp.get());
     put_tagged_fields(writer, &[(0, digest), (OWN_TAG, timestamp)]);

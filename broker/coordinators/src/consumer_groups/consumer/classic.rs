@@ -74,7 +74,8 @@ impl ConsumerGroup {
             before.subscribed_topics != after.subscribed_topics || before.subscribed_regex.is_some()
         });
         if before.as_ref() != Some(&after) {
-            let (group, member_id) = (self.id.clone(), id.clone());
+            let group = self.id.clone();
+            let member_id = id.clone();
             self.plan(
                 GroupRecord::ConsumerMember {
                     group,
@@ -205,7 +206,8 @@ impl ConsumerGroup {
         catalog: &mut Catalog<'_>,
         turn: &mut CallContext<'_>,
     ) {
-        let (mut gone, mut left) = (Vec::new(), Vec::with_capacity(leave.members.len()));
+        let mut gone = Vec::new();
+        let mut left = Vec::with_capacity(leave.members.len());
         for leaving in leave.members {
             let found = self.leaving(&leaving).and_then(|id| {
                 if gone.contains(&id) {

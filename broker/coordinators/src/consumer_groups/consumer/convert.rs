@@ -30,7 +30,8 @@ impl ConsumerGroup {
         catalog: &mut Catalog<'_>,
         turn: &CallContext<'_>,
     ) -> (Self, Vec<GroupRecord>) {
-        let (mut group, mut plan) = (Self::new(id.to_owned()), Vec::new());
+        let mut group = Self::new(id.to_owned());
+        let mut plan = Vec::new();
         let epoch = generation.max(1);
         let mut taken: BTreeSet<(String, i32)> = BTreeSet::new();
         for MigratedMember {
@@ -61,7 +62,8 @@ impl ConsumerGroup {
                     rejoin_by: None,
                 },
             );
-            let (of, name) = (|| id.to_owned(), || member_id.clone());
+            let of = || id.to_owned();
+            let name = || member_id.clone();
             let records = [
                 GroupRecord::ConsumerMember {
                     group: of(),

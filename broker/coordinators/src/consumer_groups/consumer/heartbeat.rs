@@ -157,7 +157,8 @@ impl ConsumerGroup {
             self.plan(tombstone, plan);
         }
         self.sessions.remove(old_id);
-        let (group, member_id) = (self.id.clone(), String::from(id));
+        let group = self.id.clone();
+        let member_id = String::from(id);
         let current = CurrentValue {
             assigned: assigned.unwrap_or_default(),
             ..CurrentValue::default()
@@ -217,7 +218,8 @@ impl ConsumerGroup {
             || before.subscribed_regex != after.subscribed_regex
             || before.server_assignor != after.server_assignor;
         if known.as_ref() != Some(&after) {
-            let (group, member_id) = (self.id.clone(), beat.member_id.clone());
+            let group = self.id.clone();
+            let member_id = beat.member_id.clone();
             self.plan(
                 GroupRecord::ConsumerMember {
                     group,
@@ -255,7 +257,8 @@ impl ConsumerGroup {
                 );
             }
         }
-        let (group, epoch) = (self.id.clone(), self.group_value().epoch);
+        let group = self.id.clone();
+        let epoch = self.group_value().epoch;
         self.plan(
             GroupRecord::ConsumerTargetEpoch {
                 group,
@@ -284,7 +287,8 @@ impl ConsumerGroup {
         let others: Vec<&CurrentValue> = others.map(|(_, current)| current).collect();
         let after = reconcile(&before, self.target_epoch(), target, owned, &others);
         if known != Some(&after) {
-            let (group, member_id) = (self.id.clone(), String::from(id));
+            let group = self.id.clone();
+            let member_id = String::from(id);
             self.plan(
                 GroupRecord::ConsumerCurrent {
                     group,

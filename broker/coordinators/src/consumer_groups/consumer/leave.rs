@@ -115,7 +115,8 @@ impl ConsumerGroup {
             ..current.clone()
         };
         let value = value.with_epochs_from(&current);
-        let (group, member_id) = (self.id.clone(), String::from(id));
+        let group = self.id.clone();
+        let member_id = String::from(id);
         self.plan(
             GroupRecord::ConsumerCurrent {
                 group,

@@ -78,7 +78,8 @@ fn advance(
 
 /// Splits an assignment into the partitions that satisfy `chosen` and the rest.
 fn split(assignment: &Assignment, chosen: impl Fn(&str, i32) -> bool) -> (Assignment, Assignment) {
-    let (mut yes, mut no) = (Assignment::new(), Assignment::new());
+    let mut yes = Assignment::new();
+    let mut no = Assignment::new();
     for (topic, partitions) in assignment {
         for partition in partitions {
             let into = if chosen(topic, *partition) {

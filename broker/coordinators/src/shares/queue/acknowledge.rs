@@ -22,9 +22,11 @@ impl Queue {
         holder: Holder,
         acknowledgements: &[Acknowledgement],
     ) -> Result<(), Failure> {
-        let (mut held, mut previous) = (Vec::new(), None);
+        let mut held = Vec::new();
+        let mut previous = None;
         for Acknowledgement { offsets, verdict } in acknowledgements {
-            let (first, last) = (*offsets.start(), *offsets.end());
+            let first = *offsets.start();
+            let last = *offsets.end();
             if first > last || previous.replace(last) >= Some(first) {
                 return Err(Failure::new(
                     Code::InvalidRequest,
@@ -33,7 +35,8 @@ impl Queue {
                 ));
             }
             self.check(*verdict)?;
-            let (before, mut is_held) = (held.len(), true);
+            let before = held.len();
+            let mut is_held = true;
             for (offset, slot) in self.records.slots().range(first..=last) {
                 is_held &= is_held_by(slot.status, holder);
                 held.push((*offset, slot.deliveries, *verdict));

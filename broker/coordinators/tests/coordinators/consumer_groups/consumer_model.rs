@@ -129,8 +129,12 @@ impl Model {
         };
         let clients = (0..2 + rng.below(4)).map(client).collect();
         world.topics(&[("t", 4, 1)]);
-        let (currents, ledger) = (BTreeMap::new(), Ledger::default());
-        let (offset, partitions, has_u, looked_at) = (0, 4, false, 0);
+        let currents = BTreeMap::new();
+        let ledger = Ledger::default();
+        let offset = 0;
+        let partitions = 4;
+        let has_u = false;
+        let looked_at = 0;
         Self {
             world,
             rng,
@@ -464,7 +468,8 @@ fn one_owner_each(currents: &BTreeMap<String, CurrentValue>) {
 
 #[test]
 fn no_partition_ever_has_two_owners() {
-    let (mut taken, mut refused) = (0, 0);
+    let mut taken = 0;
+    let mut refused = 0;
     for seed in seeds(300) {
         let _failing = SeedReporter(seed);
         let mut model = Model::new(seed);

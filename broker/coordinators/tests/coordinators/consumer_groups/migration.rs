@@ -165,7 +165,8 @@ impl Client {
     }
 
     fn joined(&mut self, joined: Joined, world: &mut World) {
-        (self.epoch, self.has_to_join) = (joined.generation, false);
+        self.epoch = joined.generation;
+        self.has_to_join = false;
         let mut parts = Vec::new();
         if joined.leader == self.id {
             let count = i32::try_from(joined.members.len()).expect("small");
@@ -549,7 +550,8 @@ fn classic_members_keep_their_partitions_during_a_downgrade() {
     );
     let mut classic = Client::new(Kind::Cooperative, "");
     let mut new = Client::new(Kind::Consumer, "new");
-    (new.epoch, new.owned) = (1, (0..8).collect());
+    new.epoch = 1;
+    new.owned = (0..8).collect();
     for _ in 0..10 {
         new.step(&mut world);
         classic.step(&mut world);

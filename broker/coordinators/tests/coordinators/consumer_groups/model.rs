@@ -87,7 +87,9 @@ impl Model {
             commit: None,
         };
         let clients = (0..2 + rng.below(4)).map(client).collect();
-        let (world, ledger, owners) = (World::new(config), Ledger::default(), BTreeMap::new());
+        let world = World::new(config);
+        let ledger = Ledger::default();
+        let owners = BTreeMap::new();
         Self {
             world,
             rng,

@@ -93,8 +93,11 @@ impl Fuzz {
     }
 
     fn request(&mut self) -> GroupRequest {
-        let (group, member_id, instance_id) = (self.group(), self.id(), self.instance());
-        let (generation, partition) = (self.number(), self.number());
+        let group = self.group();
+        let member_id = self.id();
+        let instance_id = self.instance();
+        let generation = self.number();
+        let partition = self.number();
         let partitions = vec![at("t", partition), at("u", 0)];
         match self.rng.below(16) {
             0..3 => {

@@ -143,9 +143,9 @@ fn the_offset_that_was_written_last_wins() {
             (7, serial),
             commit("", -1, 0, 20 + i64::from(serial)),
         );
-        order
-            .into_iter()
-            .for_each(|producer| end(&mut world, (producer, serial), Commit));
+        for producer in order {
+            end(&mut world, (producer, serial), Commit);
+        }
         assert_eq!(stable(&mut world), Some(20 + i64::from(serial)));
     }
 }

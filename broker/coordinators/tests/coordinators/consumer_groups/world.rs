@@ -129,7 +129,8 @@ impl World {
             return false;
         };
         if let Some((left, is_begun)) = self.batches.front_mut() {
-            (*left, *is_begun) = (*left - 1, true);
+            *left = *left - 1;
+            *is_begun = true;
             if *left == 0 {
                 self.batches.pop_front();
             }
@@ -212,7 +213,8 @@ impl World {
         }
         assert!(groups.same_state(&copied), "its records lose nothing");
         // The part size varies with the length of the log.
-        let (mut restored, mut place) = (Groups::new(self.config.clone()), None);
+        let mut restored = Groups::new(self.config.clone());
+        let mut place = None;
         let bytes_max = 1 + self.log.len() * 37 % 1500;
         loop {
             let StatePart {

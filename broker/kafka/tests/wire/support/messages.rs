@@ -153,7 +153,8 @@ fn fetch_partition(rng: &mut Random, version: i16) -> FetchPartition {
 /// Encodes a valid body for one of the APIs of share groups that have no shape. The crate lacks their latest versions.
 pub fn share_request(rng: &mut Random, api: raftline_kafka::api::Api, version: i16) -> Bytes {
     use raftline_kafka::api::Api;
-    let (group, member) = (&b"\x02g"[..], &b"\x02m"[..]);
+    let group = &b"\x02g"[..];
+    let member = &b"\x02m"[..];
     if api == Api::DescribeShareGroupOffsets {
         return [
             b"\x02",

@@ -293,23 +293,20 @@ pub fn fetch(topic: &str, partitions: &[(i32, i64, i32)]) -> FetchRequest {
 
 /// Adds the topic id, which versions from 13 use instead of the name.
 pub fn produce_by_id(mut request: ProduceRequest, id: Uuid) -> ProduceRequest {
-    request
-        .topic_data
-        .iter_mut()
-        .for_each(|topic| topic.topic_id = id);
+    for topic in request.topic_data.iter_mut() {
+        topic.topic_id = id;
+    }
     request
 }
 
 /// Adds the topic id, which versions from 13 use instead of the name.
 pub fn fetch_by_id(mut request: FetchRequest, id: Uuid) -> FetchRequest {
-    request
-        .topics
-        .iter_mut()
-        .for_each(|topic| topic.topic_id = id);
-    request
-        .forgotten_topics_data
-        .iter_mut()
-        .for_each(|topic| topic.topic_id = id);
+    for topic in request.topics.iter_mut() {
+        topic.topic_id = id;
+    }
+    for topic in request.forgotten_topics_data.iter_mut() {
+        topic.topic_id = id;
+    }
     request
 }
 

@@ -48,7 +48,8 @@ impl LinkProxy {
                 let Ok((mut stream, _)) = listener.accept().await else {
                     return;
                 };
-                let (target, mut cut) = (target.clone(), cut.clone());
+                let target = target.clone();
+                let mut cut = cut.clone();
                 tokio::spawn(async move {
                     let pass_on = async {
                         if let Ok(mut target) = TcpStream::connect(&target).await {
@@ -532,7 +533,8 @@ async fn acknowledged_admin_change_is_visible_on_every_broker() {
     }
     let mut partitions = 1;
     for round in 0..60 {
-        let (at, next) = (round % 3, (round + 1 + round / 3 % 2) % 3);
+        let at = round % 3;
+        let next = (round + 1 + round / 3 % 2) % 3;
         let retention = (100_000 + round).to_string();
         let change = AlterableConfig::default()
             .with_name(text("retention.ms"))
@@ -663,7 +665,8 @@ async fn restarted_broker_knows_the_topics_created_while_it_was_down() {
             offset: Some(1),
             ..<_>::default()
         };
-        let (group, offsets) = ("g".to_owned(), vec![offset]);
+        let group = "g".to_owned();
+        let offsets = vec![offset];
         let request = api::CommitOffsetsRequest {
             group,
             offsets,

@@ -59,7 +59,8 @@ fn malformed_batches() -> Vec<(String, Bytes)> {
     for codec in CODECS {
         // The first size is validated inline, the second on the pool.
         for size in [200, 200_000] {
-            let (one, three) = (zeros(codec, 1, size), zeros(codec, 3, size));
+            let one = zeros(codec, 1, size);
+            let three = zeros(codec, 3, size);
             batches.push((
                 format!("{codec}: extra records"),
                 with_body(&one, &three[HEADER_BYTES..]),
@@ -86,10 +87,8 @@ fn malformed_batches() -> Vec<(String, Bytes)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn malformed_compressed_batches_are_rejected_on_both_apis() {
     let mut lone = SingleBroker::with_topic("t", 1).await;
-    let (mut kafka, mut grpc) = (
-        lone.connect().await,
-        ProduceStream::open(&mut lone.broker.client).await,
-    );
+    let mut kafka = lone.connect().await;
+    let mut grpc = ProduceStream::open(&mut lone.broker.client).await;
     for (case, batch) in malformed_batches() {
         let answer = kafka.produce(7, "t", 0, batch.clone()).await;
         assert_eq!(answer.error_code, ErrorCode::InvalidRecord.code(), "{case}");
@@ -200,10 +199,8 @@ async fn pipelined_batches_keep_their_order_wherever_they_are_validated() {
         zeros(Codec::Lz4, 1, 200),
     ];
     let batches = || (0..12).zip(batches.iter().cycle().cloned());
-    let (mut kafka, mut grpc) = (
-        lone.connect().await,
-        ProduceStream::open(&mut lone.broker.client).await,
-    );
+    let mut kafka = lone.connect().await;
+    let mut grpc = ProduceStream::open(&mut lone.broker.client).await;
     let mut sent = Vec::new();
     for (number, batch) in batches() {
         sent.push(kafka.send(9, &produce(-1, "t", 0, batch.clone())).await);

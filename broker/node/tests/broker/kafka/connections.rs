@@ -391,7 +391,8 @@ async fn multi_topic_change_completes_after_its_client_disconnects() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_that_do_not_read_responses_do_not_hold_the_produce_budget() {
     let lone = SingleBroker::with_topic("t", 1).await;
-    let (mut other, large) = (lone.connect().await, batch(0, &[&"x".repeat(1_000_000)]));
+    let mut other = lone.connect().await;
+    let large = batch(0, &[&"x".repeat(1_000_000)]);
     for _ in 0..16 {
         other.produce(9, "t", 0, large.clone()).await;
     }

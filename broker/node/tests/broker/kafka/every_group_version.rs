@@ -143,7 +143,8 @@ impl Member {
             answer.members[0].metadata,
             Bytes::from_static(b"subscription")
         );
-        (self.id, self.generation) = (answer.member_id, answer.generation_id);
+        self.id = answer.member_id;
+        self.generation = answer.generation_id;
     }
 
     async fn sync(&mut self) {

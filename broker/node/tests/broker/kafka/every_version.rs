@@ -190,7 +190,8 @@ async fn metadata_works_in_every_version() {
 async fn produce_and_fetch_work_in_every_version() {
     let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
-    let (id, unknown_id) = (connection.topic_id("t").await, Uuid::from_u128(7));
+    let id = connection.topic_id("t").await;
+    let unknown_id = Uuid::from_u128(7);
     let mut end = 0;
     for version in served(&mut connection, ApiKey::Produce).await {
         let produce =
@@ -199,7 +200,8 @@ async fn produce_and_fetch_work_in_every_version() {
             .ask(version, &produce("t", id, 0, batch(1_000, &["a", "b"])))
             .await;
         let named = (&answer.responses[0].name, answer.responses[0].topic_id);
-        let (by_name, by_id) = ((&name("t"), Uuid::nil()), (&name(""), id));
+        let by_name = (&name("t"), Uuid::nil());
+        let by_id = (&name(""), id);
         assert_eq!(
             named,
             if version < 13 { by_name } else { by_id },
@@ -238,7 +240,8 @@ async fn produce_and_fetch_work_in_every_version() {
             let request = fetch("t", id, 0).with_isolation_level(isolation);
             let answer = connection.ask(version, &request).await;
             let named = (&answer.responses[0].topic, answer.responses[0].topic_id);
-            let (by_name, by_id) = ((&name("t"), Uuid::nil()), (&name(""), id));
+            let by_name = (&name("t"), Uuid::nil());
+            let by_id = (&name(""), id);
             assert_eq!(
                 named,
                 if version < 13 { by_name } else { by_id },

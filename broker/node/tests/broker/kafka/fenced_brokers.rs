@@ -206,8 +206,8 @@ async fn broker_that_is_down_is_not_advertised_until_it_returns() {
                 let ids = |ids: &[kafka_protocol::messages::BrokerId]| {
                     ids.iter().map(|id| id.0).collect::<Vec<_>>()
                 };
-                let (replicas, in_sync) =
-                    (ids(&partition.replica_nodes), ids(&partition.isr_nodes));
+                let replicas = ids(&partition.replica_nodes);
+                let in_sync = ids(&partition.isr_nodes);
                 let up: Vec<i32> = replicas.iter().copied().filter(|node| *node != 3).collect();
                 assert_eq!(in_sync, up, "{partition:?}");
                 assert_eq!(
@@ -337,8 +337,8 @@ async fn a_fetch_that_waits_on_a_follower_is_fenced_when_the_leader_changes() {
         .remove(0);
     let leader = usize::try_from(led.leader_id.0).unwrap();
     let follower = leader % 3 + 1;
-    let (mut consumer, mut producer) =
-        (three.connect(follower).await, three.connect(follower).await);
+    let mut consumer = three.connect(follower).await;
+    let mut producer = three.connect(follower).await;
     let mut request = fetch("t", &[(0, 0, i32::MAX)]).with_rack_id(text(&follower.to_string()));
     request.topics[0].partitions[0].current_leader_epoch = led.leader_epoch;
     let serves = async {

@@ -28,7 +28,8 @@ fn found(answer: &FetchResponse) -> Vec<(i32, Vec<u64>)> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiting_fetch_is_woken_by_a_produce() {
     let lone = SingleBroker::with_topic("t", 3).await;
-    let (mut consumer, mut producer) = (lone.connect().await, lone.connect().await);
+    let mut consumer = lone.connect().await;
+    let mut producer = lone.connect().await;
     let partitions = [(0, 0, i32::MAX), (1, 0, i32::MAX), (2, 0, i32::MAX)];
     let number = consumer
         .send(11, &fetch("t", &partitions).with_max_wait_ms(60_000))
@@ -46,7 +47,8 @@ async fn a_waiting_fetch_is_woken_by_a_produce() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fetch_waits_for_min_bytes_across_all_partitions() {
     let lone = SingleBroker::with_topic("t", 2).await;
-    let (mut consumer, mut producer) = (lone.connect().await, lone.connect().await);
+    let mut consumer = lone.connect().await;
+    let mut producer = lone.connect().await;
     let bytes = i32::try_from(batch(0, &["a"]).len()).unwrap();
     producer.produce(9, "t", 0, batch(0, &["a"])).await;
     let request = fetch("t", &[(0, 0, i32::MAX), (1, 0, i32::MAX)]).with_max_wait_ms(60_000);
@@ -260,7 +262,8 @@ async fn read_and_sent(lone: &SingleBroker) -> [usize; 2] {
 async fn partitions_that_do_not_fit_in_the_response_are_not_read() {
     let mut lone = SingleBroker::with_flags(&["--shards", "2"]).await;
     crate::common::create(&mut lone.broker.client, "t", 40, &[]).await;
-    let (mut connection, bytes) = (lone.connect().await, batch(0, &["a"]).len());
+    let mut connection = lone.connect().await;
+    let bytes = batch(0, &["a"]).len();
     for partition in 0..40 {
         connection
             .produce(9, "t", partition, batch(0, &["a"]))
@@ -290,7 +293,8 @@ async fn partitions_that_do_not_fit_in_the_response_are_not_read() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fetch_with_large_min_bytes_reads_each_batch_once() {
     let lone = SingleBroker::with_topic("t", 1).await;
-    let (mut consumer, mut producer) = (lone.connect().await, lone.connect().await);
+    let mut consumer = lone.connect().await;
+    let mut producer = lone.connect().await;
     let bytes = batch(0, &["a"]).len();
     // The last batch does not fit, which ends the wait.
     let request = fetch("t", &[(0, 0, i32::try_from(20 * bytes - 1).unwrap())]);

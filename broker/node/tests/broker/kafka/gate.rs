@@ -123,11 +123,10 @@ async fn every_grpc_method_passes_the_gate() {
     let endpoint =
         tonic::transport::Endpoint::from_shared(format!("http://{}", running.address)).unwrap();
     let mut channel = endpoint.connect().await.unwrap();
-    let (clients, brokers) = (
-        include_str!("../../../../../proto/proto/api.proto"),
-        include_str!("../../../../../proto/proto/peer.proto"),
-    );
-    let (mut clients, brokers) = (methods(clients), methods(brokers));
+    let clients = include_str!("../../../../../proto/proto/api.proto");
+    let brokers = include_str!("../../../../../proto/proto/peer.proto");
+    let mut clients = methods(clients);
+    let brokers = methods(brokers);
     clients.extend(methods(include_str!(
         "../../../../../proto/proto/queues.proto"
     )));
@@ -227,7 +226,9 @@ async fn cross_origin_changes_are_rejected() {
 
 /// Returns every method of a .proto file, as `package.Service/Method`.
 pub fn methods(proto: &str) -> Vec<String> {
-    let (mut package, mut service, mut methods) = ("", "", Vec::new());
+    let mut package = "";
+    let mut service = "";
+    let mut methods = Vec::new();
     for line in proto.lines().map(str::trim) {
         let word = |after: &str| line.strip_prefix(after)?.split([';', ' ', '(']).next();
         package = word("package ").unwrap_or(package);

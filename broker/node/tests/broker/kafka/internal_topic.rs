@@ -153,7 +153,8 @@ async fn client_writes_to_the_internal_topic_are_rejected_and_coordinators_reloa
         }
     }
     let mut producing = ProduceStream::open(&mut lone.broker.client.clone()).await;
-    let (topic, batch) = (INTERNAL.to_owned(), batch(0, &["nor is this"]));
+    let topic = INTERNAL.to_owned();
+    let batch = batch(0, &["nor is this"]);
     let refused = producing.produce_error(api::ProduceRequest {
         topic,
         batch,

@@ -29,7 +29,8 @@ impl ThreeBrokers {
         let directories: Vec<PathBuf> = (1..=3)
             .map(|node| directory.join(format!("n{node}")))
             .collect();
-        let (mut brokers, mut kafka) = (Vec::new(), Vec::new());
+        let mut brokers = Vec::new();
+        let mut kafka = Vec::new();
         for (data_dir, node) in directories.iter().zip(1..) {
             let id = i32::to_string(&node);
             let mut args = vec!["--cluster", "test", "--node-id", &id, "--workers", "1"];

@@ -34,10 +34,8 @@ impl TwoListenerCluster {
             .collect();
         let mut brokers = Vec::new();
         for (data_dir, node) in directories.iter().zip(1_usize..) {
-            let (id, told) = (
-                node.to_string(),
-                format!("outside=node{node}.example:1{node}092"),
-            );
+            let id = node.to_string();
+            let told = format!("outside=node{node}.example:1{node}092");
             let mut args = vec!["--cluster", "test", "--node-id", &id, "--workers", "1"];
             args.extend(["--data-dir", data_dir.to_str().unwrap()]);
             if OUTSIDE_ALSO.contains(&node) {

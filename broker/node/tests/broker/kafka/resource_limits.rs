@@ -155,11 +155,12 @@ async fn unfinished_grpc_messages_share_a_budget() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn idle_streams_and_connections_do_not_keep_their_largest_request() {
     let broker = Capped::start(&["--acls", "enforce"]).await;
-    let (mut client, batch) = (connect(&broker.grpc).await, Bytes::from(vec![1; 24 * MIB]));
+    let mut client = connect(&broker.grpc).await;
+    let batch = Bytes::from(vec![1; 24 * MIB]);
     let mut idle = Vec::new();
     for _ in 0..16 {
-        let (mut stream, mut kafka) =
-            (ProduceStream::open(&mut client).await, broker.kafka().await);
+        let mut stream = ProduceStream::open(&mut client).await;
+        let mut kafka = broker.kafka().await;
         let request = api::ProduceRequest {
             topic: "t".into(),
             batch: batch.clone(),
@@ -178,10 +179,8 @@ async fn idle_streams_and_connections_do_not_keep_their_largest_request() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unfinished_http_bodies_share_a_budget() {
     let broker = Capped::start(&[]).await;
-    let (http, mut uploads) = (
-        HttpClient(broker.address(HTTP_ADDRESS_FILE).await),
-        JoinSet::new(),
-    );
+    let http = HttpClient(broker.address(HTTP_ADDRESS_FILE).await);
+    let mut uploads = JoinSet::new();
     let head = format!(
         "POST /subjects/s/versions HTTP/1.1\r\nHost: {}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n",
         http.0,
@@ -223,9 +222,11 @@ async fn many_connections_decompress_only_a_few_batches_at_a_time() {
     builder
         .push(Timestamp(0), None, Some(&vec![0; 15 * MIB]), &[])
         .unwrap();
-    let (request, mut producers) = (produce(-1, "t", 0, builder.build()), JoinSet::new());
+    let request = produce(-1, "t", 0, builder.build());
+    let mut producers = JoinSet::new();
     for _ in 0..64 {
-        let (mut kafka, request) = (broker.kafka().await, request.clone());
+        let mut kafka = broker.kafka().await;
+        let request = request.clone();
         producers.spawn(async move {
             kafka.ask(9, &request).await.responses[0].partition_responses[0].error_code
         });

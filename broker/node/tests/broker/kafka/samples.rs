@@ -67,7 +67,8 @@ fn sample<R: Request<Response: Debug>>(request: impl Fn(i16) -> R) -> Vec<Sample
 
 /// Builds all samples. `id` is the id of topic `t`.
 pub fn samples(id: Uuid) -> Vec<Sample> {
-    let (topic, group) = (|| name("t"), || GroupId(text("g")));
+    let topic = || name("t");
+    let group = || GroupId(text("g"));
     let all = [
         sample(|_| ApiVersionsRequest::default()),
         sample(|_| produce_by_id(produce(-1, "t", 0, batch(0, &["a"])), id)),
@@ -230,11 +231,11 @@ pub fn samples(id: Uuid) -> Vec<Sample> {
         }),
     ];
     let all: Vec<_> = all.into_iter().flatten().collect();
-    Api::all().for_each(|api| {
+    for api in Api::all() {
         assert!(
             all.iter().any(|sample| sample.api == api),
             "there is no sample of {api}"
         )
-    });
+    }
     all
 }

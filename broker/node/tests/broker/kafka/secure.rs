@@ -42,7 +42,8 @@ impl SecuredBroker {
     /// Starts the broker. Each of `flags` replaces the default flag of the same name, and `@` stands for the test's
     /// directory.
     pub async fn start(flags: &str) -> Self {
-        let (directory, issuer) = (tempfile::tempdir().unwrap(), TokenIssuer::new("k"));
+        let directory = tempfile::tempdir().unwrap();
+        let issuer = TokenIssuer::new("k");
         certificates(directory.path(), 365);
         certificates(&directory.path().join("other"), 3);
         std::fs::write(directory.path().join("jwks"), issuer.jwks()).unwrap();
@@ -282,11 +283,11 @@ pub fn config(directory: &Path, flags: &str) -> Config {
 
 fn certificates(directory: &Path, days: u16) {
     let authority = Authority::create(directory, Clock::start().now().wall, days).unwrap();
-    (1..=3).for_each(|node| {
+    for node in 1..=3 {
         authority
             .issue_node("dev", NodeId(node), &["127.0.0.1".into()])
             .unwrap()
-    });
+    }
     authority.issue_client("Ann").unwrap();
 }
 
@@ -305,10 +306,8 @@ pub fn with_header<T>(authorization: &str, message: T) -> tonic::Request<T> {
 
 /// Polls `ask` until it returns a value.
 pub async fn until<T>(mut ask: impl AsyncFnMut() -> Option<T>) -> T {
-    let (began, mut ticks) = (
-        tokio::time::Instant::now(),
-        tokio::time::interval(Duration::from_millis(20)),
-    );
+    let began = tokio::time::Instant::now();
+    let mut ticks = tokio::time::interval(Duration::from_millis(20));
     loop {
         if let Some(answer) = ask().await {
             return answer;

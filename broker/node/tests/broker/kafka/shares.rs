@@ -305,7 +305,8 @@ async fn a_delayed_record_is_rejected_and_its_dead_letter_waits_for_the_topic() 
     assert_eq!(configure(&mut admin, &configs).await, None);
     let mut consumer = Consumer::join(&broker, "first", "t").await;
     let now = || UNIX_EPOCH.elapsed().unwrap().as_millis();
-    let (due, mut delayed) = (now() + 300, Builder::new(Codec::Lz4));
+    let due = now() + 300;
+    let mut delayed = Builder::new(Codec::Lz4);
     delayed
         .push(
             Timestamp(0),

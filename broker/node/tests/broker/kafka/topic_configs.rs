@@ -352,7 +352,8 @@ async fn log_append_time_topic_stamps_records_with_the_append_time() {
         (2, packed.log_append_time_ms)
     );
     let stamped = times(&mut connection).await;
-    let (first, second) = (plain.log_append_time_ms, packed.log_append_time_ms);
+    let first = plain.log_append_time_ms;
+    let second = packed.log_append_time_ms;
     let native = stamped[2][0];
     assert!(
         1_600_000_000_000 < first && first <= second && second <= native,
@@ -411,7 +412,8 @@ async fn broker_configs_have_sources_and_documentation() {
             "each once"
         );
         // Kafka's source codes for a startup setting and for a built-in default.
-        let (given, built_in) = (4, 5);
+        let given = 4;
+        let built_in = 5;
         for (wanted, source) in [
             ("advertised.listeners", given),
             ("group.consumer.migration.policy", given),
@@ -501,11 +503,9 @@ async fn schema_validation_accepts_only_schemas_of_the_topics_subject() {
                 .unwrap_or_default(),
         )
     };
-    let (a, b, unknown) = (
-        &[0, 0, 0, 0, 1, 9][..],
-        &[0, 0, 0, 0, 2, 9][..],
-        &[0, 0, 0, 0, 77][..],
-    );
+    let a = &[0, 0, 0, 0, 1, 9][..];
+    let b = &[0, 0, 0, 0, 2, 9][..];
+    let unknown = &[0, 0, 0, 0, 77][..];
     let taken = (0, vec![], String::new());
     assert_eq!(
         produce(&mut connection, &[b"anything"], Codec::None).await,
@@ -571,7 +571,8 @@ async fn schema_validation_accepts_only_schemas_of_the_topics_subject() {
         .await,
         None
     );
-    let (first, second) = (&[0, 0, 0, 0, 3, 0][..], &[0, 0, 0, 0, 3, 2, 2][..]);
+    let first = &[0, 0, 0, 0, 3, 0][..];
+    let second = &[0, 0, 0, 0, 3, 2, 2][..];
     assert_eq!(
         produce(&mut connection, &[second], Codec::None).await,
         taken

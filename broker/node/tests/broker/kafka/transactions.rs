@@ -228,7 +228,8 @@ impl Writer {
         let answer = self.end_as(self.identity, commits).await;
         assert_eq!(answer.error_code, 0);
         if self.versions == V2 {
-            (self.identity, self.sequence) = ((answer.producer_id.0, answer.producer_epoch), 0);
+            self.identity = (answer.producer_id.0, answer.producer_epoch);
+            self.sequence = 0;
         }
         self.completed().await;
     }
@@ -263,7 +264,8 @@ impl Writer {
 
 /// Reads topic `t` up to its last stable offset, and filters it as Kafka's consumer does with `read_committed`.
 async fn read(broker: &SingleBroker, mut from: i64, bytes_max: i32) -> Vec<String> {
-    let (mut connection, mut values) = (broker.connect().await, Vec::new());
+    let mut connection = broker.connect().await;
+    let mut values = Vec::new();
     loop {
         let request = fetch("t", &[(0, from, bytes_max)])
             .with_isolation_level(1)
@@ -278,15 +280,14 @@ async fn read(broker: &SingleBroker, mut from: i64, bytes_max: i32) -> Vec<Strin
             assert!(found.records.is_none_or(|records| records.is_empty()));
             return values;
         }
-        let (mut rest, mut listed) = (found.records.unwrap(), found.aborted_transactions.unwrap());
+        let mut rest = found.records.unwrap();
+        let mut listed = found.aborted_transactions.unwrap();
         let mut aborted = BTreeSet::new();
         assert!(!rest.is_empty(), "a reader must advance from offset {from}");
         while let Some(bytes) = batch::next(&rest).transpose().unwrap() {
             let view = BatchView::open(&rest.split_to(bytes.len())).unwrap();
-            let (header, producer) = (
-                view.header(),
-                view.header().producer.unwrap().id.0.cast_signed(),
-            );
+            let header = view.header();
+            let producer = view.header().producer.unwrap().id.0.cast_signed();
             from = header.next_offset().0.cast_signed();
             aborted.extend(
                 listed
@@ -320,10 +321,8 @@ async fn latest(connection: &mut Connection, isolation: i8, timestamp: i64) -> i
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn readers_see_exactly_the_committed_records_from_any_offset_and_after_a_restart() {
     let mut lone = SingleBroker::with_topic("t", 1).await;
-    let (mut old, mut new) = (
-        Writer::new(&lone, "old", V1).await,
-        Writer::new(&lone, "new", V2).await,
-    );
+    let mut old = Writer::new(&lone, "old", V1).await;
+    let mut new = Writer::new(&lone, "new", V2).await;
     old.write("aborted").await;
     assert_eq!(
         [
@@ -375,7 +374,8 @@ async fn readers_see_exactly_the_committed_records_from_any_offset_and_after_a_r
 async fn delayed_requests_of_version_two_are_rejected() {
     let lone = SingleBroker::with_topic("t", 1).await;
     let mut writer = Writer::new(&lone, "x", V2).await;
-    let (delayed, earlier) = (writer.request("delayed"), writer.identity);
+    let delayed = writer.request("delayed");
+    let earlier = writer.identity;
     writer.end(false).await;
     writer.sequence = 1;
     assert_eq!(
@@ -429,8 +429,8 @@ async fn delayed_requests_of_version_one_leave_nothing_hanging() {
     );
     assert_eq!(writer.stable_offset().await, (0, -1));
     // A delayed AddPartitionsToTxn opens a transaction that no one ends, so its timeout does.
-    (writer.identity, writer.sequence) =
-        (init_with_timeout(&mut writer.connection, "x", 1).await, 0);
+    writer.identity = init_with_timeout(&mut writer.connection, "x", 1).await;
+    writer.sequence = 0;
     assert_eq!(writer.add(&["t"]).await, [0]);
     writer.completed().await;
     assert_eq!(
@@ -501,10 +501,8 @@ async fn compaction_removes_aborted_records_and_then_markers_but_stays_below_an_
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_operator_can_find_and_abort_a_transaction_but_not_commit_it() {
     let lone = SingleBroker::with_topic("t", 1).await;
-    let (mut writer, mut admin) = (
-        Writer::new(&lone, "orders-1", V2).await,
-        lone.connect().await,
-    );
+    let mut writer = Writer::new(&lone, "orders-1", V2).await;
+    let mut admin = lone.connect().await;
     init(&mut admin, "idle").await;
     writer.write("open").await;
     let all = ListTransactionsRequest::default();
@@ -578,7 +576,8 @@ async fn a_transaction_commits_in_every_version() {
         crate::kafka::every_version::served(&mut writer.connection, ApiKey::EndTxn).await;
     for version in versions.clone() {
         writer.versions = if version == V2.1 { V2 } else { (V1.0, version) };
-        let (identity, connection) = (writer.identity, &mut writer.connection);
+        let identity = writer.identity;
+        let connection = &mut writer.connection;
         if version < V2.1 {
             let request = add_request("app", identity, &["t"]);
             let code = |it: &AddPartitionsToTxnResponse| {

@@ -13,9 +13,9 @@ fn make_busy(world: &mut World, group: GroupId) -> NodeId {
     let requests: Vec<_> = (0..Timings::default().busy_batches_per_second)
         .map(|_| world.send(leader, group, "a"))
         .collect();
-    requests
-        .into_iter()
-        .for_each(|request| drop(world.produced(request).expect("acknowledged")));
+    for request in requests {
+        drop(world.produced(request).expect("acknowledged"));
+    }
     world
         .running()
         .into_iter()

@@ -258,7 +258,9 @@ fn a_tombstone_is_kept_for_a_replica_that_lost_power_just_after_acknowledging_it
 
 /// Reassigns the partition to these nodes.
 fn place(world: &mut World, replicas: &[NodeId]) {
-    let (name, index, replicas) = ("state".into(), PartitionIndex(0), replicas.to_vec());
+    let name = "state".into();
+    let index = PartitionIndex(0);
+    let replicas = replicas.to_vec();
     let pinning = Pinning::Pinned;
     let command = ControllerCommand::PlacePartition {
         name,
@@ -439,10 +441,8 @@ fn a_state_machine_snapshot_is_readable_until_the_log_is_compacted() {
     let write = |world: &mut World, part: u32, is_last: bool| {
         let leader = world.leader(group);
         let in_term = world.describe(leader, group).expect("it is open").term;
-        let (state, deadline) = (
-            [7, u8::try_from(part).unwrap()].into(),
-            world.deadline(Duration::from_secs(5)),
-        );
+        let state = [7, u8::try_from(part).unwrap()].into();
+        let deadline = world.deadline(Duration::from_secs(5));
         let asked = world.ask(leader, |request| {
             Event::WriteSnapshot(SnapshotWrite {
                 request,

@@ -323,7 +323,8 @@ fn a_replication_factor_above_the_voter_limit_is_rejected() {
         if let ControllerCommand::CreateTopic { replication, .. } = &mut command {
             *replication = Some(asked);
         }
-        let (what, max) = ("number of replicas of one partition".to_owned(), 9);
+        let what = "number of replicas of one partition".to_owned();
+        let max = 9;
         let expected = ControllerError::LimitExceeded {
             what,
             asked: u64::from(asked),
@@ -361,7 +362,8 @@ fn every_replica_skips_an_invalid_metadata_record() {
         replicas: (1..=10).map(NodeId).collect(),
         changes: None,
     }];
-    let (id, name) = (TopicId(77), "poison".to_owned());
+    let id = TopicId(77);
+    let name = "poison".to_owned();
     let record = MetadataRecord::TopicCreated {
         id,
         name,
@@ -800,7 +802,8 @@ fn the_metadata_log_is_trimmed_and_a_restart_restores_a_snapshot() {
     world.run_for(Duration::from_secs(1));
     for node in [N1, N2, N3] {
         let log = &world.node(node).disk.live[&GroupId::COORDINATOR].log;
-        let (start, last) = (log.start.previous.index.get(), log.last().index.get());
+        let start = log.start.previous.index.get();
+        let last = log.last().index.get();
         assert!(start > 10 && last - start < 60, "{start} to {last}");
         let snapshots = |stored: &&Stored| matches!(stored.info.body, EntryBody::Snapshot(_));
         assert!(matches!(log.entries[0].info.body, EntryBody::Snapshot(_)));

@@ -232,7 +232,8 @@ fn entries_lost_while_the_group_had_no_leader_are_detected() {
         .into_iter()
         .filter(|node| *node != leader)
         .collect();
-    let (victim, third) = (others[0], others[1]);
+    let victim = others[0];
+    let third = others[1];
     world.end(third, End::Killed);
     world.produce(group, "a").expect("acknowledged");
     world.run_for(Duration::from_secs(1));

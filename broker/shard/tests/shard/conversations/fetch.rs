@@ -359,11 +359,11 @@ fn a_fetch_that_waits_on_a_follower_gets_no_records_of_a_later_term() {
             .filter(|node| *node != leader)
             .collect();
         let known_term = Some(world.describe(leader, group).expect("there").term);
-        let (deadline, served_by) = (
-            world.deadline(Duration::from_secs(20)),
-            ServedBy::AnyReplica,
-        );
-        let (from, bytes_min, bytes_max) = (Offset(1), 1, 1 << 20);
+        let deadline = world.deadline(Duration::from_secs(20));
+        let served_by = ServedBy::AnyReplica;
+        let from = Offset(1);
+        let bytes_min = 1;
+        let bytes_max = 1 << 20;
         let waiting = world.ask(followers[0], |request| {
             Event::Fetch(FetchRequest {
                 request,

@@ -22,7 +22,8 @@ impl World {
     }
 
     fn move_to(&mut self, topic: &str, replicas: &[NodeId]) {
-        let (name, index) = (topic.to_owned(), PartitionIndex(0));
+        let name = topic.to_owned();
+        let index = PartitionIndex(0);
         self.command(ControllerCommand::PlacePartition {
             name,
             index,

@@ -238,7 +238,9 @@ impl Node {
         };
         let shards: Vec<ShardVitals> = (0..SHARDS as usize).map(vitals).collect();
         let mut beats = Vec::new();
-        let (synced, probe, full) = (None, None, self.full);
+        let synced = None;
+        let probe = None;
+        let full = self.full;
         let vitals = Vitals {
             shards: &shards,
             synced,
@@ -379,7 +381,8 @@ impl Node {
         }
         for group in failed {
             let log = &self.disk.live[&group].log;
-            let (last, next_offset) = (log.last(), log.next_offset());
+            let last = log.last();
+            let next_offset = log.next_offset();
             self.submit(Event::AppendFailed {
                 group,
                 last,
@@ -465,8 +468,8 @@ impl Node {
             } => {
                 let log = &mut self.disk.live.entry(group).or_default().log;
                 log.entries.clear();
-                (log.start, log.start_membership) =
-                    (start, membership.map(|membership| *membership));
+                log.start = start;
+                log.start_membership = membership.map(|membership| *membership);
                 process.dirty.insert(group);
             }
             Effect::Replicate {
@@ -546,7 +549,8 @@ impl Node {
                 } = fetch;
                 assert!(from < up_to, "a read has something to read");
                 let log = &self.disk.live[&group].log;
-                let (mut texts, mut bytes) = (Vec::new(), 0);
+                let mut texts = Vec::new();
+                let mut bytes = 0;
                 for stored in &log.entries {
                     let header = &stored.info.header;
                     let inside = header.next_offset() > from && header.next_offset() <= up_to;
@@ -768,10 +772,8 @@ impl Node {
                 },
             ));
         }
-        let (from, up_to) = (
-            raftline_proto::ids::Index(from),
-            raftline_proto::ids::Index(event_up_to),
-        );
+        let from = raftline_proto::ids::Index(from);
+        let up_to = raftline_proto::ids::Index(event_up_to);
         let replicated = Replicated {
             to,
             term,

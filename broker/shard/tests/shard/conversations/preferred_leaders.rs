@@ -70,13 +70,11 @@ fn lopsided() -> (World, Vec<GroupId>) {
 fn a_broker_that_was_down_at_topic_creation_gets_its_share_of_leaders() {
     let (mut world, groups) = lopsided();
     world.start(N3);
-    let (mut leaders, mut changes) = (
-        groups
-            .iter()
-            .map(|group| world.leader(*group))
-            .collect::<Vec<_>>(),
-        0,
-    );
+    let mut leaders = groups
+        .iter()
+        .map(|group| world.leader(*group))
+        .collect::<Vec<_>>();
+    let mut changes = 0;
     for _ in 0..120 {
         world.run_for(Duration::from_secs(1));
         let now: Vec<NodeId> = groups.iter().map(|group| world.leader(*group)).collect();
@@ -117,7 +115,9 @@ fn pinned_leaders_are_not_rebalanced_until_they_are_unpinned() {
     world.run_for(AFTER * 4);
     assert_eq!(led(&mut world, &groups), [6, 0, 0]);
     for index in (0..6).map(PartitionIndex) {
-        let (name, replicas, pinning) = ("chosen".into(), vec![N1, N2, N3], Pinning::Unpinned);
+        let name = "chosen".into();
+        let replicas = vec![N1, N2, N3];
+        let pinning = Pinning::Unpinned;
         world
             .command(ControllerCommand::PlacePartition {
                 name,
@@ -275,7 +275,8 @@ fn a_node_with_a_slow_disk_sheds_its_leaderships() {
 
 #[test]
 fn a_metadata_voter_that_stays_down_is_replaced() {
-    let (mut world, spare) = (World::registered(), NodeId(4));
+    let mut world = World::registered();
+    let spare = NodeId(4);
     world.add(spare);
     world.register(spare, Incarnation(4)).expect("registered");
     world.end(N2, End::Killed);

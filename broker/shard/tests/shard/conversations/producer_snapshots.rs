@@ -20,7 +20,8 @@ fn topic(configs: &[(&str, &str)]) -> (World, GroupId) {
 }
 
 fn delete(world: &mut World, group: GroupId, up_to: DeleteUpTo) {
-    let (leader, deadline) = (world.leader(group), world.deadline(Duration::from_secs(2)));
+    let leader = world.leader(group);
+    let deadline = world.deadline(Duration::from_secs(2));
     let request = world.ask(leader, |request| Event::DeleteRecords {
         request,
         group,

@@ -26,7 +26,8 @@ impl World {
     }
 
     pub fn place(&mut self, replicas: &[NodeId]) -> Result<ControllerReply, ControllerError> {
-        let (name, index) = (TOPIC.to_owned(), PartitionIndex(0));
+        let name = TOPIC.to_owned();
+        let index = PartitionIndex(0);
         self.command(ControllerCommand::PlacePartition {
             name,
             index,

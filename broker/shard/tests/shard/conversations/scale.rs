@@ -18,7 +18,8 @@ fn ten_clients_of_random_nodes_read_their_own_writes() {
     for round in 1..=300_u32 {
         let mut asked = Vec::new();
         for (producer, (sequence, unread)) in (1_u64..).zip(clients) {
-            let (node, text) = (random.pick(&[N1, N2, N3]), format!("{producer}-{sequence}"));
+            let node = random.pick(&[N1, N2, N3]);
+            let text = format!("{producer}-{sequence}");
             let request = match unread {
                 None => world.send_with(node, group, &text, (producer, 0, sequence)),
                 Some(offset) => world.fetch_from(node, group, offset.0, 0, Duration::ZERO),
@@ -36,7 +37,8 @@ fn ten_clients_of_random_nodes_read_their_own_writes() {
             match world.fetched(request) {
                 Ok((texts, _)) => {
                     assert_eq!(texts.first(), Some(&text), "round {round}");
-                    (*sequence, *unread) = (*sequence + 1, None);
+                    *sequence = *sequence + 1;
+                    *unread = None;
                 }
                 Err(why) => assert!(
                     !matches!(why, FetchError::OffsetOutOfRange { .. }),

@@ -37,14 +37,12 @@ impl Partition {
 
     /// Begins the verification of a producer's batch.
     fn check(&mut self, (id, epoch, _): Stamp) -> Precondition {
-        let (leader, group, producer) = (
-            self.leader(),
-            self.group,
-            Producer {
-                id: ProducerId(id),
-                epoch,
-            },
-        );
+        let leader = self.leader();
+        let group = self.group;
+        let producer = Producer {
+            id: ProducerId(id),
+            epoch,
+        };
         let request = self.world.ask(leader, |request| Event::CheckTransaction {
             request,
             group,
@@ -77,7 +75,8 @@ impl Partition {
             else {
                 unreachable!()
             };
-            (produce.batch.role, produce.precondition) = (role, precondition);
+            produce.batch.role = role;
+            produce.precondition = precondition;
             Event::Produce { produce, payload }
         })
     }
@@ -120,11 +119,14 @@ impl Partition {
     }
 
     fn fetch(&mut self, node: NodeId, from: u64, bytes_min: u64) -> RequestId {
-        let (group, deadline) = (self.group, self.world.deadline(WAIT));
+        let group = self.group;
+        let deadline = self.world.deadline(WAIT);
         self.world.ask(node, |request| {
-            let (from, served_by, isolation) =
-                (Offset(from), ServedBy::AnyReplica, Isolation::ReadCommitted);
-            let (bytes_max, known_term) = (1 << 20, None);
+            let from = Offset(from);
+            let served_by = ServedBy::AnyReplica;
+            let isolation = Isolation::ReadCommitted;
+            let bytes_max = 1 << 20;
+            let known_term = None;
             Event::Fetch(FetchRequest {
                 request,
                 group,
@@ -156,12 +158,12 @@ impl Partition {
     }
 
     fn restart_all(&mut self) {
-        [N1, N2, N3]
-            .into_iter()
-            .for_each(|node| self.world.end(node, End::PowerCut));
-        [N1, N2, N3]
-            .into_iter()
-            .for_each(|node| self.world.start(node));
+        for node in [N1, N2, N3] {
+            self.world.end(node, End::PowerCut);
+        }
+        for node in [N1, N2, N3] {
+            self.world.start(node);
+        }
         self.leader();
         self.world.run_for(Duration::from_secs(1));
     }
@@ -242,14 +244,12 @@ fn a_marker_that_is_truncated_never_moves_the_last_stable_offset() {
     it.write((7, 0, 0)).expect("written");
     let old = it.leader();
     it.world.isolate(old);
-    let (reader, ending) = (
-        it.fetch(old, 0, 1),
-        it.send(
-            old,
-            (7, 0, 1),
-            marker(1, Outcome::Commit),
-            Precondition::None,
-        ),
+    let reader = it.fetch(old, 0, 1);
+    let ending = it.send(
+        old,
+        (7, 0, 1),
+        marker(1, Outcome::Commit),
+        Precondition::None,
     );
     assert!(
         it.world.produced(ending).is_err(),
@@ -271,9 +271,12 @@ fn a_marker_that_is_truncated_never_moves_the_last_stable_offset() {
 #[test]
 fn a_marker_wakes_a_fetch_that_waits_for_more_bytes_than_the_marker_has() {
     let mut it = Partition::new();
-    (0..10).for_each(|sequence| assert!(it.write((7, 0, sequence)).is_ok()));
+    for sequence in 0..10 {
+        assert!(it.write((7, 0, sequence)).is_ok());
+    }
     let leader = it.leader();
-    let (waiting, deadline) = (it.fetch(leader, 0, 500), it.world.deadline(WAIT));
+    let waiting = it.fetch(leader, 0, 500);
+    let deadline = it.world.deadline(WAIT);
     it.end((7, 0, 1), Outcome::Commit);
     assert_eq!(it.fetched(waiting).0.len(), 11);
     assert!(it.world.deadline(Duration::ZERO) < deadline);
@@ -287,7 +290,9 @@ fn every_replica_has_the_same_transactions_after_a_deletion_and_a_restart() {
     }
     it.end((8, 0, 1), Outcome::Abort);
     it.end((7, 0, 1), Outcome::Commit);
-    let (leader, group, deadline) = (it.leader(), it.group, it.world.deadline(WAIT));
+    let leader = it.leader();
+    let group = it.group;
+    let deadline = it.world.deadline(WAIT);
     assert_eq!(it.read(leader, 0), (vec![0, 1], vec![(1, 4)]));
     let up_to = DeleteUpTo::Offset(Offset(3));
     let request = it.world.ask(leader, |request| Event::DeleteRecords {
@@ -322,10 +327,8 @@ fn every_replica_has_the_same_transactions_after_a_deletion_and_a_restart() {
 #[test]
 fn a_read_that_stops_at_many_aborts_still_lists_a_longer_transaction() {
     let mut it = Partition::new();
-    let (leader, count) = (
-        it.leader(),
-        u32::try_from(ABORTED_PER_READ).expect("small") + 5,
-    );
+    let leader = it.leader();
+    let count = u32::try_from(ABORTED_PER_READ).expect("small") + 5;
     it.write((1, 0, 0)).expect("written");
     for nth in 0..count {
         it.write((2, 0, nth)).expect("written");
@@ -343,7 +346,8 @@ fn a_read_that_stops_at_many_aborts_still_lists_a_longer_transaction() {
 #[test]
 fn open_transactions_are_never_evicted_and_their_number_is_limited() {
     let mut it = Partition::new();
-    let (leader, open_max) = (it.leader(), OPEN_TRANSACTIONS_MAX as u64);
+    let leader = it.leader();
+    let open_max = OPEN_TRANSACTIONS_MAX as u64;
     let verified = it.check((0, 0, 0));
     let sent: Vec<_> = (0..=open_max)
         .map(|id| it.send(leader, (id, 0, 0), BatchRole::Transactional, verified))

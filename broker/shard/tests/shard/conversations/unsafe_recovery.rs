@@ -54,9 +54,9 @@ fn recovered() -> (World, GroupId) {
     world.end(N1, End::Killed);
     world.produce(group, "lost").expect("written");
     world.run_for(Duration::from_secs(3));
-    [N4, N5]
-        .into_iter()
-        .for_each(|node| world.end(node, End::Killed));
+    for node in [N4, N5] {
+        world.end(node, End::Killed);
+    }
     world.start(N1);
     world.run_for(Duration::from_secs(3));
     let command = recover(&mut world, group, 1);
@@ -79,7 +79,9 @@ fn recovered() -> (World, GroupId) {
 /// the surviving replica's log.
 fn assert_not_undone(mut world: World, group: GroupId) {
     world.muted.insert(GroupId::COORDINATOR);
-    [N4, N5].into_iter().for_each(|node| world.start(node));
+    for node in [N4, N5] {
+        world.start(node);
+    }
     world.run_for(Duration::from_secs(10));
     world.muted.clear();
     world.run_for(Duration::from_secs(20));
@@ -137,9 +139,9 @@ fn metadata_recovery_is_allowed_only_without_a_majority() {
 #[test]
 fn metadata_recovery_rejects_unknown_disks_even_after_a_power_loss() {
     let mut world = World::registered();
-    [N1, N2, N3]
-        .into_iter()
-        .for_each(|node| world.end(node, End::PowerCut));
+    for node in [N1, N2, N3] {
+        world.end(node, End::PowerCut);
+    }
     world.start(N1);
     world.run_for(Duration::from_secs(5));
     let image = world.node(N1).process.as_ref().expect("it runs").shards[0]
@@ -174,9 +176,9 @@ fn metadata_recovery_works_after_the_voters_have_changed() {
         .command(ControllerCommand::SetVoterCount { wanted: 3 })
         .expect("accepted");
     world.run_for(Duration::from_secs(1));
-    [N2, N3]
-        .into_iter()
-        .for_each(|node| world.end(node, End::Killed));
+    for node in [N2, N3] {
+        world.end(node, End::Killed);
+    }
     world.run_for(Duration::from_secs(5));
     let lost = [N2, N3]
         .map(|node| (node, Incarnation(node.0.into())))
@@ -205,19 +207,17 @@ fn an_interrupted_metadata_recovery_is_atomic() {
         world.run_for(Duration::from_secs(3));
         world.end(N1, End::Killed);
         world.create_topic("theirs", 1);
-        [N2, N3]
-            .into_iter()
-            .for_each(|node| world.end(node, End::Killed));
+        for node in [N2, N3] {
+            world.end(node, End::Killed);
+        }
         world.node(N1).sync_us = 300;
         world.start(N1);
         world.run_for(Duration::from_secs(5));
         let lost = [N2, N3]
             .map(|node| (node, Incarnation(node.0.into())))
             .to_vec();
-        let (command, deadline) = (
-            ControllerCommand::RecoverMetadata { lost },
-            world.deadline(Duration::from_secs(5)),
-        );
+        let command = ControllerCommand::RecoverMetadata { lost };
+        let deadline = world.deadline(Duration::from_secs(5));
         world.ask(N1, |request| Event::ControllerCommand {
             request,
             command,
@@ -227,7 +227,9 @@ fn an_interrupted_metadata_recovery_is_atomic() {
         world.end(N1, how);
 
         // The command is not repeated, and the old majority returns first.
-        [N2, N3].into_iter().for_each(|node| world.start(node));
+        for node in [N2, N3] {
+            world.start(node);
+        }
         world.run_for(Duration::from_secs(3));
         world.start(N1);
         world.run_for(Duration::from_secs(10));
@@ -284,10 +286,9 @@ fn a_replica_that_never_had_a_leader_is_recovered() {
 /// Stops all nodes except node 1, whose replica of this Raft group is still joining and so may not vote yet.
 fn leave_a_joining_survivor(world: &mut World, group: GroupId, others: &[NodeId]) {
     world.run_for(Duration::from_secs(3));
-    others
-        .iter()
-        .chain([&N1])
-        .for_each(|node| world.end(*node, End::Killed));
+    for node in others.iter().chain([&N1]) {
+        world.end(*node, End::Killed);
+    }
     world
         .node(N1)
         .disk
@@ -308,10 +309,8 @@ fn interrupt_recovery(
     command: ControllerCommand,
     asked: NodeId,
 ) {
-    let (before, last) = (
-        world.node(N1).disk.live[&group].hard_state,
-        world.node(N1).last(group),
-    );
+    let before = world.node(N1).disk.live[&group].hard_state;
+    let last = world.node(N1).last(group);
     world.node(N1).sync_us = 20_000;
     let deadline = world.deadline(Duration::from_secs(5));
     world.ask(asked, |request| Event::ControllerCommand {
@@ -339,14 +338,14 @@ fn a_joining_survivor_completes_an_interrupted_recovery() {
     let (mut world, group) = of_five_nodes_on(&[N1, N4, N5]);
     world.produce(group, "kept").expect("written");
     leave_a_joining_survivor(&mut world, group, &[N4, N5]);
-    let (command, leader) = (
-        recover(&mut world, group, 1),
-        world.leader(GroupId::COORDINATOR),
-    );
+    let command = recover(&mut world, group, 1);
+    let leader = world.leader(GroupId::COORDINATOR);
     interrupt_recovery(&mut world, group, command, leader);
     let sent = world.send(N1, group, "new");
     world.produced(sent).expect("written");
-    [N4, N5].into_iter().for_each(|node| world.start(node));
+    for node in [N4, N5] {
+        world.start(node);
+    }
     world.run_for(Duration::from_secs(20));
     assert_eq!(world.read_all(group), ["kept", "new"]);
 }
@@ -377,9 +376,9 @@ fn an_interrupted_metadata_recovery_on_a_joining_survivor_can_be_retried() {
 fn a_partition_without_any_copy_restarts_empty_only_on_request() {
     let (mut world, group) = of_five_nodes_on(&[N4, N5]);
     world.produce(group, "lost").expect("written");
-    [N4, N5]
-        .into_iter()
-        .for_each(|node| world.end(node, End::Killed));
+    for node in [N4, N5] {
+        world.end(node, End::Killed);
+    }
     world.run_for(Duration::from_secs(3));
     let on_the_first = |term| ControllerCommand::RecoverPartition {
         name: "orders".to_owned(),
@@ -395,7 +394,9 @@ fn a_partition_without_any_copy_restarts_empty_only_on_request() {
     world.run_for(Duration::from_secs(1));
     let sent = world.send(N1, group, "new");
     world.produced(sent).expect("written");
-    [N4, N5].into_iter().for_each(|node| world.start(node));
+    for node in [N4, N5] {
+        world.start(node);
+    }
     world.run_for(Duration::from_secs(20));
     assert_eq!(
         world.replicas("orders").expect("settled"),

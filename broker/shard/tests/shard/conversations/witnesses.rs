@@ -56,7 +56,8 @@ fn nothing_commits_on_one_copy_until_the_other_is_demoted_to_a_learner() {
 
 #[test]
 fn a_commit_waits_for_all_voting_copies_even_if_the_others_are_a_majority() {
-    let ((mut world, group), fourth) = (witnessed(), NodeId(5));
+    let (mut world, group) = witnessed();
+    let fourth = NodeId(5);
     world.add(fourth);
     world.register(fourth, Incarnation(5)).expect("registered");
     world

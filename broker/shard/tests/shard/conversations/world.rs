@@ -152,7 +152,8 @@ impl World {
     pub fn start(&mut self, id: NodeId) {
         self.boots += 1;
         let boot = BootId(self.boots);
-        let (now, joined) = (self.clock(), self.joined.get(&id).copied());
+        let now = self.clock();
+        let joined = self.joined.get(&id).copied();
         let config = |shard| ShardConfig {
             shard,
             shards: SHARDS,
@@ -611,7 +612,8 @@ impl World {
         wait: Duration,
     ) -> RequestId {
         let deadline = self.deadline(wait);
-        let (from, bytes_max) = (Offset(from), 1 << 20);
+        let from = Offset(from);
+        let bytes_max = 1 << 20;
         self.ask(node, |request| {
             Event::Fetch(FetchRequest {
                 request,

@@ -36,7 +36,8 @@ pub(super) fn add_float(CommandCall { db, args, out }: CommandCall<'_>) -> Done 
 }
 
 pub(super) fn add_to_field(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
-    let (increment, mut hash) = (integer(args[3])?, db.open(args[1], Kind::Hash)?);
+    let increment = integer(args[3])?;
+    let mut hash = db.open(args[1], Kind::Hash)?;
     let old = db
         .content(&hash)
         .get(args[2])

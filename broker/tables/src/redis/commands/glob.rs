@@ -16,7 +16,9 @@ pub fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
                 let Some((rest, [_, remaining @ ..])) = last_star else {
                     return false;
                 };
-                (pattern, text, last_star) = (rest, remaining, Some((rest, remaining)));
+                pattern = rest;
+                text = remaining;
+                last_star = Some((rest, remaining));
             }
         }
     }

@@ -18,19 +18,21 @@ pub(super) fn get(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 pub(super) fn get_many(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let hash = db.read(args[1], Kind::Hash)?;
     out.array(args.len() - 2);
-    args[2..]
-        .iter()
-        .for_each(|field| out.optional(hash.get(field).map(Cell::payload)));
+    for field in args[2..].iter() {
+        out.optional(hash.get(field).map(Cell::payload));
+    }
     Ok(())
 }
 
 pub(super) fn get_all(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let fields = listed(db.read(args[1], Kind::Hash)?.elements.iter());
     out.map(fields.len());
-    fields
+    for part in fields
         .iter()
         .flat_map(|field| [field.name(), field.payload()])
-        .for_each(|part| out.bulk(part));
+    {
+        out.bulk(part);
+    }
     Ok(())
 }
 
@@ -73,7 +75,8 @@ pub(super) fn set_if_absent(CommandCall { db, args, out }: CommandCall<'_>) -> D
 
 /// Writes the fields that follow the key, and returns the number of new ones.
 fn put_fields(db: &mut Database, args: &[&[u8]]) -> Result<usize, Failure> {
-    let (fields, mut hash) = (pairs(args, 2)?, db.open(args[1], Kind::Hash)?);
+    let fields = pairs(args, 2)?;
+    let mut hash = db.open(args[1], Kind::Hash)?;
     fields
         .iter()
         .map(|[name, value]| db.put(&mut hash, name, value).map(usize::from))

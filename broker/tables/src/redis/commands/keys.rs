@@ -99,7 +99,9 @@ pub(super) fn rename_if_absent(CommandCall { db, args, out }: CommandCall<'_>) -
 }
 
 pub(super) fn copy(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
-    let (target, mut options, mut replaces) = (args[2], args[3..].iter(), false);
+    let target = args[2];
+    let mut options = args[3..].iter();
+    let mut replaces = false;
     while let Some(word) = options.next() {
         if is(word, "replace") {
             replaces = true;

@@ -36,7 +36,8 @@ pub(super) fn flush(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 }
 
 pub(super) fn keys(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
-    let (store, pattern) = (&db.store, checked_pattern(args[1])?);
+    let store = &db.store;
+    let pattern = checked_pattern(args[1])?;
     let keys = store
         .keys_of(&store.owned(), 0)
         .filter(|key| store.is_current(key) && matches(pattern, key.name()));
@@ -46,7 +47,8 @@ pub(super) fn keys(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 
 pub(super) fn random_key(CommandCall { db, out, .. }: CommandCall<'_>) -> Done {
     let rank = db.random_below(db.store.cells(CollectionId::KEYS).len().max(1));
-    let (store, owned) = (&db.store, db.store.owned());
+    let store = &db.store;
+    let owned = db.store.owned();
     let start = store
         .cells(CollectionId::KEYS)
         .nth(rank)
@@ -57,11 +59,10 @@ pub(super) fn random_key(CommandCall { db, out, .. }: CommandCall<'_>) -> Done {
 }
 
 pub(super) fn scan(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
-    let (cursor, options) = (
-        parse_cursor(args[1])?,
-        ScanOptions::parse(&args[2..], None)?,
-    );
-    let (store, owned) = (&db.store, db.store.owned());
+    let cursor = parse_cursor(args[1])?;
+    let options = ScanOptions::parse(&args[2..], None)?;
+    let store = &db.store;
+    let owned = db.store.owned();
     let (mut keys, next) = page(store.keys_of(&owned, cursor), options.count);
     let has_type = |key: &Cell| {
         options
@@ -78,7 +79,8 @@ pub(super) fn scan(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 }
 
 pub(super) fn scan_elements(CommandCall { db, args, out }: CommandCall<'_>, kind: Kind) -> Done {
-    let (cursor, collection) = (parse_cursor(args[2])?, db.read(args[1], kind)?);
+    let cursor = parse_cursor(args[2])?;
+    let collection = db.read(args[1], kind)?;
     let options = ScanOptions::parse(&args[3..], Some(kind))?;
     let (mut cells, next) = match cursor == 0 && collection.len() <= SMALL_COLLECTION_MAX {
         true => (listed(collection.elements.iter()), None),
@@ -92,10 +94,12 @@ pub(super) fn scan_elements(CommandCall { db, args, out }: CommandCall<'_>, kind
         2
     };
     out.array(cells.len() * parts);
-    cells
+    for it in cells
         .iter()
         .flat_map(|cell| [cell.name(), cell.payload()].into_iter().take(parts))
-        .for_each(|it| out.bulk(it));
+    {
+        out.bulk(it);
+    }
     Ok(())
 }
 

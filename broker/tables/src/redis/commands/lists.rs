@@ -69,10 +69,8 @@ pub(super) fn pop_first_of(CommandCall { db, args, out }: CommandCall<'_>) -> Do
 }
 
 pub(super) fn move_item(call: CommandCall<'_>) -> Done {
-    let (from, to) = (
-        End::parse(call.args[3], SIDES)?,
-        End::parse(call.args[4], SIDES)?,
-    );
+    let from = End::parse(call.args[3], SIDES)?;
+    let to = End::parse(call.args[4], SIDES)?;
     move_between(call, from, to)
 }
 
@@ -117,20 +115,21 @@ pub(super) fn set(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 }
 
 pub(super) fn range(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
-    let (first, last) = (integer(args[2])?, integer(args[3])?);
+    let first = integer(args[2])?;
+    let last = integer(args[3])?;
     let items = &db.read(args[1], Kind::List)?.elements;
     let ranks = ranks(first, last, items.len());
     out.array(ranks.len());
-    items.range(ranks).for_each(|item| out.bulk(item.payload()));
+    for item in items.range(ranks) {
+        out.bulk(item.payload());
+    }
     Ok(())
 }
 
 pub(super) fn trim(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
-    let (first, last, mut list) = (
-        integer(args[2])?,
-        integer(args[3])?,
-        db.open(args[1], Kind::List)?,
-    );
+    let first = integer(args[2])?;
+    let last = integer(args[3])?;
+    let mut list = db.open(args[1], Kind::List)?;
     let items = &db.content(&list).elements;
     let kept = ranks(first, last, items.len());
     let removed: Vec<Cell> = items
@@ -143,7 +142,8 @@ pub(super) fn trim(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 }
 
 pub(super) fn remove(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
-    let (count, mut list) = (negatable(args[2])?, db.open(args[1], Kind::List)?);
+    let count = negatable(args[2])?;
+    let mut list = db.open(args[1], Kind::List)?;
     let items =
         if count < 0 { End::High } else { End::Low }.walk(db.content(&list).elements.iter());
     let limit = if count == 0 {
@@ -161,10 +161,8 @@ pub(super) fn remove(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 }
 
 pub(super) fn insert(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
-    let (side, mut list) = (
-        End::parse(args[2], ["before", "after"])?,
-        db.open(args[1], Kind::List)?,
-    );
+    let side = End::parse(args[2], ["before", "after"])?;
+    let mut list = db.open(args[1], Kind::List)?;
     let items = &db.content(&list).elements;
     let Some(pivot) = items.iter().position(|item| item.payload() == args[3]) else {
         out.integer(if items.is_empty() { 0 } else { -1 });
@@ -179,7 +177,9 @@ pub(super) fn insert(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 }
 
 pub(super) fn find(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
-    let (mut rank, mut count, mut examined) = (1, None, 0);
+    let mut rank = 1;
+    let mut count = None;
+    let mut examined = 0;
     for option in args[3..].chunks(2) {
         match option {
             [word, value] if is(word, "rank") => {
@@ -197,9 +197,10 @@ pub(super) fn find(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
         }
     }
     let items = &db.read(args[1], Kind::List)?.elements;
-    let (from, or_all) = (if rank < 0 { End::High } else { End::Low }, |limit| {
+    let from = if rank < 0 { End::High } else { End::Low };
+    let or_all = |limit| {
         if limit == 0 { usize::MAX } else { limit }
-    });
+    };
     let indexed = from
         .walk(0..items.len())
         .zip(from.walk(items.iter()))
@@ -216,7 +217,9 @@ pub(super) fn find(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
         None if indexes.is_empty() => out.null(),
         None => {}
     }
-    indexes.into_iter().for_each(|index| out.count(index));
+    for index in indexes {
+        out.count(index);
+    }
     Ok(())
 }
 
@@ -273,7 +276,8 @@ fn insert_inside(
     // Finds the items to move, the position below them, and their new distance.
     let (moved, base, stride) = loop {
         let moved = rank - radius.min(rank - 1)..items.len().min(rank + radius);
-        let (base, gaps) = (position(moved.start - 1), moved.len() as u64 + 2);
+        let base = position(moved.start - 1);
+        let gaps = moved.len() as u64 + 2;
         let limit = items
             .nth(moved.end)
             .map_or(base.saturating_add(gaps * STRIDE), |item| item.position);

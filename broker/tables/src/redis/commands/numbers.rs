@@ -66,7 +66,8 @@ pub(super) fn add_decimals(terms: [(&[u8], f64); 2]) -> Option<String> {
             .filter(|sum| sum.is_finite())
             .map(|sum| format!("{sum}"));
     };
-    let (sign, scale) = (if sum < 0 { "-" } else { "" }, 10_u128.pow(17));
+    let sign = if sum < 0 { "-" } else { "" };
+    let scale = 10_u128.pow(17);
     let text = format!(
         "{sign}{}.{:017}",
         sum.unsigned_abs() / scale,

@@ -29,10 +29,8 @@ pub(super) fn count(CommandCall { db, args, out }: CommandCall<'_>, by: By) -> D
 }
 
 pub(super) fn remove(CommandCall { db, args, out }: CommandCall<'_>, by: By) -> Done {
-    let (bounds, mut set) = (
-        Bounds::parse(by, args[2], args[3])?,
-        db.open(args[1], Kind::SortedSet)?,
-    );
+    let bounds = Bounds::parse(by, args[2], args[3])?;
+    let mut set = db.open(args[1], Kind::SortedSet)?;
     let all = &db.content(&set).by_score;
     let members: Vec<Cell> = all.range(bounds.ranks(all, End::Low)).cloned().collect();
     out.count(members.len());
@@ -76,14 +74,17 @@ struct RangeQuery<'a> {
 impl<'a> RangeQuery<'a> {
     /// Parses two bounds and the options after them.
     fn parse(arguments: &[&'a [u8]], fixed: Option<(By, End)>) -> Result<Self, Failure> {
-        let ((mut by, mut from), mut limit, mut has_scores) = (fixed.unzip(), (0, -1), false);
+        let (mut by, mut from) = fixed.unzip();
+        let mut limit = (0, -1);
+        let mut has_scores = false;
         let mut options = &arguments[2..];
         while let [word, rest @ ..] = options {
             options = rest;
             match rest {
                 _ if is(word, "withscores") => has_scores = true,
                 [offset, count, rest @ ..] if is(word, "limit") => {
-                    (limit, options) = ((integer(offset)?, integer(count)?), rest);
+                    limit = (integer(offset)?, integer(count)?);
+                    options = rest;
                 }
                 _ if from.is_none() && is(word, "rev") => from = Some(End::High),
                 _ if by.is_none() && is(word, "byscore") => by = Some(By::Score),
@@ -91,7 +92,8 @@ impl<'a> RangeQuery<'a> {
                 _ => return Err(SYNTAX),
             }
         }
-        let (by, from) = (by.unwrap_or(By::Rank), from.unwrap_or(End::Low));
+        let by = by.unwrap_or(By::Rank);
+        let from = from.unwrap_or(End::Low);
         let bounds = match (by, from) {
             (By::Rank, _) if limit.1 != -1 => {
                 return Err(

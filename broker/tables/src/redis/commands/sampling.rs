@@ -58,7 +58,9 @@ pub(super) fn pop(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
         .collect();
     if count.is_some() {
         out.set(members.len());
-        members.iter().for_each(|member| out.bulk(member.name()));
+        for member in members.iter() {
+            out.bulk(member.name());
+        }
     } else {
         out.optional(members.first().map(Cell::name));
     }

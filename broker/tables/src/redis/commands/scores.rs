@@ -35,7 +35,9 @@ pub(super) fn add(CommandCall { db, args, out }: CommandCall<'_>, always_increme
         .map(|[score, _]| parse_float(score))
         .collect::<Option<_>>()
         .ok_or(NOT_FLOAT)?;
-    let (mut set, mut counted, mut result) = (db.open(args[1], Kind::SortedSet)?, 0, None);
+    let mut set = db.open(args[1], Kind::SortedSet)?;
+    let mut counted = 0;
+    let mut result = None;
     for ([_, member], score) in pairs.iter().zip(scores) {
         let old = db.content(&set).get(member).map(Cell::score);
         if (nx && old.is_some()) || (xx && old.is_none()) {
@@ -74,9 +76,9 @@ pub(super) fn get(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 pub(super) fn get_many(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let set = db.read(args[1], Kind::SortedSet)?;
     out.array(args.len() - 2);
-    args[2..]
-        .iter()
-        .for_each(|member| write_score(out, set.get(member).map(Cell::payload)));
+    for member in args[2..].iter() {
+        write_score(out, set.get(member).map(Cell::payload));
+    }
     Ok(())
 }
 

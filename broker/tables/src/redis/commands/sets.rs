@@ -55,9 +55,9 @@ pub(super) fn add(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 pub(super) fn contains_many(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let set = db.read(args[1], Kind::Set)?;
     out.array(args.len() - 2);
-    args[2..]
-        .iter()
-        .for_each(|member| out.flag(set.get(member).is_some()));
+    for member in args[2..].iter() {
+        out.flag(set.get(member).is_some());
+    }
     Ok(())
 }
 
@@ -66,7 +66,8 @@ pub(super) fn move_member(CommandCall { db, args, out }: CommandCall<'_>) -> Don
         out.flag(false);
         return Ok(());
     }
-    let (mut source, _) = (db.open(args[1], Kind::Set)?, db.open(args[2], Kind::Set)?);
+    let mut source = db.open(args[1], Kind::Set)?;
+    db.open(args[2], Kind::Set)?;
     out.flag(db.content(&source).get(args[3]).is_some());
     if args[1] != args[2] && db.remove(&mut source, args[3])? {
         add_members(db, args[2], &args[3..])?;
@@ -80,7 +81,9 @@ pub(super) fn combine(
 ) -> Done {
     let members = listed(operation.members(&read_sets(db, &args[1..])?).into_iter());
     out.set(members.len());
-    members.iter().for_each(|member| out.bulk(member.name()));
+    for member in members.iter() {
+        out.bulk(member.name());
+    }
     Ok(())
 }
 

@@ -17,9 +17,9 @@ pub(super) fn get(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 
 pub(super) fn get_many(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     out.array(args.len() - 1);
-    args[1..]
-        .iter()
-        .for_each(|name| out.optional(db.string(name).unwrap_or(None)));
+    for name in args[1..].iter() {
+        out.optional(db.string(name).unwrap_or(None));
+    }
     Ok(())
 }
 
@@ -29,7 +29,8 @@ pub(super) fn length(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 }
 
 pub(super) fn get_range(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
-    let (first, last) = (integer(args[2])?, integer(args[3])?);
+    let first = integer(args[2])?;
+    let last = integer(args[3])?;
     let value = db.string(args[1])?.unwrap_or_default();
     out.bulk(&value[substring(first, last, value.len())]);
     Ok(())
@@ -45,7 +46,8 @@ pub(super) fn substring(first: i64, last: i64, len: usize) -> Range<usize> {
 }
 
 pub(super) fn set(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
-    let (name, options) = (args[1], SetOptions::parse(&args[3..], "keepttl")?);
+    let name = args[1];
+    let options = SetOptions::parse(&args[3..], "keepttl")?;
     let expires_at = match options.lifetime {
         Some(Lifetime::Until(unit, amount)) => Some(unit.positive_deadline(amount, db.now, args)?),
         Some(Lifetime::Keyword) => db.store.key(name).and_then(|key| key.info().expires_at),
@@ -196,7 +198,8 @@ enum Lifetime<'a> {
 impl<'a> SetOptions<'a> {
     /// Parses the options. As in Redis, an option may be repeated, but may not contradict an earlier one.
     fn parse(arguments: &[&'a [u8]], lifetime_keyword: &str) -> Result<Self, Failure> {
-        let (mut options, mut arguments) = (Self::default(), arguments.iter().copied());
+        let mut options = Self::default();
+        let mut arguments = arguments.iter().copied();
         while let Some(word) = arguments.next() {
             if is(word, "get") {
                 options.returns_old = true;

@@ -82,7 +82,9 @@ fn evaluate(
     format: fn(f64) -> String,
 ) -> Result<(Vec<Cell>, bool), Failure> {
     let sum: fn(f64, f64) -> f64 = |left, right| left + right;
-    let (mut weights, mut aggregate, mut has_scores) = (vec![1.0; sets.len()], sum, false);
+    let mut weights = vec![1.0; sets.len()];
+    let mut aggregate = sum;
+    let mut has_scores = false;
     let is_weighted = operation != SetOperation::Difference;
     while let [word, rest @ ..] = options {
         options = rest;
@@ -93,10 +95,8 @@ fn evaluate(
                 .iter()
                 .map(|weight| parse_float(weight))
                 .collect::<Option<_>>();
-            (weights, options) = (
-                parsed.ok_or("ERR weight value is not a float")?,
-                &rest[sets.len()..],
-            );
+            weights = parsed.ok_or("ERR weight value is not a float")?;
+            options = &rest[sets.len()..];
         } else {
             let (name, rest) = rest
                 .split_first()
@@ -105,14 +105,12 @@ fn evaluate(
             let min = |first: f64, next: f64| if next < first { next } else { first };
             let max = |first: f64, next: f64| if next > first { next } else { first };
             let known = [("sum", sum), ("min", min), ("max", max)];
-            (aggregate, options) = (
-                known
-                    .into_iter()
-                    .find(|(it, _)| is(name, it))
-                    .ok_or(SYNTAX)?
-                    .1,
-                rest,
-            );
+            aggregate = known
+                .into_iter()
+                .find(|(it, _)| is(name, it))
+                .ok_or(SYNTAX)?
+                .1;
+            options = rest;
         }
     }
     // Redis adds the scores from the smallest set to the largest, and the order matters for infinities.

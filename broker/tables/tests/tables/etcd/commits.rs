@@ -199,7 +199,8 @@ fn a_transaction_is_serializable_only_if_it_consists_of_serializable_ranges() {
 
 #[test]
 fn history_never_takes_the_memory_that_a_write_needs() {
-    let (mut world, budget) = (World::new(), Arc::new(MemoryBudget::new(8000)));
+    let mut world = World::new();
+    let budget = Arc::new(MemoryBudget::new(8000));
     world.log.clear();
     world.table = Table::new(CLUSTER, Arc::clone(&budget));
     world.call(|table, now, outputs| table.lead(now, Term(1), outputs));

@@ -30,7 +30,8 @@ fn history_reaches_back_to_the_logs_compaction_point() {
 fn a_follower_that_missed_a_tombstone_notices() {
     let mut world = World::new();
     world.run([put("a", "1"), put("b", "1")]);
-    let (mut follower, position) = (empty_table(CLUSTER), world.log.len());
+    let mut follower = empty_table(CLUSTER);
+    let position = world.log.len();
     feed(&mut follower, &world.log).expect("the log is valid");
     world.run([delete("a"), put("c", "1")]);
     world.compact_log();
@@ -47,7 +48,8 @@ fn a_follower_in_the_middle_of_a_compacted_log_is_incomplete() {
     let mut world = World::new();
     world.run([put("a", "1"), put("b", "1"), put("a", "2")]);
     world.compact_log();
-    let (mut follower, middle) = (empty_table(CLUSTER), world.log.len() - 2);
+    let mut follower = empty_table(CLUSTER);
+    let middle = world.log.len() - 2;
     feed(&mut follower, &world.log[..middle]).expect("the log is valid");
     assert_eq!(
         follower.caught_up(),

@@ -14,7 +14,8 @@ const PACE: RuntimeConfig = RuntimeConfig {
 
 #[test]
 fn a_follower_that_serves_reads_repeats_a_failed_check_without_being_asked() {
-    let (mut now, mut actions) = (Now::default(), Vec::new());
+    let mut now = Now::default();
+    let mut actions = Vec::new();
     let table = Table::new(1, MemoryBudget::new(1 << 20).into());
     let mut runtime = Runtime::new(table, PACE, now, &mut actions);
     let empty = LogState {

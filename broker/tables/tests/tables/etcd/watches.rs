@@ -4,7 +4,8 @@ use super::*;
 use raftline_proto::table::{WatchEvents, WatchPoll};
 
 fn poll(key: &str, range_end: &str, from: i64) -> Operation {
-    let (key, range_end) = (bytes(key), bytes(range_end));
+    let key = bytes(key);
+    let range_end = bytes(range_end);
     Operation::Poll(WatchPoll {
         key,
         range_end,
@@ -37,7 +38,8 @@ fn revisions(found: &WatchEvents) -> Vec<i64> {
 #[test]
 fn a_poll_waits_for_a_committed_change_of_its_keys() {
     let mut world = World::new();
-    let (of_key, of_range) = (world.send(poll("a", "", 2)), world.send(poll("a", "c", 2)));
+    let of_key = world.send(poll("a", "", 2));
+    let of_range = world.send(poll("a", "c", 2));
     world.run([put("c", "")]);
     let write = world.send(put("b", ""));
     assert!(world.answers.is_empty());
@@ -123,7 +125,8 @@ fn a_slow_watcher_catches_up_in_whole_revisions_or_is_refused() {
 #[test]
 fn a_follower_that_skips_records_fails_its_polls_instead_of_losing_events() {
     let mut world = World::new();
-    let (mut follower, position) = (empty_table(CLUSTER), world.log.len());
+    let mut follower = empty_table(CLUSTER);
+    let position = world.log.len();
     feed(&mut follower, &world.log).expect("the log is valid");
     follower.handle(world.now, RequestId(1), poll("a", "", 2), &mut Vec::new());
     world.run([put("a", "1"), delete("a"), put("b", "")]);

@@ -23,7 +23,9 @@ use raftline_proto::time::Timestamp;
 type EarlierRead<T> = Result<T, RecordError>;
 
 pub(super) fn offset(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> EarlierRead<GroupRecord> {
-    let (group, topic, partition) = (text(key)?, text(key)?, i32(key)?);
+    let group = text(key)?;
+    let topic = text(key)?;
+    let partition = i32(key)?;
     let value = value(bytes, |reader| {
         Ok(OffsetValue {
             offset: i64(reader)?,
@@ -66,8 +68,10 @@ pub(super) fn consumer(
 ) -> EarlierRead<[GroupRecord; 2]> {
     let group = text(key)?;
     let value = value(bytes, |reader| {
-        let (epoch, target_epoch) = (i32(reader)?, i32(reader)?);
-        let (topics_digest, epoch_timestamp) = (reader.u64()?, Timestamp(i64(reader)?));
+        let epoch = i32(reader)?;
+        let target_epoch = i32(reader)?;
+        let topics_digest = reader.u64()?;
+        let epoch_timestamp = Timestamp(i64(reader)?);
         Ok((
             ConsumerValue {
                 epoch,
@@ -94,7 +98,8 @@ pub(super) fn consumer_member(
     key: &mut Reader<'_>,
     bytes: Option<&[u8]>,
 ) -> EarlierRead<GroupRecord> {
-    let (group, member_id) = (text(key)?, text(key)?);
+    let group = text(key)?;
+    let member_id = text(key)?;
     let value = versioned(bytes, MEMBER_VERSION_WITH_CLASSIC, |version, reader| {
         let value = ConsumerMemberValue {
             instance_id: optional_text(reader)?,
@@ -147,7 +152,8 @@ pub(super) fn consumer_target(
     key: &mut Reader<'_>,
     bytes: Option<&[u8]>,
 ) -> EarlierRead<GroupRecord> {
-    let (group, member_id) = (text(key)?, text(key)?);
+    let group = text(key)?;
+    let member_id = text(key)?;
     let value = value(bytes, assignment)?;
     Ok(GroupRecord::ConsumerTarget {
         group,
@@ -160,7 +166,8 @@ pub(super) fn consumer_current(
     key: &mut Reader<'_>,
     bytes: Option<&[u8]>,
 ) -> EarlierRead<GroupRecord> {
-    let (group, member_id) = (text(key)?, text(key)?);
+    let group = text(key)?;
+    let member_id = text(key)?;
     let value = versioned(bytes, CURRENT_VERSION_WITH_EPOCHS, |version, reader| {
         let value = CurrentValue {
             member_epoch: i32(reader)?,

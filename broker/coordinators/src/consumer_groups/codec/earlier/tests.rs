@@ -66,7 +66,9 @@ fn kafka_keys_are_not_mistaken_for_legacy_keys() {
         let (key, _) = record(&mut Random::new(seed)).encode(&|_| None);
         assert!(!is_earlier(&key), "seed {seed}");
     }
-    let (group, topic, producer) = ("g".into(), "t".into(), raftline_proto::ids::ProducerId(1));
+    let group = "g".into();
+    let topic = "t".into();
+    let producer = raftline_proto::ids::ProducerId(1);
     let key = crate::consumer_groups::record::PendingKey {
         group,
         topic,
@@ -216,7 +218,8 @@ fn large_rewrite_is_split_into_batches() {
     let group = |number: u32| alloc::format!("{number:0>1000}");
     let mut store = Store::default();
     for number in 0..2_000 {
-        let (key, bytes) = (group(number), value(i32::try_from(number).expect("small")));
+        let key = group(number);
+        let bytes = value(i32::try_from(number).expect("small"));
         store.apply(&GroupRecord::Consumer {
             group: key.clone(),
             value: Some(bytes),

@@ -46,7 +46,8 @@ fn line(event: &Value) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn changes_through_every_api_are_audited_and_clients_cannot_write_the_log() {
     let secured = SecuredBroker::start("").await;
-    let (mut root, mut grpc) = (secured.connect("root").await, secured.grpc());
+    let mut root = secured.connect("root").await;
+    let mut grpc = secured.grpc();
     for sample in samples(root.topic_id("t").await)
         .iter()
         .filter(|sample| sample.version == sample.api.last_version())

@@ -102,12 +102,11 @@ async fn wrong_password_and_unknown_user_get_the_same_delayed_failure() {
             .error_code,
         0
     );
-    let (began, mut told) = (Instant::now(), Vec::new());
+    let began = Instant::now();
+    let mut told = Vec::new();
     for (user, password) in [("ann", "pen"), ("bob", "pencil")] {
-        let (mut one, mut other) = (
-            unauthenticated_connection(&secured).await,
-            unauthenticated_connection(&secured).await,
-        );
+        let mut one = unauthenticated_connection(&secured).await;
+        let mut other = unauthenticated_connection(&secured).await;
         told.push(
             scram(&mut one, 2, ScramMechanism::Sha512, (user, password))
                 .await
@@ -150,7 +149,8 @@ async fn nothing_reaches_a_handler_before_the_login_is_complete() {
             &SaslAuthenticateRequest::default().with_auth_bytes(message.into()),
         )
     };
-    let (begin, first) = (handshake(1, "SCRAM-SHA-256"), message("n,,n=ann,r=1"));
+    let begin = handshake(1, "SCRAM-SHA-256");
+    let first = message("n,,n=ann,r=1");
     for (what, frames, answers) in [
         ("skips it", vec![], 0),
         ("skips the handshake", vec![message("\0ann\0pencil")], 0),
@@ -232,11 +232,9 @@ async fn nothing_reaches_a_handler_before_the_login_is_complete() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connection_cannot_change_its_user() {
     let secured = SecuredBroker::start("").await;
-    let (mut ann, mut open, mut optional) = (
-        unauthenticated_connection(&secured).await,
-        Connection::open(&secured.kafka("open")).await,
-        Connection::open(&secured.kafka("optional")).await,
-    );
+    let mut ann = unauthenticated_connection(&secured).await;
+    let mut open = Connection::open(&secured.kafka("open")).await;
+    let mut optional = Connection::open(&secured.kafka("optional")).await;
     assert_eq!(
         ann.log_in_with_password("ann", "pencil")
             .await
@@ -258,7 +256,8 @@ async fn connection_cannot_change_its_user() {
         );
         assert_eq!(connection.described("t").await.error_code, 29);
     }
-    let (mut one, mut other) = (secured.connect("ann").await, secured.connect("ann").await);
+    let mut one = secured.connect("ann").await;
+    let mut other = secured.connect("ann").await;
     assert_eq!(
         (
             one.log_in_with_token(&secured.bearer("root"))
@@ -306,10 +305,8 @@ async fn login_expires_unless_it_is_renewed() {
         .await
         .unwrap()
         .into_inner();
-    let (mut renewing, mut lapsing) = (
-        unauthenticated_connection(&secured).await,
-        unauthenticated_connection(&secured).await,
-    );
+    let mut renewing = unauthenticated_connection(&secured).await;
+    let mut lapsing = unauthenticated_connection(&secured).await;
     for connection in [&mut renewing, &mut lapsing] {
         assert!(
             (1..=4000).contains(
@@ -381,10 +378,8 @@ async fn ticket_identifies_its_user_until_the_password_changes() {
         tonic::transport::Endpoint::from_shared(format!("http://{}", secured.broker.address))
             .unwrap()
             .connect_lazy();
-    let ((client, first), (sender, requests)) = (
-        ScramClient::begin(ScramMechanism::Sha256, "ann", nonce()),
-        tokio::sync::mpsc::channel(2),
-    );
+    let (client, first) = ScramClient::begin(ScramMechanism::Sha256, "ann", nonce());
+    let (sender, requests) = tokio::sync::mpsc::channel(2);
     let mut replies = AuthenticationClient::new(channel)
         .authenticate(ReceiverStream::new(requests))
         .await
@@ -452,7 +447,8 @@ async fn ticket_identifies_its_user_until_the_password_changes() {
 async fn unauthenticated_connections_have_a_time_and_byte_limit() {
     let secured = SecuredBroker::start("--login-timeout-ms=4000").await;
     let mut known = secured.connect("ann").await;
-    let (grpc, mut waiting) = (&secured.broker.address, Vec::new());
+    let grpc = &secured.broker.address;
+    let mut waiting = Vec::new();
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     for (address, sent) in [
         (&secured.kafka("sasl"), &b"\0\0"[..]),
@@ -486,11 +482,9 @@ async fn unauthenticated_connections_have_a_time_and_byte_limit() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn token_with_an_unknown_key_triggers_a_jwks_fetch() {
-    let (old, new, listener) = (
-        TokenIssuer::new("old"),
-        TokenIssuer::new("new"),
-        TcpListener::bind("127.0.0.1:0").await.unwrap(),
-    );
+    let old = TokenIssuer::new("old");
+    let new = TokenIssuer::new("new");
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let flags = format!(
         "--oauth-jwks=http://{}/keys --grpc=# --acls=off",
         listener.local_addr().unwrap()

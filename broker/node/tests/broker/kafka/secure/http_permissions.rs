@@ -179,7 +179,9 @@ async fn every_http_route_requires_its_permissions() {
     );
     for line in table.lines() {
         let words: Vec<_> = line.splitn(4, ' ').chain([""]).collect();
-        let (api, request, rights) = (words[0], words[1..3].join(" "), words[3]);
+        let api = words[0];
+        let request = words[1..3].join(" ");
+        let rights = words[3];
         let is_refused = secured
             .http("", &request, SCHEMA)
             .await

@@ -484,10 +484,8 @@ async fn resources_without_describe_permission_are_hidden() {
             "write topic:t, describe group:g, describe topic:new",
         )
         .await;
-    let (id, mut ann) = (
-        secured.connect("root").await.topic_id("hidden").await,
-        secured.connect("ann").await,
-    );
+    let id = secured.connect("root").await.topic_id("hidden").await;
+    let mut ann = secured.connect("ann").await;
     let all = ann
         .ask(
             12,

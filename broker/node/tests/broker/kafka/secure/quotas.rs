@@ -26,16 +26,12 @@ async fn client_over_a_quota_is_throttled_on_every_connection() {
     root.ask(1, &quota("user=asker", "request_percentage", 1e-7))
         .await;
     let records = batch(0, &[&"a".repeat(10_000)]);
-    let (write, read, ask) = (
-        produce(-1, "t", 0, records.clone()),
-        fetch("t", &[(0, 0, 1 << 20)]),
-        MetadataRequest::default(),
-    );
-    let (mut writer, mut reader, mut asker) = (
-        secured.connect("writer").await,
-        secured.connect("reader").await,
-        secured.connect("asker").await,
-    );
+    let write = produce(-1, "t", 0, records.clone());
+    let read = fetch("t", &[(0, 0, 1 << 20)]);
+    let ask = MetadataRequest::default();
+    let mut writer = secured.connect("writer").await;
+    let mut reader = secured.connect("reader").await;
+    let mut asker = secured.connect("asker").await;
     assert!((99_000..103_000).contains(&writer.ask(9, &write).await.throttle_time_ms));
     assert_eq!(
         (

@@ -96,16 +96,14 @@ async fn each_listener_enforces_its_scheme() {
             .contains("needs TLS")
     );
     for (own, status) in [("Ann", b"HTTP/1.1 200"), ("", b"HTTP/1.1 401")] {
-        let (mut stream, mut said) = (
-            dial(
-                &secured,
-                &secured.broker.http.as_ref().unwrap().0,
-                ["ca.pem", own, ""],
-            )
-            .await
-            .unwrap(),
-            [0; 12],
-        );
+        let mut stream = dial(
+            &secured,
+            &secured.broker.http.as_ref().unwrap().0,
+            ["ca.pem", own, ""],
+        )
+        .await
+        .unwrap();
+        let mut said = [0; 12];
         stream
             .write_all(b"GET /subjects HTTP/1.1\r\n\r\n")
             .await
@@ -119,10 +117,8 @@ async fn each_listener_enforces_its_scheme() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificates_are_reloaded_without_closing_connections() {
     let secured = SecuredBroker::start("").await;
-    let (address, expiry) = (
-        secured.kafka("optional"),
-        r#"certificate_expiry_timestamp_seconds{file="server"}"#,
-    );
+    let address = secured.kafka("optional");
+    let expiry = r#"certificate_expiry_timestamp_seconds{file="server"}"#;
     let health = async || {
         secured
             .http(&secured.bearer("root"), "GET /health/ready", "")
